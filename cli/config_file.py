@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import StartError
+from pubsub_cluster.cli.inline import InlineJson
 from pubsub_cluster.readers.encodings import decode_text
 from pubsub_cluster.system.cpus import usable_cpu_count
 
@@ -56,7 +57,8 @@ def command_config(config_file: Path | None, options: dict[str, Any]) -> Cluster
     settings = {} if config_file is None else read_settings(config_file)
     for name, value in options.items():
         if value is not None:
-            settings[name] = str(Path(value).absolute()) if name in ("schema", "layout", *TLS_KEYS) else value
+            is_path = name in ("schema", "layout", *TLS_KEYS) and not isinstance(value, InlineJson)
+            settings[name] = str(Path(value).absolute()) if is_path else value
     return cluster_config(settings, None if config_file is None else config_file.parent)
 
 
@@ -127,20 +129,20 @@ def _given_schema(value: Any, base_dir: Path) -> Schema:
     """Return the schema that a table declares, or the JSON file that `value` names."""
     if isinstance(value, dict):
         return _declared(value, "[schema] of the configuration file")
-    return read_schema(base_dir / str(value))
+    return read_schema(value if isinstance(value, InlineJson) else base_dir / str(value))
 
 
-def read_schema(path: str | Path) -> Schema:
-    """Return the schema of a JSON file.
+def read_schema(path: str | Path | InlineJson) -> Schema:
+    """Return the schema of a JSON file or of inline JSON.
 
     Raises
     ------
     StartError
         It cannot be read, or declares something impossible.
     """
-    path = Path(path)
     try:
-        body = json.loads(decode_text(path.read_bytes()))
+        data = path.getvalue() if isinstance(path, InlineJson) else Path(path).read_bytes()
+        body = json.loads(decode_text(data))
     except (OSError, ValueError) as error:
         raise StartError(
             f"the schema file cannot be read: {error}",

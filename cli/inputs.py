@@ -12,6 +12,7 @@ import click
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.common import error_text, note
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.dialects import DIALECTS
 
@@ -90,15 +91,16 @@ dialect_option = click.option(
     type=click.Choice(DIALECTS),
     help="Read expressions as EventBridge patterns, SNS filter policies or JMS selectors.",
 )
+SCHEMA_TYPE = FileOrJson(click.Path(path_type=Path, exists=True, dir_okay=False))
 schema_option = click.option(
     "--schema",
     "schema_file",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="JSON file with the attributes' types, as for `start`.",
+    type=SCHEMA_TYPE,
+    help="The attributes' types, as for `start`.",
 )
 
 
-def schema_in(schema_file: Path | None) -> Schema:
+def schema_in(schema_file: Path | InlineJson | None) -> Schema:
     """Return the schema that ``--schema`` names, or the empty one."""
     from pubsub_cluster.cli.config_file import read_schema
     from pubsub_cluster.language.schema import EMPTY_SCHEMA

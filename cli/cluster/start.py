@@ -21,6 +21,7 @@ import click
 
 from pubsub_cluster.cli.cluster.status_summary import open_port_warning
 from pubsub_cluster.cli.common import LOG_NAME, data_option, emit_json, is_running, json_option, note
+from pubsub_cluster.cli.inline import FileOrJson
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 from pubsub_cluster.system.log_setup import (
@@ -54,7 +55,7 @@ LOG_TAIL_LINES = 8
     type=click.Path(path_type=Path, dir_okay=False, exists=True),
     help="TOML configuration file; command-line options override it.",
 )
-@click.option("--schema", help="JSON schema file that declares the attributes.")
+@click.option("--schema", type=FileOrJson(), help="Schema that declares the attributes, as JSON.")
 @click.option(
     "--engine",
     metavar="NAME",

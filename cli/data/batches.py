@@ -11,7 +11,7 @@ from pubsub_cluster.cli.inputs import print_bad, print_note
 
 if TYPE_CHECKING:
     from pubsub_cluster.readers import BadLine, Block, ReadOptions
-    from pubsub_cluster.readers.containers import Input
+    from pubsub_cluster.readers.reader import Inputs
 
 OFFSET_SIZE_BYTES = 8
 """Size of one offset; a batch of n events stores n + 1 of them."""
@@ -47,7 +47,7 @@ class Batcher:
         self._bad_file: BadLine | None = None
 
     def read(
-        self, given: Input, options: ReadOptions, convert: Callable[[bytes], bytes] | None = None
+        self, given: Inputs, options: ReadOptions, convert: Callable[[bytes], bytes] | None = None
     ) -> Iterator[Batch]:
         """Yield batches, with `convert` applied to each line. No batch waits for a pipe.
 

@@ -24,6 +24,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.subscriptions import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
     print_note,
@@ -124,7 +125,7 @@ class _DryRun:
 
 
 @click.command()
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True)
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=FileOrJson())
 @click.option(
     "--format",
     "file_format",
@@ -147,7 +148,8 @@ class _DryRun:
     "sample_paths",
     multiple=True,
     metavar="EVENTS",
-    help="Log file or folder to sample for the cost estimates of --dry-run; repeatable.",
+    type=FileOrJson(),
+    help="Logs to sample for the cost estimates of --dry-run; repeatable.",
 )
 @dialect_option
 @schema_option
@@ -157,27 +159,29 @@ class _DryRun:
 @json_option
 def load(
     connect: Callable[[], Client],
-    paths: tuple[str, ...],
+    paths: tuple[str | InlineJson, ...],
     file_format: str,
     owner: str | None,
     replace: bool,
     dry_run: bool,
     logsources_file: Path | None,
-    sample_paths: tuple[str, ...],
+    sample_paths: tuple[str | InlineJson, ...],
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
     dialect: str | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     read_options: ReadOptions,
     as_json: bool,
 ) -> None:
     """Load subscriptions or Sigma rules from files.
 
-    PATH is a file, archive or folder (- is standard input) with one subscription per line, JSON documents,
-    or a CSV or Parquet table. A subscription is either a bare expression, in text or JSON form, or an object
-    or row with "expr" and optionally "id", "owner", "metadata" (an object), "valid_from" and "valid_until"
-    (a date, RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are
-    skipped and reported by number, and the exit code is then 1.
+    PATH is a file, archive or folder with one subscription per line, JSON documents, or a CSV or Parquet
+    table. It may also be inline JSON, or - for standard input.
+
+    A subscription is either a bare expression, in text or JSON form, or an object or row with "expr" and
+    optionally "id", "owner", "metadata" (an object), "valid_from" and "valid_until" (a date, RFC 3339 or
+    microseconds since the epoch). Lines that start with # are comments. Bad lines are skipped and reported by
+    number, and the exit code is then 1.
 
     A "dialect" member overrides --dialect. The output of `aws events list-rules` and of
     `aws sns get-subscription-attributes` needs neither (see docs/guides/dialects.md).
@@ -207,7 +211,9 @@ def load(
             raise click.UsageError("--dialect is for subscriptions, not for Sigma rules.")
         if sample_paths and not dry_run:
             raise click.UsageError("--sample requires --dry-run.")
-        found = read_rules(paths, logsources_file, assumed, pipelines)
+        if any(isinstance(path, InlineJson) for path in paths):
+            raise click.UsageError("Sigma rules are read from files, not from inline JSON.")
+        found = read_rules(list(map(str, paths)), logsources_file, assumed, pipelines)
         if dry_run:
             show_rules(found, sample_paths, logsources_file, as_json, plain_text=bool(assumed))
         else:

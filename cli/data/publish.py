@@ -1,4 +1,4 @@
-"""``publish``: events from a file or a pipe, and what they match."""
+"""``publish``: events from files, arguments or a pipe, and what they match."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import click
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError, error_from_dict
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
 from pubsub_cluster.cli.data.batches import Batch, Batcher
+from pubsub_cluster.cli.inline import FileOrJson
 from pubsub_cluster.cli.inputs import event_options, options_for
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.match import renames, rules_options
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Matches
     from pubsub_cluster.client.operations.calls import AnswerName
     from pubsub_cluster.readers import ReadOptions
+    from pubsub_cluster.readers.containers import Input
 
 IDS_SHOWN_MAX = 8
 
@@ -46,21 +48,22 @@ def _published(client: Client, batch: Batch, **how: Any) -> Matches:
 
 
 @click.command()
-@click.argument("file", type=click.Path(exists=True, allow_dash=True))
+@click.argument("file", nargs=-1, required=True, metavar="EVENTS...",
+                type=FileOrJson(click.Path(exists=True, allow_dash=True)))  # fmt: skip
 @click.option("--batch", "events_per_batch", type=click.IntRange(1, 65_536), default=1000, show_default=True,
               help="Events per batch.")  # fmt: skip
 @click.option("--counts", is_flag=True, help="Print match counts instead of subscription ids.")
 @click.option("--valid-until", metavar="TIMESTAMP",
               help="Retain the events until this time, for later subscriptions.")  # fmt: skip
 @click.option("--sigma", is_flag=True,
-              help="FILE is a log: its events are normalised for Sigma rules, as `match` does.")  # fmt: skip
+              help="EVENTS are logs: normalise them for Sigma rules, as `match` does.")  # fmt: skip
 @event_options
 @rules_options
 @cluster_options
 @json_option
 def publish(
     connect: Callable[[], Client],
-    file: str,
+    file: tuple[Input, ...],
     events_per_batch: int,
     counts: bool,
     valid_until: str | None,
@@ -73,17 +76,17 @@ def publish(
 ) -> None:
     """Publish events and print their matches.
 
-    FILE is a JSON, CSV, Parquet or Arrow file, an archive or folder of them, or - for standard input.
-    Prints one line per event, a JSON object with --json. Lines from a pipe wait at most 0.1 s to be
-    batched.
+    EVENTS are JSON, CSV, Parquet or Arrow files, archives or folders of them, inline JSON, or - for standard
+    input. They are published in the order given. Prints one line per event, a JSON object with --json. Lines
+    from a pipe wait at most 0.1 s to be batched.
 
     The exit code is 1 if an event is refused. If a whole batch is refused, the command stops and reports
     its line range. Use --sigma for rules loaded with `load --format sigma`.
 
     \b
     Example:
-      pubsub-cluster publish flights.ndjson --json
-      echo '{"origin": "JFK", "dest": "LAX", "dep_delay": 75}' | pubsub-cluster publish -
+      pubsub-cluster publish '{"origin": "JFK", "dest": "LAX", "dep_delay": 75}'
+      pubsub-cluster publish january.csv february.ndjson --json
       tail -F events.ndjson | pubsub-cluster publish - --counts
     """
     from pubsub_cluster.language.schema import Schema
@@ -119,9 +122,9 @@ class PublishTotals:
 
 
 def publish_all(
-    client: Client, batches: Iterable[Batch], file: str, as_json: bool, **how: Any
+    client: Client, batches: Iterable[Batch], inputs: Sequence[Input], as_json: bool, **how: Any
 ) -> PublishTotals:
-    """Publish batches and print their matches; an error names its file if that is within `file`.
+    """Publish batches and print their matches; an error names its file, unless that is the only input.
 
     Raises
     ------
@@ -130,12 +133,13 @@ def publish_all(
         and the range of the failed batch.
     """
     done = PublishTotals()
+    obvious_paths = (str(Path(str(inputs[0]))), "<stdin>") if len(inputs) == 1 else ()
     batch: Batch | None = None
     try:
         for batch in batches:
             matches = _published(client, batch, **how)
             for record in event_records(matches, done.event_count, batch.lines):
-                if "error" in record and batch.path not in (str(Path(file)), "<stdin>"):
+                if "error" in record and batch.path not in obvious_paths:
                     record["path"] = batch.path
                 _print(record, as_json)
             done.event_count += matches.event_count
@@ -143,12 +147,14 @@ def publish_all(
             done.refused_count += len(matches.refused)
             batch = None
     except PubSubError as error:
-        _report_position(error, batch, done.event_count)
+        _report_position(error, batch, done.event_count, obvious_paths)
         raise
     return done
 
 
-def _report_position(error: PubSubError, batch: Batch | None, published_count: int) -> None:
+def _report_position(
+    error: PubSubError, batch: Batch | None, published_count: int, obvious_paths: Sequence[str]
+) -> None:
     """Print the position of a failure and add it to the error's fields."""
     before = f"{counted(published_count, 'event')} published before"
     error.fields["published_count"] = published_count
@@ -161,6 +167,9 @@ def _report_position(error: PubSubError, batch: Batch | None, published_count: i
     if batch.lines:
         error.fields |= {"first_line": batch.lines[0], "last_line": batch.lines[-1]}
         place = f"{_span('line', batch.lines[0], batch.lines[-1])} ({place})"
+    if batch.path not in obvious_paths:
+        error.fields["path"] = batch.path
+        place += f" in {printable(batch.path)}"
     note(f"Not published or not acknowledged: {place}; {before}.")
 
 

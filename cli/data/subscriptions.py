@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 @dialect_option
 @click.option("--id", "subscription_id", help="Subscription id [default: assigned by the cluster].")
 @click.option("--owner", help="Owner to notify of matches (see `listen`).")
+@click.option("--metadata", metavar="JSON", help="A JSON object to store with the subscription.")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
@@ -44,6 +45,7 @@ def subscribe(
     dialect: str | None,
     subscription_id: str | None,
     owner: str | None,
+    metadata: str | None,
     valid_from: str | None,
     valid_until: str | None,
     retained: int,
@@ -61,7 +63,9 @@ def subscribe(
     Example:
       pubsub-cluster subscribe 'origin = "JFK" AND dest IN ("LAX", "SFO") AND dep_delay > 60' --owner ann
       pubsub-cluster subscribe '{"attr": "price", "op": ">", "value": 100}' --id high-price
+      pubsub-cluster subscribe 'price > 100' --owner ann --metadata '{"note": "sell"}'
     """
+    stored = None if metadata is None else _parse_metadata(metadata)
     with connect() as client:
         made = client.subscribe(
             parse_expression(expression, dialect),
@@ -69,6 +73,7 @@ def subscribe(
             owner=owner,
             valid_from=parse_timestamp("--valid-from", valid_from),
             valid_until=parse_timestamp("--valid-until", valid_until),
+            metadata=stored,
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
@@ -78,6 +83,9 @@ def subscribe(
 @click.argument("subscription_id", metavar="ID")
 @click.argument("expression")
 @dialect_option
+@click.option(
+    "--metadata", metavar="JSON", help="A JSON object that replaces the metadata; `none` clears it."
+)
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
 @cluster_options
@@ -87,14 +95,16 @@ def update(
     subscription_id: str,
     expression: str,
     dialect: str | None,
+    metadata: str | None,
     valid_from: str | None,
     valid_until: str | None,
     as_json: bool,
 ) -> None:
     """Replace the expression of a subscription.
 
-    The update is atomic: each event sees either the old or the new expression. The owner, the handle and
-    any validity bound you omit are unchanged. EXPRESSION and timestamps are as for `subscribe`.
+    The update is atomic: each event sees either the old or the new expression. The owner and the handle
+    are unchanged, as are the metadata and validity bounds unless you give them. EXPRESSION and timestamps
+    are as for `subscribe`.
 
     \b
     Example:
@@ -107,9 +117,24 @@ def update(
         for name, (option, text) in window.items()
         if text is not None
     }
+    if metadata is not None:
+        given["metadata"] = None if metadata == "none" else _parse_metadata(metadata)
     with connect() as client:
         made = client.update(subscription_id, parse_expression(expression, dialect), **given)
     _print_made("Updated", made, as_json)
+
+
+def _parse_metadata(text: str) -> dict[str, Any]:
+    import msgspec
+
+    try:
+        return msgspec.json.decode(text, type=dict[str, Any])
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise CallerError(
+            f"--metadata is not a JSON object: {error}",
+            seen=text,
+            remedy="""Write it in single quotes: --metadata '{"note": "sell"}'""",
+        ) from None
 
 
 def _print_made(done: str, made: Subscription, as_json: bool) -> None:
@@ -138,15 +163,16 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
 
 @click.command()
 @click.argument("ids", nargs=-1, metavar="[ID]...")
-@click.option("--file", type=click.File("rb"), help="File with one id per line; - is standard input.")
+@click.option("--file", "files", type=click.File("rb"), multiple=True,
+              help="File with one id per line; repeatable, - is standard input.")  # fmt: skip
 @cluster_options
 @json_option
 def unsubscribe(
-    connect: Callable[[], Client], ids: tuple[str, ...], file: BinaryIO | None, as_json: bool
+    connect: Callable[[], Client], ids: tuple[str, ...], files: tuple[BinaryIO, ...], as_json: bool
 ) -> None:
     """Remove subscriptions by their ids.
 
-    If an id is unknown, the others are still removed and the exit code is 1. The whole of --file is read
+    If an id is unknown, the others are still removed and the exit code is 1. All files are read
     before anything is removed.
 
     \b
@@ -154,9 +180,9 @@ def unsubscribe(
       pubsub-cluster unsubscribe high-price alert-17
       pubsub-cluster list --owner ann | jq -r .id | pubsub-cluster unsubscribe --file -
     """
-    if not ids and file is None:
+    if not ids and not files:
         raise click.UsageError("Specify an ID or --file.")
-    if file is not None:
+    for file in files:
         ids = (*ids, *read_ids(file))
     with connect() as client:
         results = client.unsubscribe_many(list(ids))

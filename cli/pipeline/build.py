@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
-from pubsub_cluster.cli.inputs import dialect_option, print_note
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
+from pubsub_cluster.cli.inputs import dialect_option, print_note, schema_in
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -30,9 +32,12 @@ MEBIBYTE = 1 << 20
     required=True,
     help="Layout folder; each build adds a generation.",
 )
-@click.option("--schema", "schema_file", help="JSON schema file that declares the attributes.")
+@click.option("--schema", "schema_file", type=FileOrJson(click.Path(path_type=Path)),
+              help="Schema that declares the attributes, as JSON.")  # fmt: skip
 @click.option("--owner", help="Owner for subscriptions that specify none.")
-@click.option("--events", metavar="PATH", help="Parquet files of events, for estimating selectivity.")
+@click.option(
+    "--events", metavar="PATH", multiple=True, help="Parquet events, to estimate selectivity; repeatable."
+)
 @click.option(
     "--statistics",
     "statistics_dir",
@@ -53,9 +58,9 @@ MEBIBYTE = 1 << 20
 def build(
     subscriptions: tuple[str, ...],
     output: str,
-    schema_file: str | None,
+    schema_file: Path | InlineJson | None,
     owner: str | None,
-    events: str | None,
+    events: tuple[str, ...],
     statistics_dir: str | None,
     parts: int | None,
     part_mb: int | None,
@@ -80,13 +85,10 @@ def build(
       pubsub-cluster pipeline build prepared/ --statistics statistics --output layout
       pubsub-cluster start --layout layout
     """
-    from pubsub_cluster.cli.config_file import read_schema
-    from pubsub_cluster.language.schema import EMPTY_SCHEMA
-
-    if events is not None and statistics_dir is not None:
+    if events and statistics_dir is not None:
         raise click.UsageError("--events and --statistics are mutually exclusive: choose one")
-    schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
-    check_output(output, output_kinds.LAYOUT, [*subscriptions, schema_file, events, statistics_dir])
+    schema = schema_in(schema_file)
+    check_output(output, output_kinds.LAYOUT, [*subscriptions, path_of(schema_file), *events, statistics_dir])
     warnings: list[str] = []
     with Stages() as stages:
         spark = stages.run("starting Spark", lambda: spark_session(cores))
@@ -99,7 +101,7 @@ def build(
             read_subscriptions(spark, subscriptions, owner, dialect, print_note),
             output,
             schema=schema,
-            events=None if events is None else spark.read.parquet(absolute(events)),
+            events=spark.read.parquet(*map(absolute, events)) if events else None,
             statistics=None if statistics_dir is None else f"{statistics_dir}/{STATISTICS_FILE}",
             parts=parts,
             part_bytes=None if part_mb is None else part_mb * MEBIBYTE,

@@ -14,7 +14,8 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
-from pubsub_cluster.cli.inputs import csv_options
+from pubsub_cluster.cli.inline import InlineJson, path_of
+from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, schema_in
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -24,7 +25,6 @@ from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
 
 if TYPE_CHECKING:
     from pubsub_cluster.benchmarks.flights.alerts import Alert
-    from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.pipeline.io.bad_files import BadFile
     from pubsub_cluster.readers.options import ReadOptions
 
@@ -61,8 +61,8 @@ def _shared_options(command: Callable[..., R]) -> Callable[..., R]:
 def _schema_option(required: bool) -> Callable[[Callable[..., R]], Callable[..., R]]:
     return click.option(
         "--schema", "schema_file", required=required,
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="JSON file that declares the attributes.",
+        type=SCHEMA_TYPE,
+        help="Schema that declares the attributes, as JSON.",
     )  # fmt: skip
 
 
@@ -87,7 +87,7 @@ def _schema_option(required: bool) -> Callable[[Callable[..., R]], Callable[...,
 def events(
     ctx: click.Context,
     paths: tuple[str, ...],
-    schema_file: Path,
+    schema_file: Path | InlineJson,
     maps: tuple[str, ...],
     map_file: Path | None,
     id_column: str | None,
@@ -118,9 +118,9 @@ def events(
     """
     from pubsub_cluster.cli.rules.match import renames
 
-    check_output(output, output_kinds.EVENTS, [*paths, schema_file, map_file])
+    check_output(output, output_kinds.EVENTS, [*paths, path_of(schema_file), map_file])
     mapping = renames(maps, map_file)
-    schema = _read_schema(schema_file)
+    schema = schema_in(schema_file)
     form = "table" if is_table else form
     separator = "\t" if separator in ("tab", "\\t") else separator
     options = {name: text for name, text in (("nullValue", missing), ("sep", separator)) if text is not None}
@@ -151,7 +151,7 @@ def events(
 def subscriptions(
     ctx: click.Context,
     paths: tuple[str, ...],
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     form: str | None,
     owner: str | None,
     replace: bool,
@@ -172,8 +172,8 @@ def subscriptions(
     Example:
       pubsub-cluster pipeline prepare subscriptions alerts.ndjson --schema schema.json --output prepared
     """
-    check_output(output, output_kinds.SUBSCRIPTIONS, [*paths, schema_file])
-    schema = _read_schema(schema_file)
+    check_output(output, output_kinds.SUBSCRIPTIONS, [*paths, path_of(schema_file)])
+    schema = schema_in(schema_file)
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
@@ -268,13 +268,6 @@ def write_alerts(path: Path, alerts: list[Alert]) -> None:
         for alert in alerts:
             item = {**alert.item(), "metadata": {"sentence": alert.sentence}}
             file.write(msgspec.json.encode(item) + b"\n")
-
-
-def _read_schema(path: Path | None) -> Schema:
-    from pubsub_cluster.cli.config_file import read_schema
-    from pubsub_cluster.language.schema import EMPTY_SCHEMA
-
-    return EMPTY_SCHEMA if path is None else read_schema(path)
 
 
 def _body(found: Any) -> dict[str, Any]:

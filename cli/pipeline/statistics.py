@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
+from pubsub_cluster.cli.inputs import schema_in
 from pubsub_cluster.cli.output.render import counted, number, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, print_rejects, spark_session
@@ -23,8 +25,8 @@ if TYPE_CHECKING:
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
 @click.option("--output", required=True, type=PathOrUri(file_okay=False),
               help="Folder for the statistics; replaces an earlier result.")  # fmt: skip
-@click.option("--schema", "schema_file", type=click.Path(path_type=Path, dir_okay=False),
-              help="The cluster's JSON schema file.")  # fmt: skip
+@click.option("--schema", "schema_file", type=FileOrJson(click.Path(path_type=Path, dir_okay=False)),
+              help="The cluster's schema, as JSON.")  # fmt: skip
 @click.option("--event-id", default="event_id", show_default=True,
               help="Event id column, if any; excluded from the statistics.")  # fmt: skip
 @cores_option
@@ -34,7 +36,7 @@ def statistics(
     ctx: click.Context,
     events: tuple[str, ...],
     output: str,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     event_id: str,
     cores: int | None,
     as_json: bool,
@@ -51,11 +53,8 @@ def statistics(
       pubsub-cluster pipeline statistics events/ --output statistics
       pubsub-cluster tune import-statistics statistics
     """
-    from pubsub_cluster.cli.config_file import read_schema
-    from pubsub_cluster.language.schema import EMPTY_SCHEMA
-
-    schema = EMPTY_SCHEMA if schema_file is None else read_schema(schema_file)
-    check_output(output, output_kinds.STATISTICS, [*events, schema_file])
+    schema = schema_in(schema_file)
+    check_output(output, output_kinds.STATISTICS, [*events, path_of(schema_file)])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
         from pubsub_cluster.pipeline.build.statistics import count_files, summarise, write_statistics

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -23,6 +23,7 @@ from pubsub_cluster.cli.common import (
     parse_expression,
     resolve_data_dir,
 )
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
     event_options,
@@ -48,8 +49,9 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|parquet|gz|zst|zip|y
 
 
 @click.command()
-@click.argument("subject", metavar="EXPRESSION|FILE")
-@click.option("--events", multiple=True, metavar="FILE", help="Events to test on; repeatable, - is stdin.")
+@click.argument("subject", nargs=-1, required=True, metavar="EXPRESSION|FILE...")
+@click.option("--events", multiple=True, type=FileOrJson(),
+              help="Events to test on; repeatable, - is standard input.")  # fmt: skip
 @click.option("--examples", type=click.IntRange(0), default=3, show_default=True, help="Matches to show.")
 @click.option("--time-limit", "time_limit_s", type=click.FloatRange(0), default=30.0, show_default=True,
               metavar="SECONDS", help="Stop testing events after this long.")  # fmt: skip
@@ -61,20 +63,20 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|parquet|gz|zst|zip|y
 @json_option
 def check(
     connect: Callable[[], Client],
-    subject: str,
-    events: tuple[str, ...],
+    subject: tuple[str, ...],
+    events: tuple[str | InlineJson, ...],
     examples: int,
     time_limit_s: float,
     strict: bool,
     dialect: str | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     read_options: ReadOptions,
     as_json: bool,
 ) -> None:
     """Try subscriptions without subscribing.
 
     Reports the match rate, examples, the expected cost and likely mistakes, such as a misspelt attribute or
-    a string compared with numbers. FILE is anything that `load` reads.
+    a string compared with numbers. Give one expression, or any files that `load` reads.
 
     A running cluster supplies the schema and a sample of its recent events; --schema and --events replace
     them. No cluster is needed. The exit code is 1 if a subscription is invalid or an event is unreadable.
@@ -82,12 +84,17 @@ def check(
     \b
     Example:
       pubsub-cluster check 'price > 100 AND city = "Berlin"'
+      pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.readers import Reader
 
-    if subject == "-" and "-" in events:
+    if len(subject) > 1 and not all(map(_is_file, subject)):
+        raise click.UsageError(
+            "give one expression, in quotes, or only files. Repeat --events for each file of events."
+        )
+    if "-" in subject and "-" in events:
         raise click.UsageError("standard input cannot hold both the subscriptions and the events.")
     schema, limits = schema_in(schema_file), DEFAULT_LIMITS
     payloads: Iterable[Payload] = ()
@@ -100,7 +107,7 @@ def check(
         schema = schema if schema_file else cluster_schema
     candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json)
     if not candidates:
-        raise CallerError("there is no valid subscription to check", seen=subject)
+        raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
     if all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates):
         read_options = replace(read_options, sns=True)
     reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
@@ -126,8 +133,12 @@ def check(
         raise SystemExit(EXIT_ERROR)
 
 
+def _is_file(subject: str) -> bool:
+    return subject == "-" or os.path.exists(subject) or bool(_FILE_NAME.fullmatch(subject))
+
+
 def _read_candidates(
-    subject: str, dialect: str | None, schema: Schema, limits: Limits, as_json: bool
+    subjects: Sequence[str], dialect: str | None, schema: Schema, limits: Limits, as_json: bool
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.api.changes import expression_json
@@ -135,15 +146,16 @@ def _read_candidates(
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader
 
-    if not (subject == "-" or os.path.exists(subject) or _FILE_NAME.fullmatch(subject)):
-        return [({}, Candidate(expression_json(parse_expression(subject, dialect)), schema, limits))], 0
+    if not _is_file(subjects[0]):
+        expression = expression_json(parse_expression(subjects[0], dialect))
+        return [({}, Candidate(expression, schema, limits))], 0
 
     def on_bad(bad: BadLine) -> None:
         print_bad(bad)
         if as_json:
             emit_json({"file": bad.path, "line": bad.line, "error": bad.error.to_dict()})
 
-    reader, found = SubscriptionReader(subject, on_bad=on_bad, on_note=print_note, dialect=dialect), []
+    reader, found = SubscriptionReader(subjects, on_bad=on_bad, on_note=print_note, dialect=dialect), []
     for block, number, item in reader.items():
         origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
         try:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
     event_options,
@@ -37,12 +38,12 @@ NEAREST_MAX = 1_000
 
 @click.command()
 @click.argument("rule", required=False)
-@click.option("--event", "event_file", required=True, metavar="FILE",
-              help="File with the event, as for `match`; - is standard input.")  # fmt: skip
+@click.option("--event", "event_file", required=True, type=FileOrJson(),
+              help="The event, or a file with it as for `match`; - is standard input.")  # fmt: skip
 @click.option("--line", type=click.IntRange(1), help="Line or record number [default: the first event].")
 @click.option("--member", help="File within a folder or archive: its name, or the end of its path.")
 @click.option("--rules", "rule_paths", multiple=True, metavar="PATH",
-              type=click.Path(path_type=Path, exists=True),
+              type=FileOrJson(click.Path(path_type=Path, exists=True)),
               help="Look RULE up in these files, as for `match`, instead of a cluster.")  # fmt: skip
 @click.option("--nearest", "nearest_count", type=click.IntRange(1, NEAREST_MAX), metavar="N",
               help="List the N rules that missed the event by the fewest predicates.")  # fmt: skip
@@ -59,17 +60,17 @@ NEAREST_MAX = 1_000
 def explain(
     connect: Callable[[], Client],
     rule: str | None,
-    event_file: str,
+    event_file: str | InlineJson,
     line: int | None,
     member: str | None,
-    rule_paths: tuple[Path, ...],
+    rule_paths: tuple[Path | InlineJson, ...],
     nearest_count: int | None,
     full: bool,
     is_sigma: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
     dialect: str | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
     map_file: Path | None,
@@ -92,7 +93,7 @@ def explain(
     \b
     Example:
       pubsub-cluster explain high-price --event quotes.ndjson --line 7
-      pubsub-cluster explain 'price > 100 AND symbol = "ABC"' --event quotes.ndjson
+      pubsub-cluster explain 'price > 100 AND symbol = "ABC"' --event '{"price": 120}'
       pubsub-cluster explain --rules rules.zip 'Mimikatz Use' --event logs.zip --line 5241
       pubsub-cluster explain --rules rules.zip --nearest 10 --event logs.zip --line 5241
     """
@@ -151,9 +152,9 @@ def _is_expression(text: str, dialect: str | None) -> bool:
 
 @contextlib.contextmanager
 def _source(
-    rule_paths: tuple[Path, ...],
+    rule_paths: tuple[Path | InlineJson, ...],
     logsources_file: Path | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     connect: Callable[[], Client],
     is_sigma: bool,
     assumed: tuple[str, ...],
@@ -183,7 +184,7 @@ def _form(
     source: Source | None,
     renamed: dict[str, str],
     logsources_file: Path | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     is_sigma: bool,
 ) -> EventForm:
     from pubsub_cluster.cli.rules.explain_sources import sigma_form
@@ -196,7 +197,9 @@ def _form(
     return source.form(renamed, logsources_file)
 
 
-def read_event(form: EventForm, source: str, line: int | None, options: ReadOptions) -> tuple[Values, int]:
+def read_event(
+    form: EventForm, source: str | InlineJson, line: int | None, options: ReadOptions
+) -> tuple[Values, int]:
     """Return the canonical values of one event of a file, and the number of its line.
 
     Raises

@@ -15,6 +15,7 @@ import click
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, json_option, note
 from pubsub_cluster.cli.findings import FindingLog
+from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     attribute_names,
     dialect_option,
@@ -93,9 +94,9 @@ def _dotted(table: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]
 
 
 def read_rules(
-    paths: tuple[Path, ...],
+    paths: tuple[Path | InlineJson, ...],
     logsources_file: Path | None,
-    schema_file: Path | None = None,
+    schema_file: Path | InlineJson | None = None,
     assumed: Sequence[str] = (),
     pipelines: Sequence[Path] = (),
     dialect: str | None = None,
@@ -132,9 +133,9 @@ def read_rules(
 
 @click.command()
 @click.option("--rules", "rule_paths", required=True, multiple=True, metavar="PATH",
-              type=click.Path(path_type=Path, exists=True),
-              help="Sigma rules (file, folder, zip) or a subscription file; repeatable.")  # fmt: skip
-@click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
+              type=FileOrJson(click.Path(path_type=Path, exists=True)),
+              help="Subscriptions as for `load`, or Sigma rules (file, folder, zip); repeatable.")  # fmt: skip
+@click.argument("events", nargs=-1, required=True, metavar="EVENTS...", type=FileOrJson())
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
 @click.option("--with-event", is_flag=True, help="Add the event to each detection of --json or --csv.")
@@ -147,15 +148,15 @@ def read_rules(
 @click.pass_context
 def match(
     ctx: click.Context,
-    rule_paths: tuple[Path, ...],
-    events: tuple[str, ...],
+    rule_paths: tuple[Path | InlineJson, ...],
+    events: tuple[str | InlineJson, ...],
     min_level: str | None,
     as_csv: bool,
     with_event: bool,
     assumed: tuple[str, ...],
     pipelines: tuple[Path, ...],
     dialect: str | None,
-    schema_file: Path | None,
+    schema_file: Path | InlineJson | None,
     read_options: ReadOptions,
     maps: tuple[str, ...],
     map_file: Path | None,

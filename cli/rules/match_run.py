@@ -17,6 +17,7 @@ from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
+from pubsub_cluster.readers.containers import Input
 from pubsub_cluster.readers.logs.exports import advice
 from pubsub_cluster.readers.logs.origin import has_origin
 from pubsub_cluster.readers.reader import with_lines
@@ -57,7 +58,7 @@ class MatchRun:
         book: RuleBook,
         table: LogSources,
         renamed: dict[str, str],
-        events: Sequence[str],
+        events: Sequence[Input],
         options: ReadOptions,
     ) -> None:
         self.book = book

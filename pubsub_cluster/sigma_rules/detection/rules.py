@@ -9,7 +9,7 @@ import zipfile
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
 import msgspec
 
@@ -175,8 +175,10 @@ def level_rank(level: str) -> int:
     return LEVELS.index(level) if level in LEVELS else len(LEVELS)
 
 
-def is_sigma(path: Path) -> bool:
+def is_sigma(path: Path | IO[bytes]) -> bool:
     """Return whether a path is a YAML file, or a folder or zip archive with one or with nothing."""
+    if not isinstance(path, Path):
+        return False
     names = [path.name]
     if path.is_dir():
         names = [each.name for each in path.rglob("*") if each.is_file()]
@@ -190,7 +192,7 @@ def is_sigma(path: Path) -> bool:
 
 
 def read_book(
-    paths: Sequence[Path],
+    paths: Sequence[Path | IO[bytes]],
     logsources: Any = None,
     limits: Limits = DEFAULT_LIMITS,
     schema: Schema = EMPTY_SCHEMA,
@@ -202,7 +204,7 @@ def read_book(
 
     Parameters
     ----------
-    paths : sequence of Path
+    paths : sequence of Path or binary file
         All of Sigma, or all subscription files.
     logsources : LogSources, optional
         Of Sigma rules.
@@ -228,7 +230,7 @@ def read_book(
             "originals.",
         )
     if kinds == {True}:
-        return _sigma_book(paths, logsources, limits, pipelines)
+        return _sigma_book([path for path in paths if isinstance(path, Path)], logsources, limits, pipelines)
     return _subscription_book(paths, limits, schema, on_note, dialect)
 
 
@@ -253,7 +255,11 @@ def _sigma_book(
 
 
 def _subscription_book(
-    paths: Sequence[Path], limits: Limits, schema: Schema, on_note: OnNote | None, dialect: str | None
+    paths: Sequence[Path | IO[bytes]],
+    limits: Limits,
+    schema: Schema,
+    on_note: OnNote | None,
+    dialect: str | None,
 ) -> RuleBook:
     book = RuleBook([], [], [], [], False, schema)
 
