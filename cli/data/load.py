@@ -222,7 +222,7 @@ def load(
     if logsources_file is not None or sample_paths or assumed or pipelines:
         raise click.UsageError("--pipeline, --logsource, --sample and --logsources require --format sigma.")
     for path in paths:
-        if path != "-" and not Path(path).exists():
+        if isinstance(path, str) and path != "-" and not Path(path).exists():
             raise click.UsageError(f"cannot read {path}: No such file or directory")
     from pubsub_cluster.readers import SubscriptionReader
 

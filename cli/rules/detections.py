@@ -1,4 +1,4 @@
-"""Prints the detections of ``match`` as JSON lines or CSV."""
+"""Prints the results of ``match`` as JSON lines or CSV."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ if TYPE_CHECKING:
     from pubsub_cluster.sigma_rules.detection.rules import BookRule
 
 FIELDS = ("rule_id", "title", "level", "tags", "file", "line", "path", "time", "host")
+SUBSCRIPTION_FIELDS = ("owner", "metadata")
 
 
 class DetectionPrinter:
-    """Prints a line per detection, flushed after each event."""
+    """Prints a line per match, flushed after each event."""
 
-    def __init__(self, as_csv: bool, with_event: bool) -> None:
+    def __init__(self, as_csv: bool, with_event: bool, is_sigma: bool = True) -> None:
         self.with_event = with_event
-        self._fields = (*FIELDS, "event") if with_event else FIELDS
+        self._fields: tuple[str, ...] = (*FIELDS, "event") if with_event else FIELDS
+        if not is_sigma:  # last, because scripts may read the other CSV columns by position
+            self._fields += SUBSCRIPTION_FIELDS
         self._writer = csv.writer(sys.stdout, lineterminator="\n") if as_csv else None
         if self._writer is not None:
             self._writer.writerow(self._fields)
@@ -32,10 +35,11 @@ class DetectionPrinter:
     def print(
         self, rules: Iterable[BookRule], file: str, line: int, path: str, event: dict[str, Any]
     ) -> None:
-        """Print the detections of one event."""
-        shared = (file, line, path, *time_and_host(event), event)
+        """Print the matches of one event."""
+        shared = (file, line, path, *time_and_host(event), *([event] if self.with_event else []))
         for rule in rules:
-            row = (rule.id, rule.title, rule.level or None, rule.tags, *shared)[: len(self._fields)]
+            row = (rule.id, rule.title, rule.level or None, rule.tags, *shared, rule.owner, rule.metadata)
+            row = row[: len(self._fields)]
             if self._writer is None:
                 emit_json(dict(zip(self._fields, row, strict=True)))
             else:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.expression import Expression
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.sigma_rules.detection.event_form import EventForm
-    from pubsub_cluster.sigma_rules.detection.rules import RuleBook
+    from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
 
 SUGGESTIONS_MAX = 5
 OWN_DETAILS = ("owner", "valid_from", "valid_until")
@@ -144,7 +144,7 @@ class RuleSource:
         rules = [self._book.rules[position] for position in keys]
         now_us = time.time_ns() // 1_000
         return [
-            Subject(rule.id, rule.title, rule.level, _windows(*rule.window), rule.is_valid_at(now_us))
+            Subject(rule.id, rule.title, rule.level, _details(rule), rule.is_valid_at(now_us))
             for rule in rules
         ]
 
@@ -232,9 +232,7 @@ def _subject(description: dict[str, Any]) -> Subject:
     metadata = dict(description["metadata"] or {})
     title, level = metadata.pop("title", None), metadata.pop("level", None)
     window = description["valid_from"], description["valid_until"]
-    details = {"owner": description["owner"], **_windows(*window)}
-    for name, value in metadata.items():  # metadata must not override the real fields
-        details[f"metadata {name}" if name in OWN_DETAILS else name] = value
+    details = {"owner": description["owner"], **_windows(*window), **_metadata_details(metadata)}
     return Subject(
         description["id"],
         title if isinstance(title, str) and title else description["id"],
@@ -242,6 +240,16 @@ def _subject(description: dict[str, Any]) -> Subject:
         details,
         is_valid_at(window, time.time_ns() // 1_000),
     )
+
+
+def _details(rule: BookRule) -> dict[str, Any]:
+    owner = {} if rule.owner is None else {"owner": rule.owner}
+    return owner | _windows(*rule.window) | _metadata_details(rule.metadata or {})
+
+
+def _metadata_details(metadata: dict[str, Any]) -> dict[str, Any]:
+    """Rename the members that would override a subscription's own fields."""
+    return {f"metadata {name}" if name in OWN_DETAILS else name: value for name, value in metadata.items()}
 
 
 def _windows(valid_from: int | None, valid_until: int | None) -> dict[str, Any]:

@@ -1,8 +1,9 @@
-"""``match``: rules over log files, in this process, without a cluster."""
+"""``match``: rules over event files, in this process, without a cluster."""
 
 from __future__ import annotations
 
 import gc
+import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -136,9 +137,9 @@ def read_rules(
               type=FileOrJson(click.Path(path_type=Path, exists=True)),
               help="Subscriptions as for `load`, or Sigma rules (file, folder, zip); repeatable.")  # fmt: skip
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...", type=FileOrJson())
-@click.option("--min-level", type=click.Choice(LEVELS), help="Leave out rules below this level.")
-@click.option("--csv", "as_csv", is_flag=True, help="Print a line per detection as CSV.")
-@click.option("--with-event", is_flag=True, help="Add the event to each detection of --json or --csv.")
+@click.option("--min-level", type=click.Choice(LEVELS), help="Leave out Sigma rules below this level.")
+@click.option("--csv", "as_csv", is_flag=True, help="Print a line per match as CSV.")
+@click.option("--with-event", is_flag=True, help="Add the event to each match of --json or --csv.")
 @sigma_options
 @dialect_option
 @schema_option
@@ -166,14 +167,16 @@ def match(
     """Match events against a file of rules, without a cluster.
 
     EVENTS are JSON, CSV, Parquet, Arrow, EVTX, Windows XML, auditd, syslog or web server logs, archives or
-    folders of them, inline JSON, or - for standard input. Prints a table of the matching rules, for Sigma
-    the most severe first. With --json or --csv, prints each match as it is found.
+    folders of them, inline JSON, or - for standard input. Prints a table of the matching rules, for Sigma the
+    most severe first. With --json or --csv, prints each match as it is found; for subscriptions that includes
+    their owner and metadata.
 
     Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable,
     a rule is refused, a file has no event of a known log source, or no rule applies to the input.
 
     \b
     Example:
+      pubsub-cluster match --rules alerts.csv listings.csv
       pubsub-cluster match --rules sigma-rules.zip logs/*.zip
       pubsub-cluster match --rules rules/ --min-level high --json events.ndjson.gz | jq .title
       tail -F events.ndjson | pubsub-cluster match --rules rules/ --csv -
@@ -204,12 +207,11 @@ def match(
     note_unused_sources(table, (each.logsource for each in book.not_applicable))
     if not book.rules:  # otherwise an empty result would look like a clean log
         note(
-            f"Warning: there is no rule to match with: {len(book.refused):,} refused, "
-            f"{len(book.not_applicable):,} for other logs, {invalid_count:,} not valid now. "
+            f"Warning: there is no rule to match with: {_unused(book)}, {invalid_count:,} not valid now. "
             "Check --rules and --min-level."
         )
     begin = time.perf_counter()
-    run.read(DetectionPrinter(as_csv, with_event) if as_csv or as_json else None)
+    run.read(DetectionPrinter(as_csv, with_event, book.is_sigma) if as_csv or as_json else None)
     seconds = time.perf_counter() - begin
     if not as_json and not as_csv:
         _print_table(run)
@@ -224,21 +226,42 @@ def _print_refused(book: RuleBook) -> None:
     note_some("Refused", [": ".join(filter(None, each)) for each in parts])
 
 
-def _rows(totals: list[RuleTotal], names: dict[str, str]) -> Iterator[list[Any]]:
-    width = max(len(str(line)) for *_, line in totals)
-    for rule, count, path, line in totals:
+def _unused(book: RuleBook) -> str:
+    refused = f"{len(book.refused):,} refused"
+    return f"{refused}, {len(book.not_applicable):,} for other logs" if book.is_sigma else refused
+
+
+def _columns(run: MatchRun, totals: list[RuleTotal]) -> dict[str, Sequence[Any]]:
+    """Return the table's columns by heading; subscriptions have no level, but may have further details."""
+    rules, counts, paths, lines = zip(*totals, strict=True)
+    names, width = run.short_names(), len(str(max(lines)))
+    columns: dict[str, Sequence[Any]] = {
+        "events": counts,
+        "rule": [rule.title for rule in rules],
+        "first in": [names[path] for path in paths],
         # No thousands separators, so that the number can be pasted into `explain --line`.
-        yield [rule.level or None, count, rule.title, names[path], f"{line:>{width}}"]
+        "line": [f"{line:>{width}}" for line in lines],
+    }
+    if run.book.is_sigma:
+        return {"level": [rule.level or None for rule in rules], **columns}
+    details = {
+        "owner": [rule.owner for rule in rules],
+        "metadata": [
+            json.dumps(rule.metadata, ensure_ascii=False) if rule.metadata else None for rule in rules
+        ],
+    }
+    return columns | {heading: cells for heading, cells in details.items() if any(cells)}
 
 
 def _print_table(run: MatchRun) -> None:
     from pubsub_cluster.cli.output.render import table, terminal_width
 
     if totals := run.totals.sorted():
-        rows = list(_rows(totals, run.short_names()))
-        click.echo(table(["level", "events", "rule", "first in", "line"], rows, "", terminal_width()))
+        columns = _columns(run, totals)
+        click.echo(table(list(columns), list(zip(*columns.values(), strict=True)), "", terminal_width()))
     elif run.has_gaps or run.reader.bad_count:
-        click.echo("No detections, but not all of the input was checked.")
+        results = "detections" if run.book.is_sigma else "matches"
+        click.echo(f"No {results}, but not all of the input was checked.")
     else:
         click.echo("No rule matched any event.")
 
@@ -247,9 +270,10 @@ def _summary(run: MatchRun, seconds: float, invalid_count: int) -> None:
     tally, book = run.detector.tally, run.book
     held = counted(len(run.totals.sorted()), "rule")
     rate = tally.event_count / seconds if seconds > 0 else 0.0
-    detections, events = counted(run.totals.detection_count, "detection"), counted(tally.event_count, "event")
+    nouns = ("detection", "detections") if book.is_sigma else ("match", "matches")
+    results, events = counted(run.totals.detection_count, *nouns), counted(tally.event_count, "event")
     note(
-        f"{detections} of {held}; {events} in {seconds:.1f} s ({rate:,.0f} per second), "
+        f"{results} of {held}; {events} in {seconds:.1f} s ({rate:,.0f} per second), "
         f"{counted(tally.blank_count, 'blank line')}, "
         f"{run.reader.bad_count:,} bad."
     )
@@ -259,10 +283,7 @@ def _summary(run: MatchRun, seconds: float, invalid_count: int) -> None:
         (run.coverage.uncovered_count - unknown_count, "event", "of a log source without rules"),
         (run.reader.skipped_count, "file", "skipped"),
     )
-    if said := [f"{counted(count, noun)} {why}" for count, noun, why in gaps if count]:
-        note(f"{', '.join(said)}.")
+    if phrases := [f"{counted(count, noun)} {why}" for count, noun, why in gaps if count]:
+        note(f"{', '.join(phrases)}.")
     invalid = f", {invalid_count:,} not valid now" if invalid_count else ""
-    note(
-        f"{counted(len(book.rules), 'rule')} used, {len(book.refused):,} refused, "
-        f"{len(book.not_applicable):,} for other logs{invalid}."
-    )
+    note(f"{counted(len(book.rules), 'rule')} used, {_unused(book)}{invalid}.")

@@ -50,6 +50,8 @@ class BookRule(NamedTuple):
     window : (int or None, int or None)
         It is valid from the first to before the second, microseconds since the epoch; None: unbounded.
     logsource : LogSource
+    dialect, owner, metadata : optional
+        Of a subscription.
     """
 
     id: str
@@ -60,6 +62,8 @@ class BookRule(NamedTuple):
     window: tuple[int | None, int | None] = UNBOUNDED
     logsource: LogSource = LogSource()
     dialect: str | None = None
+    owner: str | None = None
+    metadata: dict[str, Any] | None = None
 
     def is_valid_at(self, now_us: int) -> bool:
         """Return whether the rule is valid at `now_us`, in microseconds since the epoch."""
@@ -290,6 +294,16 @@ def _subscription_book(
             book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue
         known.add(rule_id)
-        book.rules.append(BookRule(rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression)))
+        rule = BookRule(rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression))
+        book.rules.append(_with_details(rule, item))
         book.expressions.append(tree)
     return book
+
+
+def _with_details(rule: BookRule, item: dict[str, Any]) -> BookRule:
+    """Add the owner and metadata. Matching needs neither, so one of the wrong type is left out."""
+    owner, metadata = item.get("owner"), item.get("metadata")
+    return rule._replace(
+        owner=owner if isinstance(owner, str) else None,
+        metadata=metadata if isinstance(metadata, dict) else None,
+    )
