@@ -33,13 +33,13 @@ def path_of(source: Path | InlineJson | None) -> Path | None:
     return None if isinstance(source, InlineJson) else source
 
 
-class FileOrJson(click.ParamType):
+class FileOrJson(click.ParamType):  # type: ignore[type-arg]  # generic only in recent versions of click
     """Converts inline JSON to `InlineJson`, and any other argument with `otherwise`."""
 
     name = "file|json"
 
-    def __init__(self, otherwise: click.ParamType = click.STRING) -> None:
-        self._otherwise = otherwise
+    def __init__(self, otherwise: click.Path | None = None) -> None:
+        self._otherwise = otherwise or click.STRING
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert one argument."""

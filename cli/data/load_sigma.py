@@ -6,6 +6,7 @@ A rule refused by the importer or the cluster is reported with the reason and do
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 from collections import Counter
@@ -25,6 +26,7 @@ from pubsub_cluster.cli.rules.sigma_options import check_assumed, logsource_tabl
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
+    from pubsub_cluster.readers.containers import Input
     from pubsub_cluster.sigma_rules.logsources import LogSource
     from pubsub_cluster.sigma_rules.rules import Rule, RuleSet, Unloaded
 
@@ -73,18 +75,14 @@ def read_rules(
 
 def show_rules(
     found: RuleSet,
-    sample_paths: Sequence[str],
+    sample_paths: Sequence[Input],
     logsources_file: Path | None,
     as_json: bool,
     plain_text: bool = False,
 ) -> None:
     """Print the dry-run report: the most expensive rules first, refused rules last."""
-    from pubsub_cluster.cli.rules.expected_cost import expected_costs, sample_events
-
-    sample = sample_events(sample_paths, logsources_file, plain_text=plain_text) if sample_paths else None
-    costs = expected_costs(found.rules, sample)
+    costs, event_count = _expected_costs(found.rules, sample_paths, logsources_file, plain_text)
     priced = sorted(zip(found.rules, costs, strict=True), key=lambda each: -(each[1] or 0.0))
-    event_count = 0 if sample is None else sample.event_count
     if as_json:
         report = _report(found, [rule for rule, _ in priced], {}, 0.0)
         for entry, (_, cost) in zip(report["rules"], priced, strict=True):
@@ -107,6 +105,31 @@ def show_rules(
         "Boolean programs, to avoid expansion into too many clauses."
     )
     _note_costs(priced, event_count)
+
+
+def _expected_costs(
+    rules: Sequence[Rule], sample_paths: Sequence[Input], logsources_file: Path | None, plain_text: bool
+) -> tuple[list[float | None], int]:
+    """Return each rule's nanoseconds per event (None if a cluster would refuse it), and the sample's size."""
+    from pubsub_cluster.api.changes import expression_json
+    from pubsub_cluster.base.limits import DEFAULT_LIMITS
+    from pubsub_cluster.cli.rules.log_sample import SAMPLE_EVENTS, sample_events
+    from pubsub_cluster.language.schema import EMPTY_SCHEMA
+    from pubsub_cluster.language.subscription import compile_within_budget
+    from pubsub_cluster.preview.cost import CostEstimator
+
+    forms = {}
+    with Progress("Estimating", len(rules), "rule") as bar:
+        for rule in rules:
+            with contextlib.suppress(PubSubError):
+                expression = expression_json(rule.expression)
+                forms[rule.id] = compile_within_budget(expression, EMPTY_SCHEMA, DEFAULT_LIMITS)
+            bar.advance(1)
+    estimator = CostEstimator(list(forms.values()), DEFAULT_LIMITS, SAMPLE_EVENTS)
+    for event in sample_events(sample_paths, logsources_file, plain_text) if sample_paths else ():
+        estimator.add(event)
+    costs = dict(zip(forms, estimator.costs_ns(), strict=True))
+    return [costs.get(rule.id) for rule in rules], estimator.event_count
 
 
 def _note_costs(priced: Sequence[tuple[Rule, float | None]], event_count: int) -> None:
@@ -209,8 +232,8 @@ def _unloaded_row(state: str, each: Unloaded) -> tuple[Any, ...]:
 
 
 def _short(source: LogSource) -> str:
-    said = (source.product, source.category, source.service)
-    return " ".join(part for part in said if part is not None)
+    parts = (source.product, source.category, source.service)
+    return " ".join(part for part in parts if part is not None)
 
 
 def _report(

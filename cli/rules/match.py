@@ -135,7 +135,7 @@ def read_rules(
 @click.command()
 @click.option("--rules", "rule_paths", required=True, multiple=True, metavar="PATH",
               type=FileOrJson(click.Path(path_type=Path, exists=True)),
-              help="Subscriptions as for `load`, or Sigma rules (file, folder, zip); repeatable.")  # fmt: skip
+              help="Subscriptions or Sigma rules, as for `load`; repeatable.")  # fmt: skip
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...", type=FileOrJson())
 @click.option("--min-level", type=click.Choice(LEVELS), help="Leave out Sigma rules below this level.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print a line per match as CSV.")

@@ -1,4 +1,4 @@
-"""Estimates the cost of subscriptions with the tuner's model, on a sample of the previewed events."""
+"""Estimates the cost of subscriptions with the tuner's model, on a sample of events."""
 
 from __future__ import annotations
 
@@ -19,19 +19,26 @@ from pubsub_cluster.tuner.statistics.selectivity import SAMPLE_EVENTS_MAX, Event
 class CostEstimator:
     """Keeps a reservoir sample of the attributes that some subscriptions name."""
 
-    def __init__(self, forms: Sequence[NormalForm], limits: Limits) -> None:
-        self._forms, self._limits = forms, limits
+    def __init__(
+        self, forms: Sequence[NormalForm], limits: Limits, events_max: int = SAMPLE_EVENTS_MAX
+    ) -> None:
+        self._forms, self._limits, self._events_max = forms, limits, events_max
         predicates = [one for form in forms for one in form.predicates]
         self._names = {one.attribute for one in predicates} | {one.other for one in predicates if one.other}
         self._events: dict[int, FlatEvent] = {}
         self._seen_count = 0
         self._random = random.Random(0)
 
+    @property
+    def event_count(self) -> int:
+        """The size of the sample."""
+        return len(self._events)
+
     def add(self, event: FlatEvent) -> None:
         """Offer an event to the sample."""
         seen, names = self._seen_count, self._names
-        place = seen if seen < SAMPLE_EVENTS_MAX else self._random.randint(0, seen)
-        if place < SAMPLE_EVENTS_MAX:  # None stands for ANY ATTRIBUTE
+        place = seen if seen < self._events_max else self._random.randint(0, seen)
+        if place < self._events_max:  # None stands for ANY ATTRIBUTE
             self._events[place] = {name: event[name] for name in event if name in names or None in names}
         self._seen_count += 1
 
@@ -42,11 +49,11 @@ class CostEstimator:
         )
         for handle, form in enumerate(self._forms, start=1):
             writer.append(handle, str(handle), None, form)
-        sample = EventSample()
+        sample = EventSample(self._events_max)
         sample.add_all(
             transpose_events(list(self._events.values()), event_reader(EMPTY_SCHEMA, self._limits))
         )
         costs = subscription_costs(
             CatalogueReader.of(writer), writer.counts(), 1, sample if self._events else None
         )
-        return [round(cost, 2) for cost in costs.tolist()]
+        return list(costs.tolist())

@@ -129,7 +129,7 @@ def preview_all(
             attributes={name: profile.kind_counts(name) for name in each.names},
             warnings=(*each.findings, *profile.findings(each.tree), *([refusal] if refused_count else [])),
             clauses=len(each.form.clauses or ()),
-            cost_ns=cost_ns,
+            cost_ns=round(cost_ns, 2),
         )
         for each, cost_ns in zip(candidates, costs.costs_ns(), strict=True)
     ]

@@ -199,3 +199,12 @@ def test_a_named_log_source_takes_a_sample_of_plain_text(folder: Path) -> None:
         str(folder / "one.yml"), "--logsource", "cisco/aaa", "--dry-run", "--json", "--sample", str(log)
     )
     assert json.loads(result.stdout)["sampled_events"] == 2
+
+
+def test_dry_run_estimates_every_rule_of_a_set_with_many_clauses(tmp_path: Path) -> None:
+    detection = "sel:\n" + "".join(f"    - f{n}: x\n" for n in range(30)) + "condition: sel"
+    rules = [rule_text(detection, rule_id=f"{RULE_ID[:-3]}{n:03}") for n in range(600)]
+    (tmp_path / "many.yml").write_text("\n---\n".join(rules))
+    reported = json.loads(run(str(tmp_path), "--dry-run", "--json").stdout)["rules"]
+    assert sum(rule["clauses"] for rule in reported) >= 18_000
+    assert None not in [rule["expected_cost_ns"] for rule in reported]
