@@ -30,6 +30,11 @@ SECRET_NOTE = "Keep the secret, to verify the webhook's signatures. It cannot be
 DEAD_LETTERS_PER_PAGE = 1_000
 QUEUES_SHOWN = 200  # a table takes about a millisecond per row
 _SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
+_RECEIPTS = click.argument("receipts", nargs=-1, required=True)
+_DEAD_LETTERS = (
+    click.argument("sequences", nargs=-1, type=click.IntRange(1)),
+    click.option("--all", "takes_all", is_flag=True, help="All dead letters of the queue."),
+)
 
 
 @click.group(
@@ -48,40 +53,56 @@ def queue() -> None:
     """
 
 
-@queue.command()
-@click.argument("name")
-@click.option("--owner", "owners", multiple=True, help="Take only this owner's notifications; repeatable.")
-@click.option("--owner-prefix", metavar="TEXT", help="Take only those of owners that start with this.")
-@click.option(
-    "--include", type=click.Choice(["metadata", "expr"]), multiple=True,
-    help="Add this of the matching subscriptions; repeatable.",
+def _queue_command(*parameters: Callable[[Any], Any]) -> Callable[[Callable[..., None]], click.Command]:
+    """Declare a command that takes a queue's NAME, `parameters`, the cluster options and ``--json``."""
+
+    def declare(function: Callable[..., None]) -> click.Command:
+        for add in reversed((click.argument("name"), *parameters, cluster_options, json_option)):
+            function = add(function)
+        return queue.command()(function)
+
+    return declare
+
+
+def _print_result(result: Any, text: str, as_json: bool) -> None:
+    if as_json:
+        emit_json(result)
+    else:
+        click.echo(text)
+
+
+@_queue_command(
+    click.option("--owner", "owners", multiple=True, help="Take only this owner's notifications; repeatable."),
+    click.option("--owner-prefix", metavar="TEXT", help="Take only those of owners that start with this."),
+    click.option(
+        "--include", type=click.Choice(["metadata", "expr"]), multiple=True,
+        help="Add this field of the matching subscriptions; repeatable.",
+    ),
+    click.option(
+        "--attempts-max", type=int, metavar="N",
+        help=f"Deliveries to try [default: {ATTEMPTS_DEFAULT}; webhook: {WEBHOOK_ATTEMPTS_DEFAULT}].",
+    ),
+    click.option(
+        "--backlog-max", type=int, metavar="N",
+        help=f"Notifications at which it is full [default: {BACKLOG_DEFAULT:,}].",
+    ),
+    click.option(
+        "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
+        help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
+    ),
+    click.option("--digest", "digest_s", **_SECONDS, help="Collect each owner's notifications for this long."),
+    click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
+    click.option(
+        "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
+    ),
+    click.option("--batch-max", type=int, metavar="N", help="Post arrays of up to N, if above 1 [default: 1]."),
+    click.option(
+        "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
+        help="Send this header, or those in a file; repeatable.",
+    ),
+    click.option("--webhook-timeout", **_SECONDS, help="Time limit of a post [default: 15]."),
+    click.option("--concurrency", type=int, metavar="N", help="Posts in flight [default: 8]."),
 )  # fmt: skip
-@click.option(
-    "--attempts-max", type=int, metavar="N",
-    help=f"Deliveries to try [default: {ATTEMPTS_DEFAULT}; webhook: {WEBHOOK_ATTEMPTS_DEFAULT}].",
-)  # fmt: skip
-@click.option(
-    "--backlog-max", type=int, metavar="N",
-    help=f"Notifications at which it is full [default: {BACKLOG_DEFAULT:,}].",
-)  # fmt: skip
-@click.option(
-    "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
-    help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
-)  # fmt: skip
-@click.option("--digest", "digest_s", **_SECONDS, help="Collect each owner's notifications for this long.")
-@click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL.")
-@click.option(
-    "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
-)
-@click.option("--batch-max", type=int, metavar="N", help="Post arrays of up to N, if above 1 [default: 1].")
-@click.option(
-    "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
-    help="Send this header, or those in a file; repeatable.",
-)  # fmt: skip
-@click.option("--webhook-timeout", **_SECONDS, help="Time limit of a post [default: 15].")
-@click.option("--concurrency", type=int, metavar="N", help="Posts in flight [default: 8].")
-@cluster_options
-@json_option
 def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any) -> None:
     """Create a queue, or replace all its settings.
 
@@ -106,11 +127,8 @@ def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any)
         )
     with connect() as client:
         stored = client.queue_put(name, webhook=webhook or None, **settings)
-    if as_json:
-        emit_json(stored)
-    else:
-        click.echo(f"{'Created' if stored['created'] else 'Updated'} the queue {name}.")
-        click.echo(queue_text.settings(stored))
+    verb = "Created" if stored["created"] else "Updated"
+    _print_result(stored, f"{verb} the queue {name}.\n{queue_text.settings(stored)}", as_json)
     if stored.get("secret"):
         note(SECRET_NOTE)
 
@@ -157,10 +175,7 @@ def list_(connect: Callable[[], Client], as_json: bool) -> None:
         note("There are no queues. Create one with `pubsub-cluster queue put NAME`.")
 
 
-@queue.command()
-@click.argument("name")
-@cluster_options
-@json_option
+@_queue_command()
 def show(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     """Show a queue's settings and figures.
 
@@ -170,13 +185,10 @@ def show(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     """
     with connect() as client:
         found = client.queue_get(name)
-    emit_json(found) if as_json else click.echo(queue_text.page(found))
+    _print_result(found, queue_text.page(found), as_json)
 
 
-@queue.command()
-@click.argument("name")
-@cluster_options
-@json_option
+@_queue_command()
 def delete(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     """Delete a queue and its notifications.
 
@@ -189,26 +201,24 @@ def delete(connect: Callable[[], Client], name: str, as_json: bool) -> None:
             raise UnknownQueueError(
                 "no queue has this name", seen=name, remedy="See `pubsub-cluster queue list`."
             )
-    emit_json({"name": name, "deleted": True}) if as_json else click.echo(f"Deleted the queue {name}.")
+    _print_result({"name": name, "deleted": True}, f"Deleted the queue {name}.", as_json)
 
 
-@queue.command()
-@click.argument("name")
-@click.option(
-    "--max", "max_count", type=click.IntRange(1, RECEIVE_MAX), default=RECEIVE_DEFAULT, show_default=True,
-    metavar="N", help="Notifications to lease at a time.",
+@_queue_command(
+    click.option(
+        "--max", "max_count", type=click.IntRange(1, RECEIVE_MAX), default=RECEIVE_DEFAULT, show_default=True,
+        metavar="N", help="Notifications to lease at a time.",
+    ),
+    click.option(
+        "--wait", "wait_s", **_SECONDS, help="Wait this long for the first; with --follow, for the next."
+    ),
+    click.option(
+        "--lease", "lease_s", **_SECONDS, default=LEASE_S_DEFAULT, show_default=True,
+        help="Deliver again what is not acknowledged in this time.",
+    ),
+    click.option("--follow", is_flag=True, help="Keep receiving, until Ctrl-C or until --wait expires."),
+    click.option("--ack", "acknowledges", is_flag=True, help="Acknowledge notifications once they are written."),
 )  # fmt: skip
-@click.option(
-    "--wait", "wait_s", **_SECONDS, help="Wait this long for the first; with --follow, for the next."
-)
-@click.option(
-    "--lease", "lease_s", **_SECONDS, default=LEASE_S_DEFAULT, show_default=True,
-    help="Deliver again what is not acknowledged in this time.",
-)  # fmt: skip
-@click.option("--follow", is_flag=True, help="Keep receiving, until Ctrl-C or until --wait passes in vain.")
-@click.option("--ack", "acknowledges", is_flag=True, help="Acknowledge notifications once they are written.")
-@cluster_options
-@json_option
 def receive(
     connect: Callable[[], Client],
     name: str,
@@ -280,11 +290,7 @@ def _write(items: Sequence[QueueItem]) -> None:
     stream.flush()
 
 
-@queue.command()
-@click.argument("name")
-@click.argument("receipts", nargs=-1, required=True)
-@cluster_options
-@json_option
+@_queue_command(_RECEIPTS)
 def ack(connect: Callable[[], Client], name: str, receipts: tuple[str, ...], as_json: bool) -> None:
     """Remove notifications that have been handled.
 
@@ -300,13 +306,13 @@ def ack(connect: Callable[[], Client], name: str, receipts: tuple[str, ...], as_
     _print_settled(counts, "Acknowledged", "they are removed too, but may have been delivered again", as_json)
 
 
-@queue.command()
-@click.argument("name")
-@click.argument("receipts", nargs=-1, required=True)
-@click.option("--delay", "delay_s", **_SECONDS, default=0.0, help="Wait this long before the next attempt.")
-@click.option("--error", metavar="TEXT", help="What went wrong; a dead letter keeps it.")
-@cluster_options
-@json_option
+@_queue_command(
+    _RECEIPTS,
+    click.option(
+        "--delay", "delay_s", **_SECONDS, default=0.0, help="Wait this long before the next attempt."
+    ),
+    click.option("--error", metavar="TEXT", help="What went wrong; a dead letter keeps it."),
+)
 def nack(
     connect: Callable[[], Client],
     name: str,
@@ -353,20 +359,18 @@ def _receipts(arguments: Sequence[str]) -> Iterator[str]:
 
 
 def _print_settled(counts: dict[str, int], verb: str, if_late: str, as_json: bool) -> None:
-    emit_json(counts) if as_json else click.echo(f"{verb} {counted(counts['settled'], 'notification')}.")
+    _print_result(counts, f"{verb} {counted(counts['settled'], 'notification')}.", as_json)
     if counts["late"]:
         note(f"Receipts whose lease had ended: {counts['late']:,}; {if_late}.")
 
 
-@queue.command()
-@click.argument("name")
-@click.option("--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one.")
-@click.option(
-    "--max", "max_count", type=click.IntRange(1), metavar="N",
-    help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",
+@_queue_command(
+    click.option("--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one."),
+    click.option(
+        "--max", "max_count", type=click.IntRange(1), metavar="N",
+        help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",
+    ),
 )  # fmt: skip
-@cluster_options
-@json_option
 def dead(connect: Callable[[], Client], name: str, after: int, max_count: int | None, as_json: bool) -> None:
     """List dead letters, oldest first.
 
@@ -396,11 +400,6 @@ def dead(connect: Callable[[], Client], name: str, after: int, max_count: int | 
         note("There are no dead letters.")
 
 
-def _dead_letter_options(command: Callable[..., None]) -> Callable[..., None]:
-    command = click.option("--all", "takes_all", is_flag=True, help="All dead letters of the queue.")(command)
-    return click.argument("name")(click.argument("sequences", nargs=-1, type=click.IntRange(1))(command))
-
-
 def _selection(sequences: tuple[int, ...], takes_all: bool) -> tuple[int, ...] | None:
     if bool(sequences) == takes_all:
         raise click.UsageError("Specify either SEQUENCES, as `queue dead` lists them, or --all.")
@@ -408,15 +407,12 @@ def _selection(sequences: tuple[int, ...], takes_all: bool) -> tuple[int, ...] |
 
 
 def _print_count(verb: str, count: int, sequences: tuple[int, ...], as_json: bool) -> None:
-    emit_json({"count": count}) if as_json else click.echo(f"{verb} {counted(count, 'dead letter')}.")
+    _print_result({"count": count}, f"{verb} {counted(count, 'dead letter')}.", as_json)
     if (missing_count := len(set(sequences)) - count) > 0:
         note(f"No dead letter was found for {counted(missing_count, 'sequence')}.")
 
 
-@queue.command()
-@_dead_letter_options
-@cluster_options
-@json_option
+@_queue_command(*_DEAD_LETTERS)
 def replay(
     connect: Callable[[], Client], name: str, sequences: tuple[int, ...], takes_all: bool, as_json: bool
 ) -> None:
@@ -432,10 +428,7 @@ def replay(
         _print_count("Replayed", client.queue_replay(name, selection), sequences, as_json)
 
 
-@queue.command()
-@_dead_letter_options
-@cluster_options
-@json_option
+@_queue_command(*_DEAD_LETTERS)
 def purge(
     connect: Callable[[], Client], name: str, sequences: tuple[int, ...], takes_all: bool, as_json: bool
 ) -> None:
@@ -450,10 +443,7 @@ def purge(
         _print_count("Purged", client.queue_purge(name, selection), sequences, as_json)
 
 
-@queue.command("rotate-secret")
-@click.argument("name")
-@cluster_options
-@json_option
+@_queue_command()
 def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     """Replace a webhook's secret and print the new one.
 
@@ -465,14 +455,11 @@ def rotate_secret(connect: Callable[[], Client], name: str, as_json: bool) -> No
     """
     with connect() as client:
         secret = client.queue_rotate_secret(name)
-    emit_json({"secret": secret}) if as_json else click.echo(secret)
+    _print_result({"secret": secret}, secret, as_json)
     note(SECRET_NOTE)
 
 
-@queue.command()
-@click.argument("name")
-@cluster_options
-@json_option
+@_queue_command()
 def resume(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     """End a webhook's suspension and all retry delays.
 
@@ -483,4 +470,4 @@ def resume(connect: Callable[[], Client], name: str, as_json: bool) -> None:
     with connect() as client:
         found = client.queue_resume(name)
     waiting = counted(found["backlog"], "notification")
-    emit_json(found) if as_json else click.echo(f"Resumed the queue {name}, with {waiting}.")
+    _print_result(found, f"Resumed the queue {name}, with {waiting}.", as_json)
