@@ -55,7 +55,7 @@ SCHEMA = ("show", "add-domain", "add-attribute", "extend-type", "add-type")
 TUNE = ("import-statistics", "show", "now", "set", "freeze", "thaw", "log")
 
 
-def test_all_commands_are_there() -> None:
+def test_command_list_is_complete() -> None:
     found = {" ".join(names) for names, _ in LEAVES}
     expected = [
         "bench",
@@ -117,7 +117,7 @@ def test_unknown_command_suggests_a_known_one() -> None:
     assert "Did you mean 'subscribe'?" in result.output
 
 
-def test_error_text_says_condition_seen_limit_and_remedy() -> None:
+def test_error_text_shows_condition_value_limit_and_remedy() -> None:
     error = LimitError("too many events", seen=70_000, limit=65_536, remedy="Split the batch.")
     assert error_text(error).splitlines() == [
         "Error: too many events.",
@@ -133,7 +133,7 @@ def test_error_text_says_condition_seen_limit_and_remedy() -> None:
     [["status"], ["stop"], ["subscribe", "a = 1"], ["unsubscribe", "x"], ["listen", "me"], ["tune", "show"]],
     ids=name_of,
 )
-def test_no_running_cluster_is_said_at_once(arguments: list[str], tmp_path: Path) -> None:
+def test_absent_cluster_is_reported_immediately(arguments: list[str], tmp_path: Path) -> None:
     data = tmp_path / "nothing"
     result = CliRunner().invoke(cli, [*arguments, "--data", str(data)])
     assert result.exit_code == 1
@@ -143,7 +143,7 @@ def test_no_running_cluster_is_said_at_once(arguments: list[str], tmp_path: Path
     assert result.stdout == ""
 
 
-def test_error_as_json(tmp_path: Path) -> None:
+def test_json_option_prints_errors_as_json(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["status", "--data", str(tmp_path), "--json"])
     assert result.exit_code == 1
     body = json.loads(result.stdout)
@@ -151,7 +151,7 @@ def test_error_as_json(tmp_path: Path) -> None:
     assert "Error:" in result.stderr
 
 
-def test_socket_file_of_a_dead_cluster_counts_as_none(tmp_path: Path) -> None:
+def test_stale_socket_file_means_no_running_cluster(tmp_path: Path) -> None:
     import socket
 
     directory = tmp_path / "d"
@@ -186,7 +186,7 @@ def test_interrupt_is_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
         (["tune", "now"], "tune_now", "build"),
     ],
 )
-def test_an_interrupt_says_what_it_does_not_end(
+def test_interrupt_reports_that_the_operation_continues(
     monkeypatch: pytest.MonkeyPatch, arguments: list[str], call: str, what: str
 ) -> None:
     def interrupted(*_: object, **__: object) -> None:
@@ -195,25 +195,25 @@ def test_an_interrupt_says_what_it_does_not_end(
     monkeypatch.setattr(Client, call, interrupted)
     result = CliRunner().invoke(cli, [*arguments, "--endpoint", "ipc:///nowhere/sock"])
     assert result.exit_code == 130
-    told, stopped = result.stderr.splitlines()
-    assert told.startswith(f"If the {what} has started, it continues") and stopped == "Stopped."
+    notice, stopped = result.stderr.splitlines()
+    assert notice.startswith(f"If the {what} has started, it continues") and stopped == "Stopped."
 
 
-def test_texts_are_quoted_in_what_was_seen() -> None:
+def test_error_quotes_string_values() -> None:
     assert '  seen:    "60"' in error_text(EventError("bad", seen="60")).splitlines()
     assert "  seen:    60" in error_text(EventError("bad", seen=60)).splitlines()
     assert '  seen:    true, "x", null' in error_text(EventError("bad", seen=[True, "x", None])).splitlines()
     assert str(EventError("bad", seen="60", limit=["a", "b"])) == 'bad; seen "60"; allowed a, b'
 
 
-def test_instants_are_shown_as_people_write_them() -> None:
+def test_error_shows_timestamps_as_rfc_3339() -> None:
     error = WindowError("the window is empty", seen=[1_767_225_600_000_000, 1_500_000])
     assert "  seen:    2026-01-01T00:00:00Z, 1970-01-01T00:00:01.500000Z" in error_text(error).splitlines()
     assert "us since the epoch" in error_text(WindowError("far", seen=2**62))
 
 
 @pytest.mark.parametrize("endpoint", ["nonsense", "http://x", "tcp://host", "tcp://127.0.0.1:notaport", ""])
-def test_a_bad_endpoint_is_a_clean_error(endpoint: str) -> None:
+def test_bad_endpoint_is_a_clean_error(endpoint: str) -> None:
     result = CliRunner().invoke(cli, ["status", "--endpoint", endpoint, "--timeout", "0.2"])
     assert result.exit_code == 1
     assert "Error: invalid endpoint" in result.stderr
@@ -221,7 +221,7 @@ def test_a_bad_endpoint_is_a_clean_error(endpoint: str) -> None:
 
 
 @pytest.mark.parametrize("arguments", [["doctor", "--json"], ["--help"]])
-def test_output_that_cannot_be_written_is_an_error_and_no_traceback(arguments: list[str]) -> None:
+def test_unwritable_output_is_an_error_without_a_traceback(arguments: list[str]) -> None:
     command = [sys.executable, "-m", "pubsub_cluster.cli", *arguments]
     with open("/dev/full", "w") as full:
         done = subprocess.run(command, cwd=ROOT, stdout=full, stderr=subprocess.PIPE, text=True, timeout=60)
@@ -231,7 +231,7 @@ def test_output_that_cannot_be_written_is_an_error_and_no_traceback(arguments: l
 
 
 @pytest.mark.parametrize("arguments", [["doctor"], ["--help"], ["start", "--help"], ["--version"]])
-def test_a_reader_that_has_gone_ends_a_command_in_silence(arguments: list[str]) -> None:
+def test_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     read, write = os.pipe()
     os.close(read)
     command = [sys.executable, "-m", "pubsub_cluster.cli", *arguments]
@@ -279,7 +279,7 @@ entry.main()
     assert (done.returncode, done.stderr) == (130, "Stopped.\n")
 
 
-def test_a_background_start_that_is_interrupted_leaves_nothing(
+def test_interrupted_detached_start_terminates_its_child(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     children: list[subprocess.Popen[bytes]] = []
@@ -299,31 +299,31 @@ def test_a_background_start_that_is_interrupted_leaves_nothing(
     assert children[0].wait(timeout=60) == -signal.SIGTERM
 
 
-def test_a_restore_without_anybody_to_ask_says_how(tmp_path: Path) -> None:
+def test_restore_without_a_terminal_requires_yes(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["restore", "a.backup", "--data", str(tmp_path)], input="")
     assert result.exit_code != 0
     assert result.exit_code == 2 and "pass --yes" in result.stderr
 
 
 @pytest.mark.parametrize("arguments", [["backup", "-"], ["restore", "-", "--yes"]])
-def test_a_backup_is_no_pipe(arguments: list[str], tmp_path: Path) -> None:
+def test_backup_and_restore_refuse_a_pipe(arguments: list[str], tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, [*arguments, "--data", str(tmp_path)])
     assert result.exit_code == 2
     assert "'-' is not supported" in result.stderr and "Give a path." in result.stderr
 
 
-def test_an_error_shows_objects_and_empty_lists_as_json() -> None:
+def test_error_shows_objects_and_empty_lists_as_json() -> None:
     text = error_text(CallerError("no", seen=[], limit={"name": "size", "ordered": True}))
     assert text.splitlines()[1:] == ["  seen:    []", '  allowed: {"name": "size", "ordered": true}']
 
 
-def test_an_error_tells_all_names_that_are_allowed() -> None:
+def test_error_lists_all_allowed_names() -> None:
     names = [f"matcher-{number}" for number in range(40)]
     assert ", ".join(names) in error_text(CallerError("no", seen="x" * 5_000, limit=names))
     assert len(error_text(CallerError("no", seen="x" * 5_000))) < 300
 
 
-def test_an_error_does_not_move_the_cursor() -> None:
+def test_error_escapes_control_characters() -> None:
     error = CallerError("no 'a\x1b[2J'", seen="\x9b1A", remedy="Do\nthis\b.", picture="a\x1b = 1\n^")
     assert all(line.isprintable() for line in error_text(error, title="x\x00").split("\n"))
     assert len(error_text(error).split("\n")) == 6

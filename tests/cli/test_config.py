@@ -16,7 +16,7 @@ def write(tmp_path: Path, text: str) -> Path:
     return path
 
 
-def test_file_becomes_config(tmp_path: Path) -> None:
+def test_config_file_is_parsed(tmp_path: Path) -> None:
     path = write(
         tmp_path,
         'data_dir = "/srv/x"\nshards = 3\nreplicas = 2\npin = false\nretune_interval_s = 5\n'
@@ -49,17 +49,17 @@ def test_unknown_keys_are_refused_with_a_suggestion(
 
 
 @pytest.mark.parametrize("text", ['shards = "two"', "shards = true", "pin = 1", "limits = 3", 'limits = "x"'])
-def test_values_of_another_kind_are_refused(text: str, tmp_path: Path) -> None:
+def test_values_of_the_wrong_type_are_refused(text: str, tmp_path: Path) -> None:
     with pytest.raises(StartError):
         read_settings(write(tmp_path, text))
 
 
-def test_broken_toml_says_where(tmp_path: Path) -> None:
+def test_invalid_toml_reports_the_position(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="line 2"):
         read_settings(write(tmp_path, "shards = 2\nreplicas = =\n"))
 
 
-def test_schema_from_a_file_beside_the_configuration(tmp_path: Path) -> None:
+def test_schema_path_is_relative_to_the_config_file(tmp_path: Path) -> None:
     (tmp_path / "schema.json").write_text('{"attributes": [{"name": "a", "domain": "integer"}]}')
     config = cluster_config({"schema": "schema.json", "data_dir": str(tmp_path)}, tmp_path)
     assert config.schema.names == ("a",)
@@ -87,7 +87,7 @@ def test_workers_are_shards_times_replicas(
 
 
 @pytest.mark.parametrize("given", [(5, 2, None), (4, 2, 3), (1, 2, None), (3, None, 2)])
-def test_numbers_that_contradict_each_other(given: tuple[int | None, int | None, int | None]) -> None:
+def test_inconsistent_worker_counts_are_refused(given: tuple[int | None, int | None, int | None]) -> None:
     with pytest.raises(StartError, match="shards times replicas"):
         shards_and_replicas(*given)
 
@@ -101,7 +101,7 @@ def test_defaults_come_from_the_allowed_cpus(monkeypatch: pytest.MonkeyPatch) ->
         assert shards_and_replicas(None, None, None) == expected
 
 
-def test_a_wrong_schema_file_is_named_with_its_attribute(tmp_path: Path) -> None:
+def test_invalid_schema_error_names_file_and_attribute(tmp_path: Path) -> None:
     path = tmp_path / "schema.json"
     path.write_text('{"attributes": [{"name": "price", "domain": "int"}]}')
     with pytest.raises(StartError) as caught:

@@ -30,7 +30,7 @@ def printed(*arguments):
     return list(map(json.loads, result.stdout.splitlines()))
 
 
-def test_the_guide(monkeypatch):
+def test_guide_examples_give_the_documented_results(monkeypatch):
     monkeypatch.chdir(ROOT)
     command, output = re.search(r"\$ pubsub-cluster (.*?)\n(.*?)```", GUIDE, re.DOTALL).groups()
     result = run(*command.split())
@@ -40,7 +40,7 @@ def test_the_guide(monkeypatch):
         exec(code, {})
 
 
-def test_exported_rules_in_every_layout():
+def test_exported_rules_load_in_every_json_layout():
     rules = json.loads(RULES.read_text())["Rules"]
     rules[1]["EventBusName"] = "ops"
     for data in (
@@ -70,7 +70,7 @@ def test_exported_rules_in_every_layout():
         (None, 'dialect,expr\nsns,"{""id"": [""x""]}"\n'),
     ],
 )
-def test_files_of_filters(dialect, text):
+def test_filter_files_are_read_in_their_dialect(dialect, text):
     Path("filters").write_text(text)
     Path("events").write_text('{"id": "z"}\n{"id": "x"}\n')
     option = ["--dialect", dialect] if dialect else []
@@ -80,7 +80,7 @@ def test_files_of_filters(dialect, text):
 
 
 @pytest.mark.filterwarnings("ignore:.*read as one record")
-def test_exported_sns_subscriptions_on_messages():
+def test_exported_sns_subscriptions_match_messages():
     policy = {"FilterPolicy": '{"n": [1]}'}
     subscriptions = {"all": {}, "attribute": policy, "body": policy | {"FilterPolicyScope": "MessageBody"}}
     with open("sns.json", "w") as file:
@@ -102,14 +102,14 @@ def test_exported_sns_subscriptions_on_messages():
         )
 
 
-def test_explain():
+def test_explain_accepts_dialects():
     for subject in (["--rules", RULES, "instance-down"], ["--dialect", "sql", "detail.state LIKE 's%'"]):
         results = [printed("explain", *subject, "--event", EVENTS, "--line", line)[0] for line in (3, 4)]
         assert [each["holds"] for each in results] == [False, True]
 
 
 @pytest.mark.cluster
-def test_a_cluster_keeps_filters_as_written(tmp_path):
+def test_cluster_keeps_filters_as_written(tmp_path):
     pattern, selector, event = {"a": [None]}, "n  like 'x%'", {"a": None, "n": "xy"}
 
     async def subscribe(data_dir):

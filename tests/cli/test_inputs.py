@@ -55,7 +55,7 @@ def printed(command: str, field: str, given: Any = None) -> list[Any]:
 
 @pytest.mark.filterwarnings("ignore:.*is the header")
 @pytest.mark.parametrize("name", SUBSCRIPTIONS)
-def test_subscription_files(name: str) -> None:
+def test_every_subscription_file_format_is_read(name: str) -> None:
     Path(name).write_bytes(SUBSCRIPTIONS[name])
     assert list(read_subscriptions(name)) == [{**ITEM, "id": "17", "valid_until": 4_102_444_800_000_000}]
     assert printed(f"load --dry-run {name}", "valid") == [1]
@@ -82,13 +82,13 @@ def test_expressions_with_commas_are_not_csv_and_other_columns_are_metadata() ->
         ('{"alerts": [{"expr": "a = 1"}]}', "--records alerts"),
     ],
 )
-def test_a_dry_run_names_the_fault(text: str, message: str) -> None:
+def test_dry_run_names_the_fault(text: str, message: str) -> None:
     result = run("load --dry-run -", text)
     assert result.exit_code == 1 and message in result.stderr
 
 
 @pytest.mark.parametrize("name", EVENTS)
-def test_event_files(name: str) -> None:
+def test_every_event_file_format_is_read(name: str) -> None:
     data, number = EVENTS[name]
     Path("events").write_bytes(data)
     assert printed("match --rules rules events", "line") == [number]
@@ -113,7 +113,7 @@ def test_tables_match_like_rows(domains: dict[str, str]) -> None:
     assert [engine.publish(each).match_count for each in batches] == [1, 1]
 
 
-def test_a_bad_row_keeps_its_place_among_the_batches() -> None:
+def test_bad_row_keeps_its_place_among_the_batches() -> None:
     Path("e.csv").write_text("a,b\n1,2\n1,2,3\n4,5\n6,7\n8,9,0\n")
     batches = Batcher(10, 1000).read("e.csv", ReadOptions())
     assert [(each.lines, isinstance(each.data, bytes)) for each in batches] == [
@@ -124,7 +124,7 @@ def test_a_bad_row_keeps_its_place_among_the_batches() -> None:
     ]
 
 
-def test_schema_and_configuration_with_a_byte_order_mark() -> None:
+def test_schema_and_config_files_may_have_a_byte_order_mark() -> None:
     attributes = [{"name": "at", "domain": "timestamp"}, {"name": "zip", "domain": "string"}]
     Path("schema").write_text(json.dumps({"attributes": attributes}), "utf-8-sig")
     Path("rules").write_text("at = '2026-01-01T10:00:00Z' AND zip = '10115'")
@@ -137,14 +137,14 @@ def test_schema_and_configuration_with_a_byte_order_mark() -> None:
     assert read_settings(Path("cluster.toml")) == {"shards": 1}
 
 
-def test_members_with_the_same_name() -> None:
+def test_archive_members_with_the_same_name_are_distinguished() -> None:
     Path("hosts").write_bytes(zipped({"pc1/e.json": b'{"k": 2}', "pc2/e.json": b'{"k": 1}'}))
     explain = "explain 17 --rules rules --event hosts --member"
     assert printed(f"{explain} pc2/e.json", "holds") == [True]
     assert "hosts/pc1/e.json" in run(f"{explain} e.json").stderr
 
 
-def test_nothing_readable_is_an_error() -> None:
+def test_input_without_a_readable_file_is_an_error() -> None:
     result = run("match --rules rules -", zipped({"a\x1b.pdf": b"%PDF-"}))
     assert result.exit_code == 1 and "skipped: this is PDF" in result.stderr and "\x1b" not in result.stderr
 
@@ -153,11 +153,11 @@ def test_explain_gives_the_hint_about_a_wrapper() -> None:
     assert "--records data" in run("explain 17 --rules rules --event -", '{"data": [{"k": 1}]}').stderr
 
 
-def test_a_column_in_another_case_is_noted() -> None:
+def test_column_in_another_case_is_noted() -> None:
     assert "column 'K' is not the attribute 'k'" in run("match --rules rules -", "K,x\n1,2\n").stderr
 
 
-def test_the_example_in_the_guide(capsys: pytest.CaptureFixture[str]) -> None:
+def test_files_guide_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
     guide = (Path(__file__).parents[2] / "docs/guides/files.md").read_text()
     Path("alerts.csv").write_text("id;expr\n17;price > 100\n")
     Path("orders.csv").write_text("zip;price\n10115;120,5\n")
@@ -182,7 +182,7 @@ def test_match_warns_about_seconds_on_a_timestamp_without_a_unit() -> None:
         ("o.items.id=o.items.h", "ANY o.items (w = 1 AND h = 2 AND id = 7)"),
     ],
 )
-def test_a_mapping_keeps_array_elements_apart(mapping: str, rule: str) -> None:
+def test_mapping_keeps_array_elements_apart(mapping: str, rule: str) -> None:
     Path("rules").write_text(rule)
     events = [
         {"o": {"gone": None, "items": [{"id": 7, "w": 1, "h": h}, {"id": 8, "w": 3, "h": 6 - h}]}}
@@ -202,7 +202,7 @@ def test_structure_rules_decode_only_bad_lines_in_python(monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("text", ['q IN ("a","expr","b")', 'q MATCHES "a|expr|b"', "q\tEXISTS"])
-def test_an_expression_is_never_a_header(text: str) -> None:
+def test_expression_is_never_a_header(text: str) -> None:
     lines = [text, text.replace("expr", "c")]
     Path("rules").write_text("\n".join(lines))
     assert [item["expr"] for item in read_subscriptions("rules")] == lines
@@ -225,5 +225,5 @@ def test_load_reports_a_damaged_file_at_the_first_unread_line() -> None:
     ids=["type", "nested", "table", "no cause", "matched"],
 )
 def test_match_names_the_likely_cause_of_a_rule_without_matches(events: Any, cause: str | None) -> None:
-    said = run("match --rules rules -", events).stderr
-    assert cause in said if cause else "Warning" not in said
+    stderr = run("match --rules rules -", events).stderr
+    assert cause in stderr if cause else "Warning" not in stderr

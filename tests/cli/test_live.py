@@ -45,14 +45,14 @@ def result_of(*arguments: str, text: str = "", exit_code: int = 0) -> Any:
 
 
 def lines_of(*arguments: str, text: str = "", exit_code: int = 0) -> tuple[list[dict[str, Any]], str]:
-    """Return what a command prints as lines of JSON, and what it says; it runs in this process."""
+    """Run a command in this process; return its JSON lines and its standard error."""
     done = CliRunner().invoke(cli, list(arguments), input=text)
     assert done.exit_code == exit_code, done.stderr
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
 
 
 def check_listing(*data: str) -> None:
-    """What `list` prints can be loaded again: over what is there, or where there is nothing."""
+    """The output of `list` can be loaded again, with --replace or into an empty cluster."""
     given = [
         {"id": "t1", "owner": "eva", "expr": "x  =  1", "metadata": {"tags": ["a", "ü"], "none": None}},
         {"id": "t2", "owner": "eva", "expr": {"attr": "x", "op": ">", "value": 1.5}, "valid_from": 5},
@@ -60,22 +60,22 @@ def check_listing(*data: str) -> None:
     ]
     before, _ = lines_of("list", *data)
     lines_of("load", "-", "--json", *data, text="\n".join(map(json.dumps, given)))
-    told = CliRunner().invoke(cli, ["list", *data]).stdout
-    every = [json.loads(line) for line in told.splitlines()]
+    listing = CliRunner().invoke(cli, ["list", *data]).stdout
+    every = [json.loads(line) for line in listing.splitlines()]
     assert every == before + given, "the oldest first"
     assert lines_of("list", "--owner", "eva", *data)[0] == given[:2]
     assert lines_of("list", "t0", "t2", "--owner", "eva", "--json", *data)[0] == given[1:2]
-    found, said = lines_of("list", "t2", "no-such", "t1", *data, exit_code=1)
-    assert found == [given[1], given[0]] and "Error: no-such: no subscription has this id." in said
+    found, stderr = lines_of("list", "t2", "no-such", "t1", *data, exit_code=1)
+    assert found == [given[1], given[0]] and "Error: no-such: no subscription has this id." in stderr
     (_, error), _ = lines_of("list", "t2", "no-such", "--json", *data, exit_code=1)
     assert (error["id"], error["error"]["code"]) == ("no-such", "unknown_id")
 
-    ((again,), _) = lines_of("load", "-", "--replace", "--json", *data, text=told)
+    ((again,), _) = lines_of("load", "-", "--replace", "--json", *data, text=listing)
     assert again["replaced"] == len(every) and lines_of("list", *data)[0] == every
     lines_of("unsubscribe", *(line["id"] for line in every), "--json", *data)
     assert lines_of("list", *data)[0] == []
-    lines_of("load", "-", "--json", *data, text=told)
-    assert CliRunner().invoke(cli, ["list", *data]).stdout == told
+    lines_of("load", "-", "--json", *data, text=listing)
+    assert CliRunner().invoke(cli, ["list", *data]).stdout == listing
     lines_of("unsubscribe", *(line["id"] for line in given), "--json", *data)
 
 
@@ -85,7 +85,7 @@ def data_dir() -> Iterator[Path]:
         yield Path(folder) / "data"
 
 
-def test_a_whole_session(data_dir: Path) -> None:
+def test_commands_work_from_start_to_stop(data_dir: Path) -> None:
     data = ("--data", str(data_dir))
     started = result_of("start", "--detach", "--shards", "2", "--durability", "normal", *data)
     try:
@@ -130,7 +130,7 @@ def test_a_whole_session(data_dir: Path) -> None:
         explained = result_of("explain", "late", "--nearest", "2", *about)
         assert (explained["misses"], explained["details"]) == (1, {"owner": "ann"})
         assert [near["rule_id"] for near in explained["nearest"]] == ["late", "lax"]
-        unknown = run("explain", "nobody", *about)
+        unknown = run("explain", "no-such", *about)
         assert unknown.returncode == 1
         assert "Error: no subscription has this id." in unknown.stderr and "remedy:" in unknown.stderr
 
@@ -154,7 +154,7 @@ def test_a_whole_session(data_dir: Path) -> None:
         shown = result_of("tune", "show", *data)
         assert "generation" in shown and shown["layout"]["decisions"] == []
         assert "No decision yet" in run("tune", "log", *data).stdout
-        assert result_of("unsubscribe", "lax", "nobody", *data, exit_code=1)["removed"] == ["lax"]
+        assert result_of("unsubscribe", "lax", "no-such", *data, exit_code=1)["removed"] == ["lax"]
     finally:
         stopped = result_of("stop", *data)
     assert stopped["stopped"] is True
@@ -165,7 +165,7 @@ def test_listen_prints_notifications_and_ends_with_ctrl_c(data_dir: Path) -> Non
     data = ("--data", str(data_dir))
     result_of("start", "--detach", "--workers", "1", *data)
     try:
-        made = result_of("subscribe", "price > 10", "--id", "dear", "--owner", "ann", *data)
+        made = result_of("subscribe", "price > 10", "--id", "high", "--owner", "ann", *data)
         listener = subprocess.Popen(
             [sys.executable, "-m", "pubsub_cluster.cli", "listen", "ann", "--json", *data],
             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT,
@@ -173,9 +173,17 @@ def test_listen_prints_notifications_and_ends_with_ctrl_c(data_dir: Path) -> Non
         assert listener.stdout is not None and listener.stderr is not None
         assert "Listening for ann" in listener.stderr.readline()
         run("publish", "-", *data, text='{"price": 11}\n{"price": 9}\n')
-        told = json.loads(listener.stdout.readline())
-        assert (told["owner"], told["event_index"], told["event"]) == ("ann", 0, {"price": 11})
-        assert (told["ids"], told["handles"], told["sequence"]) == (["dear"], [made["handle"]], 0)
+        notification = json.loads(listener.stdout.readline())
+        assert (notification["owner"], notification["event_index"], notification["event"]) == (
+            "ann",
+            0,
+            {"price": 11},
+        )
+        assert (notification["ids"], notification["handles"], notification["sequence"]) == (
+            ["high"],
+            [made["handle"]],
+            0,
+        )
         listener.send_signal(signal.SIGINT)
         out, err = listener.communicate(timeout=TIMEOUT_S)
         assert listener.returncode == 130
@@ -187,7 +195,7 @@ def test_listen_prints_notifications_and_ends_with_ctrl_c(data_dir: Path) -> Non
         ) as listener:  # fmt: skip
             assert "Listening for all owners" in listener.stderr.readline()
             run("publish", "-", *data, text='{"price": 13}\n')
-            assert "[0] -> ann: dear (handle" in listener.communicate(timeout=TIMEOUT_S)[0]
+            assert "[0] -> ann: high (handle" in listener.communicate(timeout=TIMEOUT_S)[0]
         durable = ("listen", "ann", "--durable", "mailer", "--idle", "0.1", "--json", *data)
         run(*durable)
         run("publish", "-", *data, text='{"price": 12}\n')
@@ -195,7 +203,7 @@ def test_listen_prints_notifications_and_ends_with_ctrl_c(data_dir: Path) -> Non
         assert json.loads(run(*one).stdout)["event"] == {"price": 12}
         CliRunner().invoke(cli, ["publish", "-", *data], input='{"price": 13}\n')
         as_text = CliRunner().invoke(cli, [word for word in one if word != "--json"]).stdout
-        assert as_text.endswith(f'[0] -> dear (handle {made["handle"]})  {{"price":13}}\n')
+        assert as_text.endswith(f'[0] -> high (handle {made["handle"]})  {{"price":13}}\n')
         assert run(*durable).stdout == "", "it was printed, and acknowledged"
         assert result_of("forget", "ann", "mailer", *data)["forgotten"] is True
         assert result_of("forget", "ann", "mailer", *data, exit_code=1)["forgotten"] is False
@@ -221,7 +229,7 @@ def test_foreground_start_ends_with_ctrl_c(data_dir: Path) -> None:
     assert not (data_dir / "client.sock").exists()
 
 
-def test_refusal_to_start_is_the_same_in_the_background(data_dir: Path) -> None:
+def test_detached_start_reports_the_same_error(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o755)
     os.chmod(data_dir, 0o755)
     (data_dir / "file").touch()
@@ -232,7 +240,7 @@ def test_refusal_to_start_is_the_same_in_the_background(data_dir: Path) -> None:
         assert "chmod 700" in done.stderr
 
 
-def test_the_log_and_the_status_follow_a_session(data_dir: Path) -> None:
+def test_log_and_status_reflect_cluster_activity(data_dir: Path) -> None:
     data = ("--data", str(data_dir))
 
     def logged(name: str) -> list[dict[str, Any]]:

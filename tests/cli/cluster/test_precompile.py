@@ -86,7 +86,7 @@ def test_every_kernel_that_the_product_calls_is_precompiled(report: Any) -> None
 
 
 @pytest.mark.cluster
-def test_nothing_compiles_afterwards(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_kernel_compiles_after_precompile(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache / "fallback"))
     (cache / "kernels").chmod(0o555)
     before = set(cache.rglob("*.nbc"))
@@ -97,7 +97,7 @@ def test_nothing_compiles_afterwards(cache: Path, monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.cluster
-def test_a_detached_start_shows_what_its_workers_compile(cache: Path, tmp_data_dir: Path) -> None:
+def test_detached_start_shows_compilation_progress(cache: Path, tmp_data_dir: Path) -> None:
     next(cache.rglob("has_nan-*.nbc")).unlink()
     try:
         done = python(
@@ -116,12 +116,12 @@ def test_a_detached_start_shows_what_its_workers_compile(cache: Path, tmp_data_d
     assert f"{PREFIX} into {cache}" in done.stderr
 
 
-def test_an_unusable_folder_is_refused(tmp_path: Path) -> None:
+def test_unusable_folder_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     done = python(*CLI, "precompile", cache=tmp_path / "file")
     assert done.returncode != 0 and "cannot be written" in done.stderr and CACHE_VARIABLE in done.stderr
 
 
-def test_an_unknown_engine_is_refused() -> None:
+def test_unknown_engine_is_refused() -> None:
     done = python(*CLI, "precompile", "--engine", "stree")
     assert done.returncode == 2 and "s-tree" in done.stderr

@@ -49,7 +49,7 @@ def test_past_restarts_leave_a_cluster_healthy() -> None:
 
 
 @pytest.mark.parametrize(("change", "verdict", "reason"), PROBLEMS)
-def test_the_verdict_and_its_reason_come_first(change: dict[str, Any], verdict: str, reason: str) -> None:
+def test_verdict_and_its_reason_come_first(change: dict[str, Any], verdict: str, reason: str) -> None:
     first, second, *_ = summary(STATUS | change).splitlines()
     assert first.startswith(verdict.upper()) and reason in second
 
@@ -61,4 +61,4 @@ def test_many_workers_and_problems_fit_one_screen(monkeypatch: pytest.MonkeyPatc
         status |= change
         lines = summary(status).splitlines()
         assert len(lines) < 24 and max(map(len, lines)) <= 80
-        assert any("starting  " in line for line in lines), "the worker in trouble is listed"
+        assert any("starting  " in line for line in lines), "the unhealthy worker is listed"

@@ -1,4 +1,4 @@
-"""Lines of files and pipes, as commands read them: packed ones, byte order marks, what comes slowly."""
+"""Line input of commands: compressed files, byte order marks and slow pipes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MARK = b"\xef\xbb\xbf"
 PIPE_S_MAX = 30.0
 
 
-def test_load_and_publish_read_packed_files_with_a_mark(
+def test_load_and_publish_read_gzip_with_a_byte_order_mark(
     tmp_path: Path, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "x.gz"
@@ -38,7 +38,7 @@ def test_load_and_publish_read_packed_files_with_a_mark(
     assert (result.exit_code, len(result.stdout.splitlines())) == (0, 2), result.stderr
 
 
-def test_a_torn_file_counts_up_to_there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_file_is_read_up_to_the_damage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "x.gz"
     path.write_bytes(gzip.compress(b"a = 1\n" * 50_000)[:-8])
     client = RecordingClient()
@@ -53,7 +53,7 @@ def test_a_torn_file_counts_up_to_there(tmp_path: Path, monkeypatch: pytest.Monk
             next(batches)
 
 
-def test_what_comes_through_a_pipe_does_not_wait_for_a_full_batch() -> None:
+def test_piped_events_do_not_wait_for_a_full_batch() -> None:
     read, write = os.pipe()
     given_up = threading.Timer(PIPE_S_MAX, os.close, [write])
     given_up.start()
@@ -72,14 +72,14 @@ def test_what_comes_through_a_pipe_does_not_wait_for_a_full_batch() -> None:
 
 
 def poisoned(cluster: FakeCluster, message: Message) -> Frames | None:
-    """Refuse the second batch, as a cluster whose workers died of it does."""
+    """Refuse the second batch as a poison batch."""
     if message.op == Op.PUBLISH and cluster.ops().count(Op.PUBLISH) == 2:
         return error_frames(message.request, PoisonBatchError("the batch is poison"))
     return None
 
 
 @pytest.mark.parametrize("as_array", [False, True])
-def test_a_refused_batch_is_named(tmp_data_dir: Path, as_array: bool) -> None:
+def test_refused_batch_is_reported_with_its_range(tmp_data_dir: Path, as_array: bool) -> None:
     text = '[{"a": 1}, {"a": 2}, {"a": 3}]' if as_array else '\n{"a": 1}\n{"a": 2}\n\n{"a": 3}\n{"a": 4}\n'
     with FakeCluster(tmp_data_dir, script=poisoned) as cluster:
         command = ["publish", "-", "--batch", "2", "--counts", "--json", "--endpoint", cluster.endpoint]
@@ -95,15 +95,15 @@ def test_a_refused_batch_is_named(tmp_data_dir: Path, as_array: bool) -> None:
     assert f"not acknowledged: {where}; 2 events published before.\nError: the batch is" in result.stderr
 
 
-def test_ids_to_remove_come_from_a_file(tmp_data_dir: Path) -> None:
+def test_unsubscribe_reads_ids_from_a_file(tmp_data_dir: Path) -> None:
     with FakeCluster(tmp_data_dir) as cluster:
         cluster.subscriptions.update(dict.fromkeys(["a", "b c", " d", "e"], "kept"))
         command = ["unsubscribe", "--endpoint", cluster.endpoint, "--json"]
         given = MARK + "b c\r\n\n d\nnö".encode()
         result = CliRunner().invoke(cli, [*command, "a", "--file", "-"], input=given)
         assert result.exit_code == 1
-        told = json.loads(result.stdout)
-        assert (told["removed"], list(told["refused"])) == (["a", "b c", " d"], ["nö"])
+        report = json.loads(result.stdout)
+        assert (report["removed"], list(report["refused"])) == (["a", "b c", " d"], ["nö"])
         assert CliRunner().invoke(cli, command).exit_code == 2
         result = CliRunner().invoke(cli, [*command, "--file", "-"], input=gzip.compress(b"e\n")[:-8])
         assert "cannot be read" in result.stderr and "nothing was removed" in result.stderr

@@ -33,7 +33,7 @@ TAKEN_AHEAD = 3
 
 
 class RecordingClient:
-    """Answers like a client: an expression ``bad`` is refused."""
+    """A fake client that refuses the expression ``bad``."""
 
     def __init__(self) -> None:
         self.items: list[dict[str, Any]] = []
@@ -45,7 +45,7 @@ class RecordingClient:
         pass
 
     def has(self, item: dict[str, Any]) -> bool:
-        """Say whether there is a subscription with the item's id already."""
+        """Return whether the item's id exists."""
         return bool(item["expr"] == "bad")
 
     def subscribe_stream(
@@ -62,7 +62,7 @@ class RecordingClient:
         return list(self.subscribe_stream(items, retained))
 
     def subscribed(self, item: dict[str, Any]) -> Subscription | PubSubError:
-        """Take an item; return what became of it."""
+        """Record an item and return its result."""
         self.items.append(item)
         if self.has(item):
             return DuplicateIdError("this id exists", seen=item.get("id"))
@@ -82,7 +82,7 @@ def read_batches(file: Any, events_max: int, size_bytes_max: int) -> Iterator[tu
     return ((each.data, each.lines) for each in Batcher(events_max, size_bytes_max).read(file, ReadOptions()))
 
 
-def test_bad_lines_cost_only_themselves(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_skips_bad_lines_and_loads_the_rest(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
     client = RecordingClient()
     lines = [b"a = 1\n", b'{"expr"\n', b"\n", b"bad\n", b"b = 2\n", b"{]"]
@@ -105,7 +105,7 @@ def test_load_reports_lines_by_number(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "Refused 2 lines; the others are loaded." in result.stderr
 
 
-def test_load_as_json(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_json_reports_counts_and_errors(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: RecordingClient())
     result = CliRunner().invoke(cli, ["load", "-", "--json"], input="a = 1\nbad\n")
     body = json.loads(result.stdout)
@@ -129,13 +129,13 @@ def test_batches_of_an_array_keep_numbers_as_written() -> None:
         list(read_batches(io.BytesIO(b'[{"a": 1},\n'), 2, 1_000))
 
 
-def test_large_events_are_cut_by_bytes() -> None:
+def test_batches_of_large_events_are_split_by_size() -> None:
     file = io.BytesIO(b'{"a": "12345678"}\n' * 3)
     assert [lines for _, lines in read_batches(file, 100, 20)] == [[1], [2], [3]]
 
 
 @pytest.mark.parametrize("as_array", [False, True])
-def test_whatever_a_file_holds_fits_the_cluster_and_an_event_that_cannot_is_refused_alone(
+def test_batches_fit_the_limits_and_an_oversized_event_is_refused_alone(
     tmp_data_dir: Path, as_array: bool
 ) -> None:
     small, large = ['{"a": "1234"}'] * 90, json.dumps({"a": "1" * 300})
@@ -152,8 +152,8 @@ def test_whatever_a_file_holds_fits_the_cluster_and_an_event_that_cannot_is_refu
     assert records[50].get("line") == (None if as_array else 51)
 
 
-class KeepingClient(RecordingClient):
-    """Knows ids; one that exists is refused, and may be updated."""
+class StatefulClient(RecordingClient):
+    """A fake client that refuses duplicate ids and accepts updates."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -172,8 +172,8 @@ class KeepingClient(RecordingClient):
         return [Subscription(item["id"], 1, 1, False) for item in items]
 
 
-def test_replace_updates_what_exists() -> None:
-    client = KeepingClient()
+def test_replace_updates_existing_ids() -> None:
+    client = StatefulClient()
     first = [b'{"id": "x", "expr": "a = 1", "owner": "ann"}\n', b'{"id": "y", "expr": "b = 1"}\n']
     assert load_lines(client, first, []).loaded_count == 2
     again = [b'{"id": "x", "expr": "a = 2", "owner": "bob"}\n', b'{"id": "z", "expr": "c = 1"}\n']
@@ -184,9 +184,9 @@ def test_replace_updates_what_exists() -> None:
     assert client.kept["x"] == {"id": "x", "expr": "a = 2", "owner": "ann"}
 
 
-def test_a_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
-    client = KeepingClient()
+    client = StatefulClient()
     lines = [b'{"id": "%c", "expr": "a = %d"}\n' % (b"xyz"[number % 3], number) for number in range(10)]
     tally = load_lines(client, lines, [], replace=True)
     assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (10, 7, 0)
@@ -197,22 +197,20 @@ def test_a_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -
     }
 
 
-class Describing:
-    """Tells of two subscriptions at a time, and of no more."""
+class PagingClient:
+    """A fake client that describes at most two subscriptions per reply."""
 
     def describe_many(self, ids: list[str], *, expressions: bool) -> list[dict[str, Any] | PubSubError]:
         return [{"id": name} if i < 2 else LimitError("no room") for i, name in enumerate(ids)]
 
 
-def test_a_listing_asks_again_for_what_had_no_room_beside_the_others() -> None:
-    (found,) = described(cast(Client, Describing()), "abcd")
+def test_list_requests_ids_again_after_a_partial_reply() -> None:
+    (found,) = described(cast(Client, PagingClient()), "abcd")
     assert found == [(name, {"id": name}) for name in "abcd"]
 
 
-def test_a_load_that_is_broken_off_says_how_far_it_came(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    """Bad lines are told too, and an error before the first answer is told as one that loaded nothing."""
+def test_interrupted_load_reports_its_progress(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Bad lines are reported too; an error before the first reply reports that nothing was loaded."""
     monkeypatch.setattr(load_module, "RESULTS_PER_CHUNK", 2)
 
     class Dying(RecordingClient):
@@ -225,6 +223,6 @@ def test_a_load_that_is_broken_off_says_how_far_it_came(
     path.write_bytes(b"a = 1\n{]\nb = 2\nc = 3\nd = 4\n")
 
     monkeypatch.setattr("pubsub_cluster.cli.common.connect_client", lambda *_, **__: Dying())
-    told = CliRunner().invoke(cli, ["load", str(path)]).stderr
-    assert "Loaded 2 subscriptions up to line 3" in told and "Line 2" in told
-    assert "the others are loaded" not in told
+    stderr = CliRunner().invoke(cli, ["load", str(path)]).stderr
+    assert "Loaded 2 subscriptions up to line 3" in stderr and "Line 2" in stderr
+    assert "the others are loaded" not in stderr

@@ -1,4 +1,4 @@
-"""``load --format sigma``: the table of a dry run, and what is sent, with a client that records."""
+"""``load --format sigma``: the dry-run report and the requests, with a recording client."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SECOND_ID = RULE_ID[:-1] + "2"
 
 
 class SigmaClient(RecordingClient):
-    """Answers like a client that has the second rule already."""
+    """A fake client in which the second rule already exists."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -67,7 +67,7 @@ def run(*arguments: str) -> Any:
     return CliRunner().invoke(cli, ["load", "--format", "sigma", *arguments])
 
 
-def test_dry_run(folder: Path) -> None:
+def test_dry_run_lists_loaded_inapplicable_and_refused_rules(folder: Path) -> None:
     result = run(str(folder), "--dry-run")
     assert result.exit_code == 0
     lines = result.stdout.splitlines()
@@ -78,7 +78,7 @@ def test_dry_run(folder: Path) -> None:
     assert "2 high" in result.stderr and "Predicates: 4" in result.stderr
 
 
-def test_dry_run_as_json(folder: Path) -> None:
+def test_dry_run_json_reports_rules_and_refusals(folder: Path) -> None:
     body = json.loads(run(str(folder), "--dry-run", "--json").stdout)
     assert (body["loaded"], body["refused"], body["not_applicable"]) == (2, 1, 1)
     assert body["rules"][0]["id"] == RULE_ID and body["rules"][0]["clauses"] == 2
@@ -86,7 +86,7 @@ def test_dry_run_as_json(folder: Path) -> None:
     assert body["refusals"][0]["where"].endswith("four.yml") and body["others"][0]["reason"]
 
 
-def test_a_dry_run_prices_rules_by_a_sample(folder: Path, tmp_path: Path) -> None:
+def test_dry_run_estimates_costs_from_a_sample(folder: Path, tmp_path: Path) -> None:
     (folder / "two.yml").write_text(rule_text("sel:\n    b: z\ncondition: sel", rule_id=SECOND_ID))
     log = tmp_path / "log.ndjson"
     log.write_text('{"b": "z"}\n' * 50 + "not json\n\n" + '{"a": "none"}\n')
@@ -102,7 +102,7 @@ def test_a_dry_run_prices_rules_by_a_sample(folder: Path, tmp_path: Path) -> Non
     assert "no rule in" in run(str(folder), str(folder / "empty"), "--dry-run").stderr
 
 
-def test_a_users_table(folder: Path, tmp_path: Path) -> None:
+def test_logsources_file_extends_the_table(folder: Path, tmp_path: Path) -> None:
     own = tmp_path / "own.toml"
     own.write_text('[[logsource]]\nproduct = "macos"\nwhere = { os = ["linux"] }')
     body = json.loads(run(str(folder), "--dry-run", "--json", "--logsources", str(own)).stdout)
@@ -129,7 +129,7 @@ def test_rules_are_sent_with_their_ids(folder: Path, client: SigmaClient) -> Non
     assert "1 rule of product macos" in result.stderr
 
 
-def test_replace(folder: Path, client: SigmaClient) -> None:
+def test_replace_updates_existing_rules(folder: Path, client: SigmaClient) -> None:
     (folder / "four.yml").unlink()
     result = run(str(folder), "--replace", "--json")
     assert result.exit_code == 0
@@ -138,7 +138,7 @@ def test_replace(folder: Path, client: SigmaClient) -> None:
     assert [item["id"] for item in client.updated] == [SECOND_ID]
 
 
-def test_what_does_not_go_together(folder: Path) -> None:
+def test_incompatible_arguments_are_refused(folder: Path) -> None:
     one = str(folder / "one.yml")
     assert run(str(folder / "none")).exit_code == 2
     lines = CliRunner().invoke(cli, ["load", "--dry-run", one])
@@ -146,7 +146,7 @@ def test_what_does_not_go_together(folder: Path) -> None:
     assert CliRunner().invoke(cli, ["load", str(folder / "none")]).exit_code == 2
 
 
-def test_without_the_parser(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_parser_gives_installation_advice(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = builtins.__import__
 
     def without(name: str, *rest: Any) -> Any:
@@ -159,7 +159,7 @@ def test_without_the_parser(folder: Path, monkeypatch: pytest.MonkeyPatch) -> No
     assert result.exit_code == 2 and "install 'pysigma>=" in result.stderr
 
 
-def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
+def test_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
     extra = tmp_path / "more.toml"
     convert = LogLines({"eid": "EventID"}, None)
     lines = [
@@ -177,7 +177,7 @@ def test_a_log_is_published_as_match_reads_it(tmp_path: Path) -> None:
         {"EventID": 4688, **{k: v for k, v in json.loads(lines[2]).items() if k != "eid"}}
     )
     assert json.loads(sent[2])["EventID"] == "4688" and "eid" not in json.loads(sent[2])
-    assert "Image" in json.loads(sent[2]), "the package's aliases are there"
+    assert "Image" in json.loads(sent[2]), "the built-in aliases apply"
     extra.write_text("{}\n")
     wrong = CliRunner().invoke(cli, ["publish", str(extra), "--map", "a=b"])
     assert wrong.exit_code == 2 and "require --sigma" in wrong.output
@@ -193,7 +193,7 @@ def test_publishing_warns_once_about_an_unknown_log(capsys: pytest.CaptureFixtur
     assert "PowerShell export has no field names" in warning
 
 
-def test_a_named_log_source_takes_a_sample_of_plain_text(folder: Path) -> None:
+def test_named_log_source_takes_a_sample_of_plain_text(folder: Path) -> None:
     (log := folder / "log.txt").write_text("show run\nno logging on\n")
     result = run(
         str(folder / "one.yml"), "--logsource", "cisco/aaa", "--dry-run", "--json", "--sample", str(log)

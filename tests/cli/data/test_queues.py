@@ -48,7 +48,7 @@ def lines(done):
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 
-def test_a_queue_is_created_shown_and_deleted(cluster, client, queue):
+def test_queue_is_created_shown_and_deleted(cluster, client, queue):
     assert "no queues" in queue("list").stderr
     assert "Created the queue q" in queue("put", "q", "--owner", OWNER, "--digest", "60").stdout
     client.publish([{"n": 1}, {"n": 2}])
@@ -74,7 +74,7 @@ def test_received_lines_can_be_passed_to_ack(client, queue):
     assert client.queue_get("q")["backlog"] == 0
 
 
-def test_following_acknowledges_what_it_prints(client, queue):
+def test_receive_with_follow_acknowledges_printed_notifications(client, queue):
     queue("put", "q")
     client.publish([{"n": n} for n in range(5)])
     followed = queue("receive", "q", "--follow", "--ack", "--max", "2", "--wait", "0")
@@ -83,7 +83,7 @@ def test_following_acknowledges_what_it_prints(client, queue):
 
 
 @pytest.mark.parametrize("redirection", ["", ">/dev/full", ">&-"])
-def test_what_cannot_be_written_is_handed_back(cluster, client, redirection):
+def test_receive_releases_notifications_after_a_write_error(cluster, client, redirection):
     client.queue_put("q")
     client.publish([{"n": 1}])
     reader, writer = os.pipe()
@@ -115,7 +115,7 @@ def test_dead_letters_are_listed_replayed_and_purged(client, queue):
     assert [one["event"] for one in lines(queue("receive", "q"))] == [{"n": 0}]
 
 
-def test_a_webhook_shows_its_secret_once_and_header_values_never(client, queue, tmp_path):
+def test_webhook_secret_is_shown_once_and_header_values_are_hidden(client, queue, tmp_path):
     (tmp_path / "headers").write_text("X-Key: hunter2\n\n")
     hook = ("put", "q", "--owner", "nobody", "--webhook", HOOK, "--webhook-timeout", "3")
     created = queue(*hook, "--header", f"@{tmp_path / 'headers'}", "--header", "X-Team: a:b").output

@@ -1,4 +1,4 @@
-"""Alerts of the demonstration: drawn by seed, sensible, and said in English as they are meant."""
+"""The demo's alerts: reproducible, valid and correctly described in English."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_equal_seeds_give_equal_alerts(alerts: list[Alert]) -> None:
     assert draw_alerts(FLIGHTS, 2_000, seed=2) != alerts
 
 
-def test_ids_and_owners(alerts: list[Alert]) -> None:
+def test_alerts_have_ids_and_owners(alerts: list[Alert]) -> None:
     assert [alert.id for alert in alerts[:2]] == ["alert-000000", "alert-000001"]
     assert len({alert.id for alert in alerts}) == 2_000
     assert {alert.owner.split("-")[0] for alert in alerts} == {owner for _, owner, _ in KINDS}
@@ -33,18 +33,18 @@ def test_ids_and_owners(alerts: list[Alert]) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 17])
-def test_few_alerts(count: int) -> None:
+def test_small_alert_counts_are_supported(count: int) -> None:
     assert len(draw_alerts(FLIGHTS, count, seed=1)) == count
 
 
-def test_one_in_five_has_not_or_or(alerts: list[Alert]) -> None:
+def test_one_alert_in_five_uses_negation_or_disjunction(alerts: list[Alert]) -> None:
     twisted = sum("'not'" in str(alert.expr) or "'or'" in str(alert.expr) for alert in alerts)
     assert 0.15 < twisted / len(alerts) < 0.25
     assert any("'not'" in str(alert.expr) for alert in alerts)
     assert any("'or'" in str(alert.expr) for alert in alerts)
 
 
-def test_every_alert_is_a_good_subscription(alerts: list[Alert]) -> None:
+def test_every_alert_is_a_valid_subscription(alerts: list[Alert]) -> None:
     schema = FLIGHTS.schema()
     for alert in alerts:
         form = normalise(expression_from_json(alert.expr), schema)
@@ -52,7 +52,7 @@ def test_every_alert_is_a_good_subscription(alerts: list[Alert]) -> None:
         assert len(form.clauses) >= 1
 
 
-def test_sentences_say_what_is_asked(alerts: list[Alert]) -> None:
+def test_alert_descriptions_mention_their_conditions(alerts: list[Alert]) -> None:
     for alert in alerts:
         assert alert.sentence.startswith("Flights ")
         assert "None" not in alert.sentence
@@ -74,7 +74,7 @@ def atoms_of(expression: dict[str, Any]) -> list[dict[str, Any]]:
     return [atom for child in below for atom in atoms_of(child)]
 
 
-def test_a_whole_sentence() -> None:
+def test_alert_description_is_a_complete_sentence() -> None:
     found = [
         parts.either(parts.route("JFK", "LAX"), parts.route("JFK", "SFO")),
         parts.leaving_late(60),

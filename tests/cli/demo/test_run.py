@@ -1,4 +1,4 @@
-"""The demonstration's own parts: the stream, the check against the naive matcher, and the whole thing."""
+"""The demo: its event stream, its check against the naive matcher, and a full run."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ KEYS = [
 ]  # fmt: skip
 
 
-class PretendCluster:
-    """A client for which every event has one match, and a tuner that is done when it is asked."""
+class FakeDemoCluster:
+    """A fake client with one match per event, and a tuner that finishes at once."""
 
     def __init__(self, is_slow: bool = False) -> None:
         self.generation = 7
@@ -60,7 +60,7 @@ class PretendCluster:
 
 
 def streamed(
-    cluster: PretendCluster, monkeypatch: pytest.MonkeyPatch, events_per_batch: int
+    cluster: FakeDemoCluster, monkeypatch: pytest.MonkeyPatch, events_per_batch: int
 ) -> stream.StreamRecord:
     monkeypatch.setattr(stream, "EVENTS_PER_BATCH", events_per_batch)
     monkeypatch.setattr(stream, "POLL_S", 0.0)
@@ -70,7 +70,7 @@ def streamed(
 
 
 def test_stream_publishes_every_flight_once_and_asks_for_layouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = PretendCluster()
+    cluster = FakeDemoCluster()
     record = streamed(cluster, monkeypatch, 100)
     assert sum(cluster.batch_sizes) == record.event_count == len(FLIGHTS)
     assert cluster.asked_after == [0, 7, 15]
@@ -84,20 +84,20 @@ def test_stream_publishes_every_flight_once_and_asks_for_layouts(monkeypatch: py
 def test_short_streams_wait_for_their_generations(
     events_per_batch: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    record = streamed(PretendCluster(is_slow=True), monkeypatch, events_per_batch)
+    record = streamed(FakeDemoCluster(is_slow=True), monkeypatch, events_per_batch)
     assert record.generation_count == 3
     assert record.event_count == len(FLIGHTS)
 
 
-def test_a_generation_that_never_comes_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_layout_generation_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stream, "GENERATION_WAIT_S_MAX", 0.05)
-    cluster = PretendCluster()
+    cluster = FakeDemoCluster()
     monkeypatch.setattr(cluster, "tune_now", lambda: {})
     with pytest.raises(ClusterError, match="did not publish a generation"):
         streamed(cluster, monkeypatch, 1_000)
 
 
-def test_a_refused_flight_is_an_error() -> None:
+def test_refused_flight_is_an_error() -> None:
     record = stream.StreamRecord(0)
     offsets = np.zeros(2, dtype=np.int64)
     refused = Matches(1, 0, offsets, np.zeros(0, np.uint64), offsets[1:], {0: EventError("bad")}, 1, 1, None)
@@ -105,7 +105,7 @@ def test_a_refused_flight_is_an_error() -> None:
         record.add(refused, 0.0)
 
 
-def test_throughput_has_every_event_once() -> None:
+def test_throughput_counts_every_event_once() -> None:
     edges, rate = throughput(np.array([0.1, 0.5, 3.0]), np.array([2000, 2000, 1000]))
     assert edges[-1] == 3.0
     assert (rate * np.diff(edges)).sum() == pytest.approx(5000)
@@ -152,24 +152,24 @@ def test_check_accepts_the_right_answer_and_finds_each_wrong_one(
         return verdict.mismatches
 
     assert check(right) == []
-    told = right.of(looked_at)
-    missing = next(a for a in range(60) if a not in told)
+    matched = right.of(looked_at)
+    missing = next(a for a in range(60) if a not in matched)
     changes = {
-        "added": sorted([*told, missing]),
-        "unknown": [*told, -1],
-        "repeated": sorted([*told, missing, missing]),
+        "added": sorted([*matched, missing]),
+        "unknown": [*matched, -1],
+        "repeated": sorted([*matched, missing, missing]),
     }
     for kind, changed in changes.items():
         assert check(replaced(right, looked_at, changed)), kind
 
 
-def replaced(reported: verify.Reported, flight_idx: int, told: list[int]) -> verify.Reported:
-    lists = [told if i == flight_idx else reported.of(i) for i in range(len(reported.offsets) - 1)]
+def replaced(reported: verify.Reported, flight_idx: int, matched: list[int]) -> verify.Reported:
+    lists = [matched if i == flight_idx else reported.of(i) for i in range(len(reported.offsets) - 1)]
     offsets = np.concatenate(([0], np.cumsum([len(found) for found in lists])))
     return verify.Reported(offsets, np.array([a for found in lists for a in found], dtype=np.int64))
 
 
-def test_handles_become_alerts() -> None:
+def test_handles_are_mapped_to_alerts() -> None:
     record = stream.StreamRecord(0)
     handles = np.array([30, 10, 99, 20], dtype=np.uint64)
     record.add(Matches(2, 4, np.array([0, 1, 4]), handles, np.array([1, 3]), {}, 1, 1, None), 1.0)
@@ -177,7 +177,7 @@ def test_handles_become_alerts() -> None:
     assert [reported.of(0), reported.of(1)] == [[2], [0, -1, 1]]
 
 
-def test_busiest_alerts_and_routes() -> None:
+def test_busiest_alerts_and_routes_are_ranked() -> None:
     alerts = draw_alerts(FLIGHTS, 5, seed=1)
     alerts[3] = alerts[3]._replace(sentence=alerts[1].sentence)
     table = run.busiest(alerts, np.array([1, 1, 3, 3, 0, -1]))
@@ -190,7 +190,7 @@ def test_busiest_alerts_and_routes() -> None:
     assert all(alerts == flights for _, alerts, flights in routes)
 
 
-def test_missing_package_is_said_before_anything_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_package_is_reported_before_the_demo_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pubsub_cluster.pipeline.prepare.flight_tables.PACKAGE", "no_such_package_here")
     result = CliRunner().invoke(cli, ["demo", "flights", "--json"])
     assert result.exit_code == 1
@@ -198,21 +198,21 @@ def test_missing_package_is_said_before_anything_starts(monkeypatch: pytest.Monk
     assert json.loads(result.stdout)["error"]["code"] == "caller_error"
 
 
-def test_where_the_pipeline_cannot_run_the_demonstration_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    said: list[str] = []
+def test_demo_reports_why_spark_was_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
+    lines: list[str] = []
     options = run.DemoOptions(None, 10, 1, 1, Path("unused"), keep=False)
     monkeypatch.setattr(prepared, "NEEDED", ("no_such_package_here",))
-    assert run._prepare(options, run.Screen(said.append)) is None
-    assert any("without Spark: no_such_package_here is not installed" in line for line in said)
+    assert run._prepare(options, run.Screen(lines.append)) is None
+    assert any("without Spark: no_such_package_here is not installed" in line for line in lines)
     monkeypatch.setattr(prepared, "check_spark", lambda: None)
     monkeypatch.setattr(prepared.sys, "executable", "/bin/false")
-    assert run._prepare(options, run.Screen(said.append)) is None
-    assert any("without Spark: the job exited with code 1" in line for line in said)
+    assert run._prepare(options, run.Screen(lines.append)) is None
+    assert any("without Spark: the job exited with code 1" in line for line in lines)
 
 
 @pytest.mark.cluster
 @pytest.mark.long
-def test_whole_demonstration_with_a_killed_worker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_full_demo_survives_a_killed_worker(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     killed: list[int] = []
     processes: list[dict[str, Any]] = []

@@ -27,11 +27,11 @@ from pubsub_cluster.cli.output.progress import Progress
         ("Zürich 東京 🛫", "Zürich 東京 🛫"),
     ],
 )
-def test_cells(value: object, expected: str) -> None:
+def test_cell_values_are_formatted_by_type(value: object, expected: str) -> None:
     assert render.text(value) == expected
 
 
-def test_sizes() -> None:
+def test_sizes_are_formatted_with_units() -> None:
     assert [render.size(n) for n in (0, 1023, 1024, 3 << 20, 5 << 40)] == [
         "0 B",
         "1023 B",
@@ -41,7 +41,7 @@ def test_sizes() -> None:
     ]
 
 
-def test_table_sets_numbers_to_the_right() -> None:
+def test_table_right_aligns_numbers() -> None:
     assert render.table(("name", "count"), [("a", 5), ("bcdefg", 12_000)], indent="").splitlines() == [
         "name     count",
         "------  ------",
@@ -50,7 +50,7 @@ def test_table_sets_numbers_to_the_right() -> None:
     ]
 
 
-def test_status_page_shows_what_it_does_not_know() -> None:
+def test_status_page_shows_unknown_fields() -> None:
     found = {
         "pid": 12345,
         "generation": 3,
@@ -86,7 +86,7 @@ def test_wide_characters_stay_aligned_and_numbers_stay_whole(width: int) -> None
     assert lines[2].endswith("...  1,000,000,000")
 
 
-def test_progress_line_says_share_rate_and_remark() -> None:
+def test_progress_line_shows_percentage_rate_and_remark() -> None:
     bar = Progress("Loading", 200, "alerts")
     bar.advance(50, "12 matches")
     line = drawn(bar, 2.0)
@@ -98,14 +98,14 @@ def test_progress_line_says_share_rate_and_remark() -> None:
     assert "2.0 KiB" in drawn(unknown, 1.0)
 
 
-def test_a_table_fits_the_width() -> None:
+def test_table_fits_the_width() -> None:
     rows = [(12, "ann and 30 more", "a long sentence " * 8), (7, "bob", "short")]
     text = render.table(("flights", "owners", "alert"), rows, "    ", 60)
     assert max(map(len, text.splitlines())) == 60
     assert "..." in text and "short" in text and "12" in text
 
 
-def test_a_table_with_too_many_columns_becomes_blocks_of_lines() -> None:
+def test_table_with_too_many_columns_becomes_blocks_of_lines() -> None:
     headers = [f"a rather long name {n}" for n in range(4)]
     assert render.table(headers, [(1, 2, 3, 4)], width_max=120).count("\n") == 2
     text = render.table(headers, [(1, 2, 3, 4), (5, 6, 7, "long " * 20)], width_max=60)
@@ -114,13 +114,13 @@ def test_a_table_with_too_many_columns_becomes_blocks_of_lines() -> None:
     assert first.splitlines()[1] == "  a rather long name 1  2" and second.count("\n") == 3
 
 
-def test_a_narrow_terminal_is_what_it_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_narrow_terminal_width_is_respected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "60")
     assert render.terminal_width() == 60
     assert max(map(len, tune.page(TUNING).splitlines())) <= 60
 
 
-def test_a_progress_line_fits_the_width() -> None:
+def test_progress_line_fits_the_width() -> None:
     bar = Progress("Publishing", 336_776, "flights")
     bar.advance(336_776, "9,160,000 matches, generation 12")
     line = drawn(bar, 12.0, 79)
@@ -128,7 +128,7 @@ def test_a_progress_line_fits_the_width() -> None:
     assert "336,776 flights" in line
 
 
-def test_no_progress_line_in_a_pipe_nor_for_a_moment(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_is_hidden_in_a_pipe_and_for_short_tasks(capsys: pytest.CaptureFixture[str]) -> None:
     for on_terminal in (False, True):
         with Progress("Loading", 10, "B") as bar:
             bar._shown = on_terminal
@@ -136,7 +136,7 @@ def test_no_progress_line_in_a_pipe_nor_for_a_moment(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().err == ""
 
 
-def test_one_is_singular() -> None:
+def test_count_of_one_uses_the_singular() -> None:
     assert render.counted(1, "match", "matches") == "1 match"
     assert render.counted(0, "match", "matches") == "0 matches"
     assert render.counted(2_000, "line") == "2,000 lines"
@@ -151,7 +151,7 @@ TUNING = {
 }  # fmt: skip
 
 
-def test_tuning_is_shown_in_words_with_units_and_fits() -> None:
+def test_tuning_report_has_labels_and_units_and_fits_the_width() -> None:
     text = tune.page(TUNING)
     for piece in (
         "12.5 us",
@@ -170,12 +170,12 @@ def test_tuning_is_shown_in_words_with_units_and_fits() -> None:
     )
 
 
-def test_settings_have_the_names_that_are_to_be_typed() -> None:
+def test_settings_are_shown_under_their_command_line_names() -> None:
     text = tune.page({**TUNING, "settings": {"bm_max": None, "dynamic": True}})
     assert "\n    bm_max   " in text and "bm max" not in text
 
 
-def test_decisions_are_told_with_the_figures_that_led_to_them() -> None:
+def test_tuner_decisions_are_shown_with_their_figures() -> None:
     decision = {
         "generation": 4,
         "kind": "table created",

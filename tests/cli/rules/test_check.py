@@ -52,14 +52,14 @@ def test_warnings_name_the_line(files: None, command: str) -> None:
     assert result.stderr.count("Warning: rules.txt:2: city is compared with the attribute Berlin") == 1
 
 
-def test_manual() -> None:
+def test_manual_lists_and_prints_pages() -> None:
     assert "BETWEEN" in run("manual", "language").stdout
     assert "docs/guides/checking.md" in run("manual").stdout
     assert run("manual", "../README").exit_code == 1
 
 
 @pytest.mark.cluster
-def test_with_a_cluster(tmp_data_dir: Path) -> None:
+def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
     async def match_rate() -> float | None:
         async with AsyncClient(tmp_data_dir) as other:
             return (await other.preview("n < 5")).match_rate

@@ -38,7 +38,7 @@ def explained(text: str, event: dict[str, Any] = EVENT) -> Explained:
     return explain(parse_text(text), flatten_event(event))
 
 
-def test_the_tree_tells_the_truth_and_what_was_seen() -> None:
+def test_tree_shows_truth_values_and_event_values() -> None:
     found = explained('channel = "s" AND (n > 5 OR tags = "y") AND NOT (user = "me" OR EXISTS path)')
     assert tree_lines(found) == [
         "- AND  (2 of 3 hold)",
@@ -73,13 +73,13 @@ def test_misses_are_the_fewest_predicates_to_change(text: str, misses: int) -> N
     assert len(missed_predicates(found)) == misses
 
 
-def test_nothing_to_change_helps_an_empty_disjunction() -> None:
+def test_empty_disjunction_cannot_be_satisfied() -> None:
     assert not explain(Or(()), VALUES).holds
     assert missed_predicates(explain(Or(()), VALUES)) == []
     assert explain(And(()), VALUES).holds
 
 
-def test_long_lists_show_what_decides() -> None:
+def test_long_lists_show_the_deciding_branches() -> None:
     names = " OR ".join(f'path SUFFIX "{name}"' for name in "BCDEFGHIJKLMNOPQRSTUVWXYZ")
     lines = tree_lines(explained(f'{names} OR path SUFFIX "a.exe"'), shown_max=3)
     assert len(lines) == 5
@@ -89,18 +89,18 @@ def test_long_lists_show_what_decides() -> None:
     assert len(tree_lines(explained(names), shown_max=None)) == 26
 
 
-def test_long_texts_keep_their_ends() -> None:
+def test_shortened_strings_keep_both_ends() -> None:
     texts = [f'path CONTAINS "{"x" * 200}{end}"' for end in ("one", "two")]
     lines = [atom_line(explained(text)).split("   [")[0] for text in texts]
     assert [line[-4:] for line in lines] == ['one"', 'two"'] and {len(line) for line in lines} == {100}
 
 
-def test_the_nearest_come_first_and_those_that_hold_not_at_all() -> None:
+def test_nearest_sorts_by_misses_and_omits_matching_rules() -> None:
     rules = [(i, parse_text(text)) for i, text in enumerate(["n = 4 AND n = 5", "n = 3", "n = 4", "n = 5"])]
     assert [near.subscription for near in nearest(rules, VALUES, 2)] == [2, 3]
 
 
-def test_looking_ends_when_none_can_be_nearer() -> None:
+def test_nearest_stops_when_no_rule_can_be_closer() -> None:
     looked_at: list[int] = []
 
     def rules() -> Iterator[tuple[int, Any]]:
@@ -114,7 +114,7 @@ def test_looking_ends_when_none_can_be_nearer() -> None:
 
 
 @given(st.lists(strategies.expressions(), max_size=8), strategies.events(), st.integers(1, 4))
-def test_the_nearest_are_those_of_a_plain_sort(rules: list[Any], event: Any, count: int) -> None:
+def test_nearest_equals_a_full_sort(rules: list[Any], event: Any, count: int) -> None:
     values = flatten_event(event)
     misses = [(explain(rule, values).misses, i) for i, rule in enumerate(rules)]
     wanted = sorted(entry for entry in misses if entry[0])[:count]
@@ -122,7 +122,7 @@ def test_the_nearest_are_those_of_a_plain_sort(rules: list[Any], event: Any, cou
 
 
 @given(strategies.expressions(), strategies.events())
-def test_truth_is_that_of_the_naive_matcher(expression: Any, event: Any) -> None:
+def test_explanation_agrees_with_the_naive_matcher(expression: Any, event: Any) -> None:
     values = flatten_event(event)
     found = explain(expression, values)
     assert found.holds is holds(expression, values)
@@ -156,7 +156,7 @@ def call(*arguments: str | Path) -> Result:
     return CliRunner().invoke(cli, ["explain", *map(str, arguments)])
 
 
-def test_an_expression_is_explained_on_the_first_event(event_file: Path) -> None:
+def test_expression_is_explained_on_the_first_event(event_file: Path) -> None:
     result = call("n > 5", "--event", event_file)
     assert result.exit_code == 0
     assert result.stdout.splitlines() == [
@@ -166,7 +166,7 @@ def test_an_expression_is_explained_on_the_first_event(event_file: Path) -> None
     assert call('{"attr": "n", "op": "=", "value": 3}', "--event", event_file).stdout.endswith("holds\n")
 
 
-def test_a_rule_is_found_by_its_id_and_an_event_by_its_line(event_file: Path, rules: Path) -> None:
+def test_rule_is_found_by_its_id_and_an_event_by_its_line(event_file: Path, rules: Path) -> None:
     result = call("ONE", "--rules", rules, "--event", event_file, "--line", "3")
     assert result.stdout.splitlines()[:2] == ["one", "- n = 3   [n is missing]"]
     result = call("on", "--rules", rules, "--event", event_file)
@@ -176,7 +176,7 @@ def test_a_rule_is_found_by_its_id_and_an_event_by_its_line(event_file: Path, ru
         assert call("one", "--rules", rules, "--event", event_file, "--line", line).exit_code == 1
 
 
-def test_the_nearest_rules_are_listed_with_what_they_miss(event_file: Path, rules: Path) -> None:
+def test_nearest_rules_are_listed_with_their_failed_predicates(event_file: Path, rules: Path) -> None:
     result = call("--nearest", "2", "--rules", rules, "--event", event_file)
     assert result.stdout.splitlines() == [
         "  1  two",
@@ -215,7 +215,7 @@ def test_json_has_the_whole_tree(event_file: Path, rules: Path) -> None:
     }
 
 
-def test_what_holds_outside_its_window_does_not_match(event_file: Path, tmp_path: Path) -> None:
+def test_true_rule_outside_its_window_does_not_match(event_file: Path, tmp_path: Path) -> None:
     rules = tmp_path / "windows.ndjson"
     rules.write_text(
         '{"id": "past", "expr": "n = 3", "valid_until": "2020-01-01T00:00:00Z"}\n'
@@ -225,38 +225,40 @@ def test_what_holds_outside_its_window_does_not_match(event_file: Path, tmp_path
     assert shown[0] == "past  (not valid now)" and "2020-01-01T00:00:00Z" in shown[1]
     assert "holds, but does not match: it is not valid now" in shown
     assert "  1  near  (not valid now)" in shown
-    told = json.loads(call("past", "--rules", rules, "--event", event_file, "--json").stdout)
-    assert told["holds"] and not told["valid_now"]
+    explanation = json.loads(call("past", "--rules", rules, "--event", event_file, "--json").stdout)
+    assert explanation["holds"] and not explanation["valid_now"]
 
 
-def test_metadata_hide_nothing_that_the_cluster_knows() -> None:
+def test_metadata_does_not_override_subscription_fields() -> None:
     own = {"id": "m", "owner": "ops", "valid_from": None, "valid_until": 4102444800000000}
-    told = explain_sources._subject(own | {"metadata": {"owner": "evil", "valid_from": "x", "team": "t"}})
-    assert told.details == {
+    subject = explain_sources._subject(own | {"metadata": {"owner": "evil", "valid_from": "x", "team": "t"}})
+    assert subject.details == {
         "owner": "ops",
         "valid_until": "2100-01-01T00:00:00Z",
         "metadata owner": "evil",
         "metadata valid_from": "x",
         "team": "t",
     }
-    assert told.is_valid and not explain_sources._subject(own | {"metadata": None, "valid_until": 5}).is_valid
+    assert (
+        subject.is_valid and not explain_sources._subject(own | {"metadata": None, "valid_until": 5}).is_valid
+    )
 
 
-def test_what_is_missing_on_the_command_line_is_said(event_file: Path, rules: Path) -> None:
+def test_missing_arguments_are_reported(event_file: Path, rules: Path) -> None:
     assert call("--event", event_file).exit_code == 2
     assert call("one", "--rules", rules, "--data", "x", "--event", event_file).exit_code == 2
 
 
-def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
+def test_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
     result = call("n = 3", "--event", tmp_path / "none.ndjson")
     assert result.exit_code == 1
     assert f'seen:    "{tmp_path}/none.ndjson"' in result.stderr and "Check the path" in result.stderr
 
 
-def test_an_id_needs_a_running_cluster_and_a_mistyped_expression_does_not(
+def test_id_needs_a_running_cluster_and_a_mistyped_expression_does_not(
     event_file: Path, tmp_path: Path
 ) -> None:
-    for arguments in (("dear",), ("--nearest", "2"), ("n = 3",)):
+    for arguments in (("high",), ("--nearest", "2"), ("n = 3",)):
         result = call(*arguments, "--data", tmp_path, "--event", event_file)
         assert result.exit_code == 1
         assert "no cluster is running" in result.stderr and "--rules PATH" in result.stderr

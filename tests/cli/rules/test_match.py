@@ -1,4 +1,4 @@
-"""The command `match`: what it prints, what it refuses, its exit codes; the engine at work behind it."""
+"""The command `match`: output, errors and exit codes, with a real engine."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def records(result: Result) -> list[tuple[str, str, int]]:
     return [(each["rule_id"], each["file"], each["line"]) for each in found]
 
 
-def test_the_table_has_a_line_per_rule(rules: Path, events: Path) -> None:
+def test_table_has_a_line_per_rule(rules: Path, events: Path) -> None:
     result = call("--rules", rules, events)
     assert result.exit_code == 0
     lines = [line.split() for line in result.stdout.splitlines()]
@@ -81,7 +81,7 @@ def test_the_table_has_a_line_per_rule(rules: Path, events: Path) -> None:
     assert "3 rules used, 0 refused, 0 for other logs." in result.stderr
 
 
-def test_json_and_csv_have_a_line_per_detection(rules: Path, events: Path) -> None:
+def test_json_and_csv_have_a_line_per_match(rules: Path, events: Path) -> None:
     expected = [("near", 1), ("far", 1), ("near", 3), ("any", 5)]
     result = call("--rules", rules, "--json", events)
     assert records(result) == [(name, "events.json", line) for name, line in expected]
@@ -100,15 +100,15 @@ def test_json_and_csv_have_a_line_per_detection(rules: Path, events: Path) -> No
     assert [(row["rule_id"], int(row["line"])) for row in rows] == expected
 
 
-def test_events_come_through_a_pipe_and_packed(rules: Path, events: Path, tmp_path: Path) -> None:
+def test_piped_and_compressed_events_are_matched(rules: Path, events: Path, tmp_path: Path) -> None:
     piped = call("--rules", rules, "--json", "-", stdin=events.read_bytes())
-    packed = tmp_path / "events.json.gz"
-    packed.write_bytes(gzip.compress(events.read_bytes()))
+    compressed = tmp_path / "events.json.gz"
+    compressed.write_bytes(gzip.compress(events.read_bytes()))
     assert next(place[1:] for place in records(piped)) == ("<stdin>", 1)
-    assert len(records(piped)) == len(records(call("--rules", rules, "--json", packed))) == 4
+    assert len(records(piped)) == len(records(call("--rules", rules, "--json", compressed))) == 4
 
 
-def test_bad_lines_and_rules_are_reported_and_tell_in_the_exit_code(rules: Path, events: Path) -> None:
+def test_bad_lines_and_rules_are_reported_and_set_the_exit_code(rules: Path, events: Path) -> None:
     events.write_bytes(b'{"channel": "s"\n' + events.read_bytes())
     result = call("--rules", rules, "--json", events)
     assert result.exit_code == 1
@@ -134,7 +134,7 @@ def test_fields_are_mapped(rules: Path, tmp_path: Path) -> None:
     assert call("--rules", rules, "--map-file", table, "-", stdin=event).exit_code == 2
 
 
-def test_what_cannot_be_asked_together_is_refused(rules: Path, events: Path, tmp_path: Path) -> None:
+def test_incompatible_options_are_refused(rules: Path, events: Path, tmp_path: Path) -> None:
     assert call("--rules", rules, "--csv", "--json", events).exit_code == 2
     assert call("--rules", tmp_path / "absent", events).exit_code == 2
     sigma = tmp_path / "rule.yml"
@@ -144,7 +144,7 @@ def test_what_cannot_be_asked_together_is_refused(rules: Path, events: Path, tmp
     assert "cannot be matched in one run" in result.stderr
 
 
-def test_an_empty_log_and_no_rules_are_no_error(rules: Path, tmp_path: Path) -> None:
+def test_empty_input_and_no_rules_exit_with_zero(rules: Path, tmp_path: Path) -> None:
     empty = tmp_path / "empty"
     empty.write_bytes(b"")
     result = call("--rules", rules, empty)

@@ -73,7 +73,7 @@ def test_every_windows_export_gives_the_same_detections(name: str) -> None:
     assert explained.stdout.count("DemoService") >= 2
 
 
-def test_the_index_gives_the_same_detections_and_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_index_gives_the_same_detections_and_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     arguments = "--rules rules --json windows other"
     interpreted = run(arguments)
     monkeypatch.setattr("pubsub_cluster.cli.rules.match_run.SMALL_INPUT_BYTES_MAX", 0)
@@ -94,7 +94,7 @@ def test_other_logs_are_recognised(name: str, options: str) -> None:
 @pytest.mark.parametrize(
     "name", ["windows/events.xml", *(f"other/{name}" for name in OTHERS if ".log" in name)]
 )
-def test_text_logs_saved_another_way(name: str) -> None:
+def test_reencoded_text_logs_are_recognised(name: str) -> None:
     text, expected = Path(name).read_text(), found(f"--rules rules {name}")
     for data in (
         text.replace("\n", "\r\n").encode("utf-16"),
@@ -103,14 +103,14 @@ def test_text_logs_saved_another_way(name: str) -> None:
         assert found("--rules rules -", stdin=data) == expected
 
 
-def test_mixed_logs_in_one_file() -> None:
+def test_mixed_logs_in_one_file_are_recognised() -> None:
     windows, okta = Path("one.ndjson").read_text(), Path("other/okta.ndjson").read_text()
     several = json.dumps({**json.loads(windows), "EventID": [1.0, 2]})
     assert found("--rules rules -", stdin=windows + okta) == [1, 2]
     assert found("--rules rules -", stdin=f"{windows}{okta}{several}\n") == [1, 2, 3]
 
 
-def test_evtx_in_a_folder_and_compressed(tmp_path: Path) -> None:
+def test_evtx_is_read_from_folders_and_compressed_files(tmp_path: Path) -> None:
     (tmp_path / "a.evtx.gz").write_bytes(gzip.compress(Path("windows/native.evtx").read_bytes()))
     assert found(f"{WINDOWS} {tmp_path}", "title") == FIVE
 
@@ -126,7 +126,7 @@ def test_evtx_in_a_folder_and_compressed(tmp_path: Path) -> None:
         ("--rules v2/expand.yml v2/events.ndjson", "--pipeline"),
     ],
 )
-def test_an_unchecked_log_does_not_look_clean(arguments: str, message: str) -> None:
+def test_unchecked_log_does_not_look_clean(arguments: str, message: str) -> None:
     result = run(arguments)
     assert result.exit_code == 1 and message in result.stderr
     assert "No rule matched" not in result.stdout
@@ -164,7 +164,7 @@ def test_unrecognised_events_are_counted_by_file(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.usefixtures("both_decoders")
-def test_rules_and_fields(arguments: str, lines: list[int]) -> None:
+def test_sample_rules_match_the_expected_lines(arguments: str, lines: list[int]) -> None:
     assert found(f"--rules {arguments}") == lines
 
 
@@ -179,7 +179,7 @@ def test_rules_and_fields(arguments: str, lines: list[int]) -> None:
         ({"Image|fieldref|contains": "User"}, [1, 2]),
     ],
 )
-def test_time_parts_and_field_references(selection: Any, lines: list[int], tmp_path: Path) -> None:
+def test_time_modifiers_and_field_references_match(selection: Any, lines: list[int], tmp_path: Path) -> None:
     assert found(f"{rule(tmp_path, selection, product='windows')} v2/events.ndjson") == lines
 
 
@@ -197,7 +197,7 @@ def test_odd_metadata_is_a_warning() -> None:
     assert '"team-0001"' in result.stdout and '["demo"]' in result.stdout
 
 
-def test_filters_by_own_id_and_faulty_filters(tmp_path: Path) -> None:
+def test_filters_apply_by_rule_id_and_faulty_ones_are_reported(tmp_path: Path) -> None:
     text, path = Path("v2/filter.yml").read_text(), tmp_path / "filter.yml"
     arguments = f"--rules {path} v2/events.ndjson"
     own_id = text.replace("00000000-0000-4000-8000-000000000033", "Own-1")
@@ -215,7 +215,7 @@ def test_correlations_and_unknown_log_sources_are_named() -> None:
     assert "windows/proces_creation. Did you mean windows/process_creation?" in result.stderr
 
 
-def test_a_log_source_that_cannot_be_detected(tmp_path: Path) -> None:
+def test_undetectable_log_source_can_be_named(tmp_path: Path) -> None:
     log = tmp_path / "commands.txt"
     log.write_text("show version\nclear logging\n")
     arguments = f"{rule(tmp_path, ['clear logging'], product='cisco', service='aaa')} {log}"
@@ -233,7 +233,7 @@ def test_mappings_strip_prefixes_and_report_no_effect() -> None:
 
 
 @pytest.mark.usefixtures("both_decoders")
-def test_a_keyword_is_found_in_escaped_xml(tmp_path: Path) -> None:
+def test_keyword_is_found_in_escaped_xml(tmp_path: Path) -> None:
     text = Path("windows/splunk.json").read_text().replace("Available", escape("left&&right"))
     assert found(f"{rule(tmp_path, ['left&&right'], product='windows')} -", stdin=text) == [5]
 
@@ -262,7 +262,7 @@ def test_csv_is_flushed(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"requestParameters": None}, [3]),
     ],
 )
-def test_a_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: list[int]) -> None:
+def test_rule_can_test_a_whole_object(tmp_path: Path, selection: Any, lines: list[int]) -> None:
     event = json.loads(Path("other/cloudtrail-lines.ndjson").read_text().splitlines()[0])
     given = [{"rules": [{"Status": "Suspended"}]}, {"rules": [{"Status": "Enabled"}]}, None]
     log = "\n".join(json.dumps(event | {"requestParameters": each}) for each in given)
