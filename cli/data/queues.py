@@ -72,7 +72,7 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
 
 
 @_queue_command(
-    click.option("--owner", "owners", multiple=True, help="Take only this owner's notifications; repeatable."),
+    click.option("--owner", "owners", multiple=True, help="Take notifications of this owner; repeatable."),
     click.option("--owner-prefix", metavar="TEXT", help="Take only those of owners that start with this."),
     click.option(
         "--include", type=click.Choice(["metadata", "expr"]), multiple=True,
@@ -90,12 +90,12 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         "--on-full", type=click.Choice(["refuse", "drop_oldest"]),
         help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
     ),
-    click.option("--digest", "digest_s", **_SECONDS, help="Collect each owner's notifications for this long."),
+    click.option("--digest", "digest_s", **_SECONDS, help="Hold each owner's notifications this long."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
     ),
-    click.option("--batch-max", type=int, metavar="N", help="Post arrays of up to N, if above 1 [default: 1]."),
+    click.option("--batch-max", type=int, metavar="N", help="Above 1, post arrays of up to N [default: 1]."),
     click.option(
         "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
         help="Send this header, or those in a file; repeatable.",
@@ -217,7 +217,7 @@ def delete(connect: Callable[[], Client], name: str, as_json: bool) -> None:
         help="Deliver again what is not acknowledged in this time.",
     ),
     click.option("--follow", is_flag=True, help="Keep receiving, until Ctrl-C or until --wait expires."),
-    click.option("--ack", "acknowledges", is_flag=True, help="Acknowledge notifications once they are written."),
+    click.option("--ack", "acknowledges", is_flag=True, help="Acknowledge notifications once written."),
 )  # fmt: skip
 def receive(
     connect: Callable[[], Client],
@@ -365,7 +365,9 @@ def _print_settled(counts: dict[str, int], verb: str, if_late: str, as_json: boo
 
 
 @_queue_command(
-    click.option("--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one."),
+    click.option(
+        "--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one."
+    ),
     click.option(
         "--max", "max_count", type=click.IntRange(1), metavar="N",
         help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",

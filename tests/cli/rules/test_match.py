@@ -70,15 +70,15 @@ def test_table_has_a_line_per_rule(rules: Path, events: Path) -> None:
     result = call("--rules", rules, events)
     assert result.exit_code == 0
     lines = [line.split() for line in result.stdout.splitlines()]
-    assert lines[0] == ["level", "events", "rule", "first", "in", "line"]
+    assert lines[0] == ["events", "rule", "first", "in", "line"]
     assert lines[2:] == [
-        ["-", "2", "near", "events.json", "1"],
-        ["-", "1", "any", "events.json", "5"],
-        ["-", "1", "far", "events.json", "1"],
+        ["2", "near", "events.json", "1"],
+        ["1", "any", "events.json", "5"],
+        ["1", "far", "events.json", "1"],
     ]
-    assert "4 detections of 3 rules; 5 events" in result.stderr
+    assert "4 matches of 3 rules; 5 events" in result.stderr
     assert "4 blank lines, 0 bad" in result.stderr
-    assert "3 rules used, 0 refused, 0 for other logs." in result.stderr
+    assert "3 rules used, 0 refused." in result.stderr
 
 
 def test_json_and_csv_have_a_line_per_match(rules: Path, events: Path) -> None:
@@ -95,6 +95,8 @@ def test_json_and_csv_have_a_line_per_match(rules: Path, events: Path) -> None:
         "path": str(events),
         "time": "1",
         "host": None,
+        "owner": None,
+        "metadata": None,
     }
     rows = list(csv.DictReader(io.StringIO(call("--rules", rules, "--csv", events).stdout)))
     assert [(row["rule_id"], int(row["line"])) for row in rows] == expected
@@ -195,3 +197,27 @@ def test_sigma_rules_are_sorted_by_level(tmp_path: Path) -> None:
         ("T1", "critical", ["attack.execution"]),
         ("T3", "high", ["attack.execution"]),
     ]
+
+
+def test_subscriptions_are_reported_with_owner_and_metadata(tmp_path: Path) -> None:
+    alerts = tmp_path / "alerts.csv"
+    alerts.write_text("id,expr,owner,note\ncheap,price < 5,=ann,call me\n")
+    arguments = ("--rules", alerts, '{"price": 1}')
+    record = json.loads(call(*arguments, "--json").stdout)
+    assert (record["owner"], record["metadata"]) == ("=ann", {"note": "call me"})
+    header, row = csv.reader(io.StringIO(call(*arguments, "--csv", "--with-event").stdout))
+    assert header[-4:] == ["host", "event", "owner", "metadata"]
+    assert row[-3:] == ['{"price": 1}', "'=ann", '{"note": "call me"}']
+    shown = call(*arguments)
+    assert "=ann" in shown.stdout and "call me" in shown.stdout
+    assert not [word for word in ("level", "detection", "logs") if word in shown.output]
+    explained = CliRunner().invoke(
+        cli, ["explain", "cheap", "--rules", str(alerts), "--event", '{"price": 1}', "--json"]
+    )
+    assert json.loads(explained.stdout)["details"] == {"owner": "=ann", "note": "call me"}
+
+
+def test_owner_and_metadata_of_the_wrong_type_do_not_prevent_a_match() -> None:
+    result = call("--rules", '{"expr": "a = 1", "owner": [], "metadata": 3}', '{"a": 1}', "--json")
+    record = json.loads(result.stdout)
+    assert (result.exit_code, record["owner"], record["metadata"]) == (0, None, None)
