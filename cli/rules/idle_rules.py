@@ -1,4 +1,4 @@
-"""Tells why subscriptions matched nothing in a run of ``match``, if their events show a likely cause."""
+"""Explains why subscriptions matched nothing in a run of ``match``, if their events show a likely cause."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ class IdleRules:
             with suppress(EventError):  # reported while matching
                 if (event := form.flat(line)) is not None:
                     profile.add(dict(form.values(event)))
-        said = set()
+        reported = set()
         for name, tree in idle.items():
             for finding in profile.findings(tree):
                 # Beside rules that match, a rule for another kind of event is normal.
                 is_normal = matched and finding.code == "unknown_attribute" and "?" not in finding.message
-                if finding not in said and not is_normal and finding.code != "timestamp_unit":
-                    said.add(finding)
+                if finding not in reported and not is_normal and finding.code != "timestamp_unit":
+                    reported.add(finding)
                     yield f"{name} never matched. At the start of the input, {finding}"
                     break

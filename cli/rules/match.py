@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -232,7 +231,7 @@ def _unused(book: RuleBook) -> str:
 
 
 def _columns(run: MatchRun, totals: list[RuleTotal]) -> dict[str, Sequence[Any]]:
-    """Return the table's columns by heading; subscriptions have no level, but may have further details."""
+    """Return the table's columns by heading; subscriptions have no level, but may have an owner."""
     rules, counts, paths, lines = zip(*totals, strict=True)
     names, width = run.short_names(), len(str(max(lines)))
     columns: dict[str, Sequence[Any]] = {
@@ -244,13 +243,8 @@ def _columns(run: MatchRun, totals: list[RuleTotal]) -> dict[str, Sequence[Any]]
     }
     if run.book.is_sigma:
         return {"level": [rule.level or None for rule in rules], **columns}
-    details = {
-        "owner": [rule.owner for rule in rules],
-        "metadata": [
-            json.dumps(rule.metadata, ensure_ascii=False) if rule.metadata else None for rule in rules
-        ],
-    }
-    return columns | {heading: cells for heading, cells in details.items() if any(cells)}
+    owners = [rule.owner for rule in rules]
+    return {**columns, "owner": owners} if any(owners) else columns
 
 
 def _print_table(run: MatchRun) -> None:

@@ -131,7 +131,7 @@ class MatchRun:
         for line, positions in self.detector.matches_of(block):
             if positions[-1] >= unknown:
                 if unknown in positions and not file.unknown_count:
-                    # Said at once, because a pipe may never end.
+                    # Reported at once, because a pipe may never end.
                     remedy = advice(self._event(block, line)) or _UNKNOWN_ADVICE
                     _warn(f"{block.path}:{line}: the event is of no known log source. {remedy}")
                 file.unknown_count += unknown in positions

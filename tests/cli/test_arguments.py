@@ -15,6 +15,7 @@ from pubsub_cluster.cli.main import cli
 RULE = """'{"id": "high", "expr": "price > 100"}'"""
 EVENT = """'{"price": 200}'"""
 SCHEMA = '{"attributes": [{"name": "price", "domain": "string"}]}'
+ONE_CLUSTER = pytest.mark.xdist_group("cli-arguments")
 
 
 @pytest.fixture(autouse=True)
@@ -78,37 +79,46 @@ def test_metadata_that_is_no_object_is_refused(metadata):
     assert "--metadata is not a JSON object" in stderr
 
 
+@pytest.fixture(scope="module")
+def data():
+    with Cluster(shards=1, replicas=1, pin=False) as cluster:
+        yield f"--data {cluster.data_dir}"
+
+
 @pytest.mark.cluster
-@pytest.mark.xdist_group("cli-arguments")
-class TestWithCluster:
-    @pytest.fixture(scope="class")
-    def data(self):
-        with Cluster(shards=1, replicas=1, pin=False) as cluster:
-            yield f"--data {cluster.data_dir}"
+@ONE_CLUSTER
+def test_publish_takes_several_inputs_in_order_and_names_the_bad_one(data):
+    run(f"load {RULE} {data}")
+    Path("a.csv").write_text("price\n1\n300\n")
+    Path("b.ndjson").write_text('{"price": 2}\n{"price":\n')
+    published = records(f"publish a.csv {EVENT} b.ndjson {data}", exit_code=1)
+    assert [record.get("matches") for record in published] == [[], ["high"], ["high"], [], None]
+    assert [published[-1][key] for key in ("event_index", "path", "line")] == [4, "b.ndjson", 2]
 
-    def test_publish_takes_several_inputs_in_order_and_names_the_bad_one(self, data):
-        run(f"load {RULE} {data}")
-        Path("a.csv").write_text("price\n1\n300\n")
-        Path("b.ndjson").write_text('{"price": 2}\n{"price":\n')
-        published = records(f"publish a.csv {EVENT} b.ndjson {data}", exit_code=1)
-        assert [record.get("matches") for record in published] == [[], ["high"], ["high"], [], None]
-        assert [published[-1][key] for key in ("event_index", "path", "line")] == [4, "b.ndjson", 2]
 
-    def test_publish_sends_nothing_if_a_file_is_missing(self, data):
-        assert run(f"publish {EVENT} missing.csv {data}", exit_code=2).stdout == ""
+@pytest.mark.cluster
+@ONE_CLUSTER
+def test_publish_sends_nothing_if_a_file_is_missing(data):
+    assert run(f"publish {EVENT} missing.csv {data}", exit_code=2).stdout == ""
 
-    def test_metadata_is_set_kept_replaced_and_cleared(self, data):
-        for command, expected in (
-            ("""subscribe 'a = 1' --id m --metadata '{"a": 1}'""", {"a": 1}),
-            ("update m 'a = 2'", {"a": 1}),
-            ("""update m 'a = 2' --metadata '{"b": 2}'""", {"b": 2}),
-            ("update m 'a = 2' --metadata none", None),
-        ):
-            run(f"{command} {data}")
-            assert records(f"list m {data}")[0].get("metadata") == expected
 
-    def test_unsubscribe_reads_every_file(self, data):
-        for name in "xy":
-            run(f"subscribe 'a = 1' --id {name} {data}")
-            Path(name).write_text(name)
-        assert records(f"unsubscribe --file x --file y {data}")[0]["removed"] == ["x", "y"]
+@pytest.mark.cluster
+@ONE_CLUSTER
+def test_metadata_is_set_kept_replaced_and_cleared(data):
+    for command, expected in (
+        ("""subscribe 'a = 1' --id m --metadata '{"a": 1}'""", {"a": 1}),
+        ("update m 'a = 2'", {"a": 1}),
+        ("""update m 'a = 2' --metadata '{"b": 2}'""", {"b": 2}),
+        ("update m 'a = 2' --metadata none", None),
+    ):
+        run(f"{command} {data}")
+        assert records(f"list m {data}")[0].get("metadata") == expected
+
+
+@pytest.mark.cluster
+@ONE_CLUSTER
+def test_unsubscribe_reads_every_file(data):
+    for name in "xy":
+        run(f"subscribe 'a = 1' --id {name} {data}")
+        Path(name).write_text(name)
+    assert records(f"unsubscribe --file x --file y {data}")[0]["removed"] == ["x", "y"]

@@ -161,7 +161,7 @@ def test_subscriptions_that_are_not_valid_now_match_nothing(tmp_path: Path, even
                             enumerate((past, now))))  # fmt: skip
     result = call("--rules", path, events, "--json")
     assert {json.loads(line)["rule_id"] for line in result.stdout.splitlines()} == {"r1"}
-    assert "1 rule used, 0 refused, 0 for other logs, 1 not valid now." in result.stderr
+    assert "1 rule used, 0 refused, 1 not valid now." in result.stderr
 
 
 def test_sigma_rules_are_sorted_by_level(tmp_path: Path) -> None:
@@ -209,7 +209,7 @@ def test_subscriptions_are_reported_with_owner_and_metadata(tmp_path: Path) -> N
     assert header[-4:] == ["host", "event", "owner", "metadata"]
     assert row[-3:] == ['{"price": 1}', "'=ann", '{"note": "call me"}']
     shown = call(*arguments)
-    assert "=ann" in shown.stdout and "call me" in shown.stdout
+    assert shown.stdout.split()[-1] == "=ann"
     assert not [word for word in ("level", "detection", "logs") if word in shown.output]
     explained = CliRunner().invoke(
         cli, ["explain", "cheap", "--rules", str(alerts), "--event", '{"price": 1}', "--json"]
