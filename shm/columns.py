@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -21,11 +22,12 @@ order, generation, the owner's pid and start time, kind and payload size. The le
 int64, and determine all offsets (`shm/segments/column_plan.py`). Values are in native byte order.
 
 *Ordered by* names the message after which a column may be read; see the
-[memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes.
+[memory contract](architecture.md#memory-contract). Words that change in place are 8 aligned bytes. Writer,
+readers and ordering are given once for a segment, and again for each column that differs.
 
 ## Readers outside the cluster
 
-A `SharedIndex` (`pubsub_cluster/embedded/shared/`) runs the workers' engine but gets no messages. It follows
+A `SharedIndex` (`embedded/shared/`) runs the workers' engine but gets no messages. It follows
 the [`index_state`](#index_state) record, which `coordinator/index_announcer.py` rewrites before a change is
 acknowledged and before a segment that the record names is unlinked. The cluster keeps no list of readers: a
 map outlives its name, and a reader that finds a name gone reads the record again.
@@ -49,13 +51,15 @@ def render() -> str:
         frame = FRAMES[family]
         symbols = ", ".join(f"`{symbol}`" for symbol in length_symbols(family))
         cells = f"one cell of these columns for each of `{frame.cell_symbol}`, " if frame.cell_symbol else ""
+        usual = Counter(map(_access, columns)).most_common(1)[0][0]
         parts.append(
             f"\n## {family}\n\n{frame.doc} Lengths: {symbols}; "
             f"{cells}columns aligned to {frame.align_bytes} bytes.\n\n"
-            "| column | dtype | length | unit | writer | readers | ordered by | meaning |\n"
-            "|---|---|---|---|---|---|---|---|\n"
+            f"{usual}\n\n"
+            "| column | type and length | unit | meaning |\n"
+            "|---|---|---|---|\n"
         )
-        parts.extend(_line(column) for column in columns)
+        parts.extend(_line(column, usual) for column in columns)
     return "".join(parts)
 
 
@@ -72,9 +76,15 @@ def main(arguments: Sequence[str]) -> int:
     return 1
 
 
-def _line(column: Column) -> str:
-    name, dtype, length, unit, writer, readers, ordered_by, doc = column
-    return f"| `{name}` | {dtype} | {length} | {unit} | {writer} | {readers} | {ordered_by} | {doc} |\n"
+def _access(column: Column) -> str:
+    return f"Writer: {column.writer}. Readers: {column.readers}. Ordered by: {column.ordered_by}."
+
+
+def _line(column: Column, usual_access: str) -> str:
+    name, dtype, length, unit, *_, doc = column
+    if (access := _access(column)) != usual_access:
+        doc = f"{doc}. {access}" if doc else access
+    return f"| `{name}` | `{dtype}[{length}]` | {unit} | {doc} |\n"
 
 
 if __name__ == "__main__":
