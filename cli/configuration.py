@@ -192,7 +192,8 @@ SCHEMA_TEXT: Final = """
 Declaring attributes is optional: an attribute that is not declared takes values of any kind. Declared ones
 are checked, in subscriptions and in events, and only they can be timestamps, enumerations or trees. A schema
 is a table `[schema]` of the configuration, or a JSON file that `--schema FILE` or `schema = "FILE"` names
-(relative to the configuration file). In Python it is `Schema((Attribute("price", "float"), ...))`, or
+(relative to the configuration file). `--schema` also takes the JSON itself.
+In Python it is `Schema((Attribute("price", "float"), ...))`, or
 `Schema.from_json(...)`.
 
 | member | of | meaning |
@@ -203,7 +204,8 @@ is a table `[schema]` of the configuration, or a JSON file that `--schema FILE` 
 | `values` | an attribute | enumerated: the values in order; hierarchical: paths, ancestors are implied |
 | `ordered` | an attribute | enumerated only: `< <= > >=` and `BETWEEN` follow `values`. Default: false |
 | `unique` | an attribute | an event has at most one value, more are refused. Default: false |
-| `domains` | the schema | a list of `name`, `domain`, `values`, `ordered`; an attribute may name one |
+| `unit`, `zone` | an attribute | [timestamps](../guides/python-values.md#timestamps) only. Default: us, UTC |
+| `domains` | the schema | a list of declarations like these, without `unique`; an attribute may name one |
 | `types` | the schema | a list of event types, maybe empty; it makes the schema closed. Default: no types |
 | `name`, `attributes` | an [event type](../semantics.md#event-types) | its name; a list of attributes |
 | `name`, `optional`, `multiple` | an attribute of a type | the last two default to false |
