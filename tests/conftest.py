@@ -1,14 +1,13 @@
-"""What every test gets: a check that it leaves nothing behind, and a data directory for clusters.
+"""Shared fixtures and hooks: a leak check for every test, and data directories for clusters.
 
-Left behind would be a child process, a process below one, or a shared-memory segment. Other test runs may
-be at work on the same machine, so only what is provably ours counts: processes are recognised by a variable
-in their environment, segments by the process in their name. Set ``PUBSUB_CLUSTER_TESTS_ALONE=1`` where no
-other cluster runs (the CI does) to also count the segments of processes that have died. A cluster that
-several tests share (a fixture of a wider scope) may start processes and make segments in any of them.
+A leak is a descendant process or a shared-memory segment that outlives its test. Other test runs may share
+the machine, so only our own count: processes are recognised by an environment variable, segments by the pid
+in their name. Set ``PUBSUB_CLUSTER_TESTS_ALONE=1`` where no other cluster runs (CI does) to also count the
+segments of dead processes. A cluster in a fixture of wider scope may start processes and create segments
+during any test that uses it.
 
-With pytest-xdist, tests are dealt to all processes, those with clusters too: each process knows its own by a
-mark of its own. Tests that share what takes long to make stay together: a file's cluster, Spark's session,
-compiled kernels of the papers' matchers.
+Each pytest-xdist worker has its own value of the variable. Tests that share expensive state run on one
+worker: a module's cluster, the Spark session, the compiled kernels of the papers' matchers.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ ROOT = Path(__file__).parent.parent
 LONG_FOLDERS = [ROOT / "tests" / name for name in ("algorithms", "benchmarks", "faults")]
 LEAVE_S_MAX = 30.0
 CLIENT_TIMEOUT_S = 120.0
-CLUSTER_TEST_S_MAX = 400  # starts of several processes, and a keeper with the lowest priority of all
+CLUSTER_TEST_S_MAX = 400  # several process starts, and maintenance at the lowest priority
 Item = TypeVar("Item")
 _left_behind: list[str] = []  # by the whole run
 SEGMENT_DIR = Path("/dev/shm")
@@ -57,7 +56,7 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 def pytest_configure(config: pytest.Config) -> None:
     """Mark this run, and with it every process that its tests start."""
     os.environ[RUN_VARIABLE] = uuid.uuid4().hex
-    connect = Cluster.client  # where a test says nothing else it is patient: the machine may be slow, or busy
+    connect = Cluster.client  # a long default timeout, because the machine may be slow or busy
 
     @functools.wraps(connect)
     def patient(self: Cluster, **options: Any) -> Any:
@@ -65,7 +64,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
     Cluster.client = patient  # type: ignore[method-assign]
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None) and "PYTHONPYCACHEPREFIX" not in os.environ:
-        # Every process of every cluster would compile all modules again, a quarter of a second of its start.
+        # Without bytecode, each cluster process spends a quarter of a second compiling modules.
         folder = tempfile.mkdtemp(prefix="psc-bytecode-")
         os.environ["PYTHONPYCACHEPREFIX"] = folder
         config.add_cleanup(functools.partial(shutil.rmtree, folder, ignore_errors=True))
@@ -74,7 +73,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark Spark tests and long suites, and give tests with clusters a longer timeout.
 
-    With pytest-xdist the long tests come first, so that no process runs one at the end while the others idle.
+    With pytest-xdist the long tests come first, so that no worker is left running one at the end.
     """
     for item in items:
         if SPARK_FIXTURE in getattr(item, "fixturenames", ()):
@@ -83,16 +82,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.long)
         if item.get_closest_marker("cluster") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(CLUSTER_TEST_S_MAX))
-    if hasattr(config, "workerinput"):  # groups are dealt before single tests, and keep their order
+    if hasattr(config, "workerinput"):  # groups are scheduled first and keep their order
         items.sort(key=lambda item: not item.get_closest_marker("long") or _group(item.path) is not None)
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Compile the kernels where many tests need them, and spare collections of garbage what stays.
+    """Compile the kernels in advance where many tests need them, and freeze the heap.
 
-    The processes of pytest-xdist share the compiling, which each would do for itself as it goes. Where there
-    are clusters, it would fall into the time that a test gives its first answer. Modules and tests take a
-    collection half a second to look at.
+    The xdist workers share the compilation instead of repeating it, and it does not count against a cluster
+    test's first timeout. Without the freeze, each garbage collection spends half a second on modules and test
+    items.
     """
     is_one_of_several = hasattr(session.config, "workerinput")
     with_clusters = any(item.get_closest_marker("cluster") for item in session.items)
@@ -150,7 +149,7 @@ def leaves_nothing_behind(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture
 def small_heap() -> None:
-    """Leave everything that is there out of collections of garbage, for tests that ask for many of them."""
+    """Freeze the heap, for tests that run many garbage collections."""
     gc.freeze()
 
 
@@ -172,7 +171,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
         left = _wait_until_gone(_our_processes)
         _left_behind.extend(f"{pid}: {_command(pid)!r}" for pid in left)
     if worker_output is not None:
-        worker_output["left_behind"] = _left_behind  # a worker's exit status is not looked at
+        worker_output["left_behind"] = _left_behind  # xdist ignores a worker's exit status
     elif _left_behind and session.exitstatus == 0:
         print(f"\nprocesses left behind by the run: {_left_behind}")
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
@@ -180,7 +179,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any) -> None:
-    """Take over what a worker of pytest-xdist says was left behind."""
+    """Collect the leaks that an xdist worker reports."""
     _left_behind.extend(getattr(node, "workeroutput", {}).get("left_behind", []))
 
 
@@ -242,7 +241,7 @@ def _is_marked(pid: int) -> bool:
 
 
 def _line_of(pid: int) -> Iterator[int]:
-    """Yield a process and its ancestors: a cluster that was there before has processes that start others."""
+    """Yield a process and its ancestors, since a shared cluster's processes may start others."""
     while pid > 0:
         yield pid
         pid = _parent(pid)

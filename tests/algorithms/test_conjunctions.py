@@ -33,7 +33,7 @@ LT, LE, EQ, NE, GE, GT = Comparison
 
 
 class Scan:
-    """The plainest core: brute force."""
+    """A brute-force core."""
 
     def __init__(self) -> None:
         self.parts: dict[int, Conjunctions] = {}
@@ -70,7 +70,7 @@ class Scan:
 
 @given(case=cases(), data=st.data())
 def test_any_case(case: Any, data: st.DataObject) -> None:
-    """Whatever is supported has the naive matcher's answer, also on events that are no rows."""
+    """Supported expressions match like the naive matcher, also on events that do not fit a row."""
     matcher, naive = ConjunctionMatcher("scan", Scan, case.schema), Naive(case.schema)
     catalogue = [
         (handle, one) for handle, one in enumerate(case.expressions) if matcher.supports(one) is None
@@ -90,7 +90,7 @@ TRIPLES = st.lists(st.tuples(st.just(0), st.sampled_from(Comparison), INTEGERS),
 @settings(max_examples=300)
 @given(triples=TRIPLES, values=st.lists(NUMBERS, min_size=1, max_size=8))
 def test_shortest_forms(triples: list[Any], values: list[float]) -> None:
-    """They hold where all predicates hold, and have one ``=`` or at most one end on either side."""
+    """The form is equivalent to its predicates, and has one ``=`` or at most one bound per side."""
     column = np.array([*values, ABSENT])
     expected = np.ones(len(column), np.bool_)
     for _, comparison, constant in triples:
@@ -122,7 +122,7 @@ def test_examples_of_shortest_forms(triples: Any, short: Any) -> None:
 
 
 def test_columns() -> None:
-    """Dimensions by attribute and value kind; texts by number; a set is a disjunction."""
+    """One dimension per attribute and value kind; texts are numbered; a set is a disjunction."""
     expression = expression_from_json(
         {
             "and": [
@@ -144,7 +144,7 @@ def test_columns() -> None:
 
 @given(catalogue=catalogues(), values=rows(), data=st.data())
 def test_the_comparison_of_cores(catalogue: Any, values: Any, data: st.DataObject) -> None:
-    """The plainest core passes what all cores are held to; one that forgets a deletion does not."""
+    """The brute-force core passes the check; one that forgets a deletion fails it."""
     check_core(Scan, catalogue, values, data)
 
 

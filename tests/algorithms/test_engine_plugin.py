@@ -1,4 +1,4 @@
-"""A matcher of the papers in the place of the engine."""
+"""A matcher from the papers, plugged in as the cluster's engine."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ EVENTS = [{"x": 1.5, "kind": "a/b"}, {"x": 7, "kind": "d"}, {"at": "2026-01-01T0
 
 
 class Live:
-    """A registry with an engine beside it, of `shards` parts."""
+    """A registry and a plugin engine of `shards` parts."""
 
     def __init__(self, name: str, shards: int) -> None:
         config = ClusterConfig(Path("unused"), engine=name, schema=SCHEMA)
@@ -59,15 +59,15 @@ class Live:
         self.registry.apply(1)
 
     def now(self) -> tuple[CatalogueCounts, int]:
-        """What a batch that is accepted now is bound to."""
+        """Return the version and counts that a batch accepted now would see."""
         return self.registry.catalogue.counts(), self.registry.version
 
     def held(self) -> set[int]:
-        """Rows in the matchers, which are naive ones."""
+        """Return the number of rows in the naive matchers."""
         return {row for engine in self.engines for row in engine._matcher._tests}  # type: ignore[attr-defined]
 
     def match(self, moment: tuple[CatalogueCounts, int] | None = None) -> list[list[str]]:
-        """Ids that each of `EVENTS` matches, as of a moment."""
+        """Return the ids that each of `EVENTS` matches at a given version."""
         counts, version = moment or self.now()
         payload, found = payload_from_dicts(EVENTS), [list[str]() for _ in EVENTS]
         for shard, engine in enumerate(self.engines):
@@ -94,8 +94,8 @@ def test_live_changes(shards: int) -> None:
     live.change("update", {"id": "low", "expr": "x > 5"})
     live.change("unsubscribe", "none")
     assert live.match() == [["under"], ["low"], ["instant"], []]
-    assert len(live.held()) == 3 and len(live.held() & held) == 2  # removed rows are given up
-    assert live.match(moment) == before  # a batch of before, of a worker that died
+    assert len(live.held()) == 3 and len(live.held() & held) == 2  # removed rows are released
+    assert live.match(moment) == before  # an earlier batch, retried after a worker's death
     assert live.match() == [["under"], ["low"], ["instant"], []]
 
 
@@ -152,7 +152,7 @@ def test_a_normal_form_as_an_expression_says_the_same(
 ) -> None:
     form = normalise(expression, Schema(), DEFAULT_LIMITS)
     again = normalise(expression_of(form), Schema(), DEFAULT_LIMITS)
-    assert set(again.predicates) == set(form.predicates)  # they may stand in another order
+    assert set(again.predicates) == set(form.predicates)  # the order may differ
     for event in events:
         values = flatten_event(event)
         assert form_holds(again, values) == form_holds(form, values)

@@ -1,4 +1,4 @@
-"""H-Tree, Tama and Simple: kernels and what the paper words, cores beside a scan, the paper's examples."""
+"""H-Tree, Tama and Simple: kernels against the paper's definitions, cores against a scan, examples."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def make_core(kind: str, plan: Plan) -> RangeCore:
 def test_cores_find_what_a_scan_finds(
     kind: str, rows: list[Any], events: list[Any], plan: Plan, data: st.DataObject
 ) -> None:
-    """Built with some rows, with others inserted, some deleted, and some inserted again."""
+    """Build with some rows, insert others, delete some and insert some again."""
     core, values = make_core(kind, plan), np.array(events)
     built = data.draw(st.integers(0, len(rows)), "built")
     order = core.build(columns(rows[:built]))
@@ -132,12 +132,12 @@ def test_cores_find_what_a_scan_finds(
     inside=st.floats(0, 1),
 )
 def test_cells(low: float, high: float, cells: int, value: float, inside: float) -> None:
-    """HTREE-03: a range's cells hold it wholly; a value is looked for in all its cells."""
+    """HTREE-03: a range's cells cover it; a value is looked up in all its cells."""
     low, high = min(low, high), max(low, high)
     first, last = placed(low, high, cells)
     assert first <= low * cells and high * cells <= last + 2
     pieces = max(1, math.ceil((high - low) * cells))
-    assert last - first + 1 <= pieces + 2  # mended by one cell on either side
+    assert last - first + 1 <= pieces + 2  # widened by one cell on each side
     at = low + inside * (high - low)
     assert reference.cells_of_value(min(max(at, low), high), cells) & set(range(first, last + 1))
     assert len(reference.cells_of_value(value, cells)) <= 4
@@ -181,7 +181,7 @@ def test_an_event_looks_at_the_buckets_of_its_cells(at: list[int], cells: int) -
     row = core.match(values).row
     digits = [reference.cells_of_value(one / 64 if one >= 0 else -1.0, cells) for one in at]
     expected = reference.buckets(digits, cells)
-    # Positions of 64ths times 5 are not exact: a cell more, whose edge the value is on, may not be looked at.
+    # Multiples of 5/64 are inexact, so a cell whose edge the value lies on may be skipped.
     assert set(row.tolist()) <= expected and len(row) == len(set(row.tolist()))
     if cells != 5:
         assert set(row.tolist()) == expected
@@ -221,7 +221,7 @@ def test_the_example_of_figure_2() -> None:
 @settings(max_examples=50)
 @given(data=st.data(), count=st.integers(1, 5))
 def test_lists(data: st.DataObject, count: int) -> None:
-    """Beside Python's lists: pushed and removed in any order, with pieces that are used again."""
+    """Push and remove in any order, so that pool pieces are reused."""
     lists, plain = Lists(count), [set[int]() for _ in range(count)]
     laid_out = data.draw(st.lists(st.integers(0, 3), min_size=count, max_size=count))
     lists.heads[:, 1] = laid_out
@@ -253,7 +253,7 @@ def test_a_full_pool_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @given(low=st.integers(0, 8191), high=st.integers(0, 8191))
 def test_pieces(low: int, high: int) -> None:
-    """The fewest cells on 13 levels, and that is what the rows stand in."""
+    """A range takes the fewest cells on 13 levels, and its row is stored in exactly those."""
     low, high = min(low, high), max(low, high)
     heads, work = np.zeros((tama_kernels.NODES, 2), np.int32), np.zeros(28, np.int64)
     count = tama_kernels.count_pieces(*np.array([[low], [high]], np.int16), work, heads)
@@ -264,7 +264,7 @@ def test_pieces(low: int, high: int) -> None:
 
 @given(ends=st.lists(ENDS.filter(math.isfinite), min_size=2, max_size=2), values=st.lists(ENDS, min_size=2))
 def test_positions_never_fall(ends: list[float], values: list[float]) -> None:
-    """Whatever the domain: as long as they never fall, no match is missed."""
+    """In any domain, monotonic positions guarantee that no match is missed."""
     low, high = min(ends), max(ends)
     for knots in (np.zeros(0), np.sort(np.array(ends))):
         index = index_of(Plan((Axis(0, low, high, knots),), 4))
@@ -279,7 +279,7 @@ def test_positions_never_fall(ends: list[float], values: list[float]) -> None:
 
 
 def test_a_scan_goes_on_where_there_was_no_room() -> None:
-    """All kernels give the event at which the output was full."""
+    """Every kernel returns the event at which the output overflowed."""
     anything = columns([{} for _ in range(10)])
     values = np.zeros((3, 1))
     for core in (SimpleCore(), HTreeCore(), TamaCore()):
@@ -342,7 +342,7 @@ def test_popular_and_narrow_attributes_are_chosen() -> None:
 
 
 def test_a_matcher_is_built_anew_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Insertions past twice the rows make a new plan; deletions past half of them free their room."""
+    """Doubling the rows makes a new plan; deleting half of them frees their memory."""
     monkeypatch.setattr(range_core, "SLACK_ROWS", 8)
     numbers = np.arange(0, 100, 7)
     event = np.arange(len(numbers), dtype=np.int32)

@@ -1,4 +1,4 @@
-"""Matchers of LESUB that count predicates: cores beside brute force, kernels beside references, counters."""
+"""LESUB's counting matchers: cores against brute force, kernels against references, work counters."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_cores(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> N
 )
 @given(catalogue=catalogues(), values=rows())
 def test_kernels_do_as_their_references(make: Any, kernel: str, catalogue: Any, values: Any) -> None:
-    """The same matches in the same order, and the same work but for the probes."""
+    """The same matches in the same order, and the same work except for probes."""
     core = make()
     core.build(conjunctions_of([(owner, one) for owner, mine in enumerate(catalogue) for one in mine]))
     expected, counted = core.match(values), core.counters.copy()
@@ -103,7 +103,7 @@ def test_work() -> None:
     more=st.lists(st.integers(0, 90), max_size=40),
 )
 def test_sequences_have_numbers(keys: list[list[int]], more: list[int]) -> None:
-    """Equal sequences have one number, in order of appearance; the kernel does as its reference."""
+    """Sequences are numbered in order of appearance; the kernel agrees with its reference."""
     table = SequenceTable()
     expected: dict[tuple[int, ...], int] = {}
     for part in (keys, [[number, 7] for number in more]):

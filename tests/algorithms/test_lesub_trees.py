@@ -1,4 +1,4 @@
-"""The trees and tables of LESUB: beside brute force, kernels beside references, and what they promise."""
+"""LESUB's trees and tables: against brute force and reference kernels, and their invariants."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def columns(catalogue: Any, first: int = 0) -> Conjunctions:
 @given(catalogue=CATALOGUES, values=rows(), data=st.data())
 def test_against_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(store, "WASTE_LEAST", 1)  # so that deletions start anew
+        patch.setattr(store, "WASTE_LEAST", 1)  # so that deletions trigger a rebuild
         patch.setattr(gather, "FOUND_LEAST", data.draw(st.sampled_from([1, 16]), "room"))
         check_core(make, catalogue, values, data)
 
@@ -98,7 +98,7 @@ def test_gough_has_one_path_and_the_nodes_it_should(catalogue: Any, values: Any)
 
 
 def test_gough_refuses_what_explodes() -> None:
-    """Beyond a limit, naming it; and what was there is still there."""
+    """The error names the limit, and the existing subscriptions remain."""
     make = ConjunctionMatcher("gough", lambda: Gough(nodes_max=200))
     catalogue = [(at, Atom(f"a{at % 4}", Operator.EQ, at)) for at in range(6)]
     make.build(catalogue)
@@ -125,7 +125,7 @@ def test_gough_refuses_what_explodes() -> None:
 @settings(max_examples=60)
 @given(catalogue=CATALOGUES, data=st.data())
 def test_the_nodes_of_aguileras_tree(catalogue: Any, data: st.DataObject) -> None:
-    """LESUB-09: a node for each distinct way to a test, a leaf for each distinct way; in any order."""
+    """LESUB-09: one node per distinct path to a test and one leaf per distinct path, in any order."""
     core = Aguilera()
     core.build(columns(catalogue))
     tests, leaves = set(), set()
@@ -158,7 +158,7 @@ def check_forest(core: Hanson, intervals: dict[int, tuple[float, float]]) -> Non
     expected = []
 
     def visit(node: int, left: float, right: float, mine: list[int]) -> int:
-        """Check what is between two keys, where `mine` hold something but not everything."""
+        """Check the subtree between two keys; `mine` are the intervals that cover it only in part."""
         if node < 0:
             return 0
         at = float(keys[node])
@@ -212,7 +212,7 @@ def test_hansons_trees_stay_balanced(catalogue: Any, data: st.DataObject) -> Non
 
 
 def test_marks_run_out_within_a_rotation(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A rotation that has to copy a long list asks for room, and its path is balanced afterwards."""
+    """A rotation that must copy a long list requests more space, and its path is balanced afterwards."""
     stops = []
 
     def grown_a_little(array: Any, size: int, fill: float = 0) -> Any:
@@ -250,7 +250,7 @@ def test_many_keys_in_any_order(order: str) -> None:
 
 
 def test_operations_of_the_events_type_are_read_alone() -> None:
-    """LESUB-15: a row per predicate; types apart; an attribute may be compared with another."""
+    """LESUB-15: one row per predicate, separated by type; an attribute may be compared with another."""
     core = Neon()
     less_than_second = (0, WITH_ATTRIBUTE + LT, 1.0)
     catalogue = columns(
@@ -305,7 +305,7 @@ ATOMS = st.builds(
     ),
 )
 def test_neon_compares_attributes_of_any_kind(expressions: Any, events: Any) -> None:
-    """LESUB-15 through the language: numbers in rows; texts and booleans as the naive matcher has them."""
+    """LESUB-15 through the language: numbers in rows; texts and booleans as in the naive matcher."""
     matcher, naive = make_matcher("neon"), make_matcher("naive")
     assert [matcher.supports(one) for one in expressions] == [None] * len(expressions)
     assert make_matcher("gough").supports(Atom("a", Operator.LT, other="b")) is not None

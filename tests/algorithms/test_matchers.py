@@ -1,4 +1,4 @@
-"""Every matcher of the papers: on the vectors within its language, and beside the naive one on any case."""
+"""Every matcher from the papers, on the vectors that it supports and against the naive matcher."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Unsupported(Exception):
 
 
 class MatcherAdapter:
-    """A matcher as the vector runner's; ids become handles."""
+    """Adapts a matcher to the vector runner; ids become handles."""
 
     def __init__(self, matcher: Matcher) -> None:
         self._matcher = matcher
@@ -105,7 +105,7 @@ class MatcherAdapter:
 
 @pytest.mark.parametrize("name", [name for name in NAMES if "duckdb" not in name])
 def test_vectors_within_the_language(name: str) -> None:
-    """All that `supports` lets through; and that is not next to nothing. SQL is the same on all databases."""
+    """Runs every vector that `supports` accepts, which must be many. All databases get the same SQL."""
     passed = 0
     for vector in load_vectors():
         try:
@@ -117,14 +117,14 @@ def test_vectors_within_the_language(name: str) -> None:
 
 
 class Trial:
-    """What is to be done with matchers: build with some expressions, insert the others, delete some.
+    """A scenario for matchers: build with some expressions, insert the others, delete some.
 
     Parameters
     ----------
     expressions : list of Expression
     events : list of dict
     data : st.DataObject
-        Says where to begin to insert, and what to delete.
+        Draws where insertion starts and what to delete.
     schema : Schema
     """
 
@@ -147,7 +147,7 @@ class Trial:
         self._expected = [found.of(event).tolist() for event in range(len(events))]
 
     def run(self, name: str) -> None:
-        """Compare a matcher with the naive one each time; what it does not support is refused."""
+        """Compare a matcher with the naive one after each step; unsupported expressions must be refused."""
         matcher = make_matcher(name, self._schema)
         supported = []
         for handle, expression in enumerate(self._expressions):
@@ -180,7 +180,7 @@ class Trial:
 
 
 def run_all(names: list[str], trial: Trial) -> None:
-    """Try matchers on a case, which takes longer to make than to match."""
+    """Run several matchers on one case, because generating it costs more than matching."""
     for name in names:
         note(name)
         trial.run(name)
@@ -188,7 +188,7 @@ def run_all(names: list[str], trial: Trial) -> None:
 
 @given(case=cases(), data=st.data())
 def test_any_case(case: Any, data: st.DataObject) -> None:
-    """Whatever is supported is right, after building and through changes; whatever is not is refused."""
+    """Supported expressions match correctly after the build and after changes; the others are refused."""
     run_all(OTHERS, Trial(case.expressions, case.events, data, case.schema))
 
 
@@ -217,7 +217,7 @@ def range_atoms(draw: st.DrawFn) -> Atom:
 
 
 def fits(value: Any) -> bool:
-    """Whether a constant is a double, or no number."""
+    """Whether a constant is exact as a double, or is not a number."""
     return isinstance(value, str | bool) or int(float(value)) == value if isinstance(value, int) else True
 
 
@@ -251,7 +251,7 @@ def signature_counts() -> dict[str, int]:
 
 @functools.cache
 def after_warm_up(name: str) -> dict[str, int]:
-    """Signatures of the kernels where only an engine has warmed up."""
+    """Return the kernel signatures that an engine's warm-up compiles."""
     for kernel in kernels():  # what other tests have compiled
         kernel._reset_overloads()
         kernel.overloads.clear()
@@ -266,7 +266,7 @@ def after_warm_up(name: str) -> dict[str, int]:
 def test_warm_up_compiles_everything(
     name: str, expressions: list[Expression], events: list[Any], data: st.DataObject
 ) -> None:
-    """A cluster that says it is ready does not compile when the first events come."""
+    """A cluster that reports ready does not compile on its first events."""
     before = after_warm_up(name)
     Trial(expressions, events, data).run(name)
     assert signature_counts() == before
@@ -284,7 +284,7 @@ def test_boxes(expressions: list[Expression], events: list[Any], data: st.DataOb
 
 @pytest.mark.parametrize("name", SPATIAL)
 def test_all_pairs_of_comparisons(name: str) -> None:
-    """Two predicates on one attribute, beside every sort of event: none, edges, odd ones, other kinds."""
+    """Events have missing, boundary, unusual and mistyped values."""
     operators = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.EQ)
     atoms = [Atom("a", operator, value) for operator in operators for value in (0, 1, 2**53)]
     catalogue = [(at, And(pair)) for at, pair in enumerate(itertools.product(atoms, atoms))]
@@ -338,7 +338,7 @@ def test_reasons(name: str, expression: Any, reason: str) -> None:
 
 
 def test_the_schema_is_heeded() -> None:
-    """An attribute that is declared unique has its ranges intersected, and instants are numbers."""
+    """Ranges of a unique attribute are intersected, and timestamps are numbers."""
     schema = Schema.from_json({"attributes": [{"name": "at", "domain": "timestamp", "unique": True}]})
     matcher = make_matcher("s-tree", schema)
     tree = expression_from_json({"attr": "at", "op": ">=", "value": "1970-01-01T00:00:01Z"})

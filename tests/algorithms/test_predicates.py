@@ -1,4 +1,4 @@
-"""The index of distinct predicates: its kernels beside their references, numbers, references, recycling."""
+"""The index of distinct predicates: kernels against references, numbering, reference counts and reuse."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ROWS = st.lists(st.one_of(NUMBERS, st.just(ABSENT)), min_size=1, max_size=6).map
 
 
 def holding(predicates: dict[int, Any], row: Any) -> list[int]:
-    """The numbers of those that hold, by the plainest means."""
+    """Return the numbers of the predicates that hold, by brute force."""
     return sorted(
         number
         for number, (attribute, comparison, constant) in predicates.items()
@@ -35,7 +35,7 @@ def holding(predicates: dict[int, Any], row: Any) -> list[int]:
     row=ROWS,
 )
 def test_index(built: list[Any], steps: list[Any], row: Any) -> None:
-    """Equal predicates have one number; a freed one is given again first; the satisfied ones are those."""
+    """Equal predicates share a number, and freed numbers are reused first."""
     index = PredicateIndex()
     numbers = index.build(conjunctions_of([(0, tuple(built))])).tolist()
     known = dict(zip(numbers, built, strict=True))

@@ -1,4 +1,4 @@
-"""Packed trees: kernels and their twins, the S-tree's promises (RIABOV-02 to -06, -08), curve and forest."""
+"""Packed trees: kernels against references, S-tree invariants (RIABOV-02 to -06, -08), curve and forest."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def random_boxes(seed: int, count: int, dimensions: int, open_share: float = 0.2
 
 
 def random_points(seed: int, count: int, dimensions: int) -> Any:
-    """Points on the lattice, some without a number somewhere."""
+    """Points on the lattice, some with a missing coordinate."""
     rng = np.random.default_rng(seed + 1)
     points = rng.integers(-1, 32, (count, dimensions)).astype(np.float64)
     points[rng.random(points.shape) < 0.1] = -np.inf
@@ -78,7 +78,7 @@ def finite(tree: packed_tree.Tree) -> list[Any]:
 @settings(max_examples=30)
 @given(seed=st.integers(0, 1 << 20), room=st.integers(0, 40), begin=st.integers(0, 5))
 def test_search_and_its_twin(seed: int, room: int, begin: int) -> None:
-    """The same boxes, visits and stops; and both stop where there is no room."""
+    """The same boxes, visits and offsets; both stop when the output is full."""
     lo, hi = random_boxes(seed, 60, 3)
     points = random_points(seed, 8, 3)
     tree = s_tree.pack(lo, hi, 4)
@@ -142,7 +142,7 @@ def test_the_promises_of_the_packing(branch: int, skew: float) -> None:
 
 
 def test_the_child_with_most_boxes_is_taken() -> None:
-    """RIABOV-08: no inner node that is left as a child has more boxes than one that was collapsed."""
+    """RIABOV-08: no remaining inner child has more boxes than a collapsed one."""
     lo, hi = bounded(*random_boxes(5, 2_000, 3))
     binary = packing.binarise(lo, hi, 8, 0.2)
     children = packing.compress(binary, 8)
@@ -178,7 +178,7 @@ def test_the_example_of_the_sweep() -> None:
 
 
 def test_the_least_volume_wins() -> None:
-    """RIABOV-05: of all places of the root, also where another one has shorter sides; ties by these."""
+    """RIABOV-05: among all splits of the root, even if another has shorter sides; sides break ties."""
     differs = 0
     for seed in range(20):
         lo, hi = bounded(*random_boxes(seed, 60, 3, 0.0))
@@ -229,7 +229,7 @@ def test_nodes_of_the_packed_r_tree_are_full() -> None:
 @settings(max_examples=30, deadline=None)
 @given(data=st.data(), name=st.sampled_from(sorted(PACKERS)))
 def test_a_forest_has_what_was_inserted_and_not_deleted(data: st.DataObject, name: str) -> None:
-    """Any mixture of changes, through several packings; dimensions that come later."""
+    """Any mix of changes, through several repackings and with dimensions added later."""
     forest = Forest(lambda lo, hi: PACKERS[name](lo, hi, 4))
     seed = data.draw(st.integers(0, 1 << 16))
     dimensions, handles = 2, np.zeros(0, np.int64)
@@ -269,7 +269,7 @@ def test_a_forest_has_what_was_inserted_and_not_deleted(data: st.DataObject, nam
 
 @pytest.mark.parametrize("name", sorted(PACKERS))
 def test_a_tree_whose_boxes_are_gone_is_packed_anew(name: str) -> None:
-    """Memory follows the boxes that are there, within a factor of two."""
+    """Memory stays within a factor of two of what the live boxes need."""
     lo, hi = random_boxes(9, 1_000, 3)
     forest = Forest(lambda below, above: PACKERS[name](below, above, 8))
     forest.build(lo, hi, np.arange(1_000))
@@ -284,7 +284,7 @@ def test_a_tree_whose_boxes_are_gone_is_packed_anew(name: str) -> None:
 
 
 def test_there_are_few_trees(monkeypatch: pytest.MonkeyPatch) -> None:
-    """About as many as the logarithm of how often the buffer was full."""
+    """The count is about the logarithm of the number of buffer flushes."""
     monkeypatch.setattr(packed_tree, "BUFFER_BOXES", 8)
     forest = Forest(s_tree.pack)
     for step in range(40):

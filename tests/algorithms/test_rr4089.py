@@ -1,4 +1,4 @@
-"""Matchers of RR-4089: cores beside brute force, kernels beside references, what clustering keeps."""
+"""RR-4089's matchers: cores against brute force, kernels against references, clustering invariants."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def conjunctions(catalogue: Any) -> Any:
 
 @st.composite
 def clusterings(draw: st.DrawFn) -> Clusters:
-    """Some subscriptions behind some tables, which came while they were put, by skewed statistics."""
+    """Subscriptions clustered under skewed statistics, with tables created during insertion."""
     clusters = Clusters(draw(st.sampled_from([0.0, 0.3])))
     catalogue = draw(catalogues(attributes=5, constants=st.integers(0, 2).map(float)))
     numbers = clusters.build(conjunctions(catalogue))
@@ -69,7 +69,7 @@ def clusterings(draw: st.DrawFn) -> Clusters:
 @settings(max_examples=200)
 @given(clusters=clusterings(), event=rows(5, st.integers(0, 2).map(float)), data=st.data())
 def test_all_lie_once_where_they_are_best_off(clusters: Clusters, event: Any, data: st.DataObject) -> None:
-    """Equalities before all others (RR-15), candidates (RR-36), and again without some."""
+    """Equalities come first (RR-15) and candidates are marked (RR-36), also after removals."""
     bound = clusters.store.bound
     parts = [equalities_and_others(clusters, number) for number in range(bound)]
     gone = data.draw(st.lists(st.integers(0, bound - 1), unique=True) if bound else st.just([]), "gone")
@@ -107,7 +107,7 @@ def equalities_and_others(clusters: Clusters, number: int) -> tuple[list[int], l
 @settings(max_examples=200)
 @given(clusters=clusterings())
 def test_schemas_are_weighed(clusters: Clusters) -> None:
-    """Sums by schema as the plain ones; taken away again, nothing is left; movers are those who gain."""
+    """The sums return to zero after removal, and count as movers the subscriptions that gain."""
     everybody = np.arange(clusters.store.bound, dtype=np.int32)
     schemas = Schemas(clusters)
     schemas.weigh(everybody, 1)
@@ -133,7 +133,7 @@ def test_schemas_are_weighed(clusters: Clusters) -> None:
     seed=st.integers(0, 99),
 )
 def test_all_loops_find_the_same(rest: int, size: int, columns: int, share: float, seed: int) -> None:
-    """Special and generic, columns and rows, blocks and remainder; and what is read of each column."""
+    """Specialised and generic kernels, columns and rows, blocks and remainder; also the reads per column."""
     random = np.random.default_rng(seed)
     stride, start = size + int(random.integers(0, 5)), int(random.integers(0, 9))
     flags = (random.random(50) < share).astype(np.uint8)
@@ -176,7 +176,7 @@ def test_counting_adds_a_hit_per_satisfied_predicate(catalogue: Any, values: Any
 
 @pytest.mark.parametrize("name", ["propagation-prefetch", "dynamic"])
 def test_room_runs_out(name: str) -> None:
-    """Matches, satisfied predicates, clusters: all grow while they are used."""
+    """The buffers of matches, satisfied predicates and clusters all grow while in use."""
     core = CORES[name]()
     made = choice.w0_like(1)
     core.insert(loads.part_of(made, 0, 1_500))
@@ -188,7 +188,7 @@ def test_room_runs_out(name: str) -> None:
 
 
 def test_static_takes_what_pays_and_fits() -> None:
-    """No table at too high a price, none beyond the space; else the best first."""
+    """No table is too expensive or exceeds the space; the best is created first."""
     made = loads.part_of(w0(20_000), 0, 20_000)
     cores = [Static(), Static(Costs(hashing=1e9)), Static(space_max=0.0)]
     for core in cores:
@@ -201,7 +201,7 @@ def test_static_takes_what_pays_and_fits() -> None:
 
 
 def test_dynamic_makes_and_removes_tables() -> None:
-    """Made when a table has the power, kept while it has the benefit, removed below."""
+    """A table is created when its power suffices, and removed when its benefit falls too low."""
     made = w0(3_000)
     core = Dynamic(Thresholds(0.01, 500.0, 2_000.0))
     core.insert(loads.part_of(made, 0, 1_999))
@@ -245,7 +245,7 @@ def test_table_removals_are_spread_over_rounds_and_lose_no_match(monkeypatch: py
 @settings(max_examples=15)
 @given(seed=st.integers(0, 999))
 def test_powers_are_those_of_the_candidates(seed: int) -> None:
-    """After any changes, sums by schema are those of who lies in candidate clusters now."""
+    """After any changes, the sums by schema cover exactly the members of candidate clusters."""
     core = Dynamic(Thresholds(0.05, 2.0, 6.0))
     random = np.random.default_rng(seed)
     made = choice.w0_like(seed)

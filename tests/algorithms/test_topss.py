@@ -1,4 +1,4 @@
-"""TOPSS's matchers: kernels beside their references, cores beside brute force, numbers, limits, queries."""
+"""TOPSS's matchers: kernels against references, cores against brute force, numbering, limits, queries."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ TWINS = {
 def test_counting(
     make_predicates: Any, make_association: Any, catalogue: Any, values: Any, data: Any
 ) -> None:
-    """Beside brute force, after building and through changes; on events between and beyond the integers."""
+    """After the build and after changes, on events between and beyond the integers."""
     check_core(lambda: Counting(make_predicates(), make_association()), catalogue, values, data)
 
 
@@ -131,7 +131,7 @@ CONJUNCTION = st.lists(
 def test_kernels_do_as_their_references(
     make_predicates: Any, make_association: Any, built: Any, steps: Any, values: Any
 ) -> None:
-    """The same arrays after each step, the same answers, and the same counts of what was looked at."""
+    """The same arrays after each step, the same answers and the same work counters."""
 
     def story() -> list[Any]:
         core = Counting(make_predicates(), make_association())
@@ -152,7 +152,7 @@ def test_kernels_do_as_their_references(
         return [*seen, [part.tolist() for part in answer]]
 
     with pytest.MonkeyPatch.context() as patch:
-        # Everything is full soon, so that everything has to grow.
+        # Tiny capacities force every array to grow.
         patch.setattr(arena, "CAPACITY_MIN", 3)
         patch.setattr(predicate_book.new_book, "__defaults__", (1,))
         patch.setattr(association, "FOUND_LEAST", 1)
@@ -205,7 +205,7 @@ def test_numbers_are_given_again(make: Any) -> None:
 
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
 def test_subscription_ids_are_given_again(make_predicates: Any, make_association: Any) -> None:
-    """TOPSS-12, -19: and a deleted one leaves nothing in its column."""
+    """TOPSS-12, -19: a deleted subscription also leaves nothing in its column."""
     draw, core, live = random.Random(2), Counting(make_predicates(), make_association()), set()
     everything = {}
     peak = 0
@@ -237,7 +237,7 @@ def test_subscription_ids_are_given_again(make_predicates: Any, make_association
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
 @pytest.mark.parametrize("size", [254, 255, 256, 257])
 def test_a_byte_counts_to_255(make_predicates: Any, make_association: Any, size: int) -> None:
-    """TOPSS-14: 255 are counted, 256 would be counted as none and are refused."""
+    """TOPSS-14: 256 predicates would wrap the counter to zero, so they are refused."""
     mine = tuple((attribute, EQ, 1.0) for attribute in range(size))
     core = Counting(make_predicates(), make_association())
     values = np.ones((2, 257))
@@ -266,7 +266,7 @@ def test_the_limit_is_said_beforehand(name: str) -> None:
     [(0.5, False), (BOUND_MAX, True), (-BOUND_MAX - 1, False), (1e300, False), ("x", True)],
 )
 def test_tables_hold_integers_within_bounds(value: Any, is_held: bool) -> None:
-    """TOPSS-33: and ordered lists hold all."""
+    """TOPSS-33; ordered lists have no such bounds."""
     expression = Atom("a", Operator.EQ, value)
     assert (make_matcher("bit-matrix").supports(expression) is None) is is_held
     assert make_matcher("bit-matrix-ordered").supports(expression) is None
@@ -297,7 +297,7 @@ def test_what_is_too_large_is_refused_and_changes_nothing(monkeypatch: pytest.Mo
 
 
 def test_tables_grow_by_rebuilding() -> None:
-    """Bounds that creep are laid out anew a logarithmic number of times, and `<=` brings two slices."""
+    """Slowly moving bounds cause logarithmically many rebuilds, and `<=` adds two slices."""
     table, layouts = PredicateTable(), set()
     for constant in range(200):
         table.add(conjunctions_of([(0, ((1, LT, float(constant)),))]))

@@ -14,7 +14,7 @@ from tests.support.fake_cluster import FakeCluster
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the client ask after a tenth of a second instead of two; it may send a request more than once."""
+    """Let the client probe after 0.1 s instead of 2 s; it may send a request more than once."""
     monkeypatch.setattr(session, "SILENCE_S", 0.1)
     monkeypatch.setattr(session, "HEARTBEAT_S", 0.1)
     monkeypatch.setattr(watch, "HEARTBEAT_S", 0.1)

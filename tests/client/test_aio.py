@@ -1,4 +1,4 @@
-"""The asynchronous client: the same calls as the blocking one's, any number of them at a time, no threads."""
+"""The asynchronous client has the blocking client's methods, and runs them concurrently without threads."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.fake_cluster import SILENT, FakeCluster
 
 
 def live(coroutine: Coroutine[Any, Any, None]) -> None:
-    """Run a test's coroutine, within bounds, and see that it leaves nothing behind."""
+    """Run a test's coroutine with a timeout, and check that it leaves nothing behind."""
 
     async def bounded() -> None:
         await asyncio.wait_for(coroutine, 90.0)
@@ -41,11 +41,11 @@ def event(number: int, sequence: int) -> dict[str, Any]:
 
 
 def push(cluster: FakeCluster, *numbers: int) -> None:
-    """Tell `ann` of events whose indices are their sequences too."""
+    """Notify `ann` of events whose indices are also their sequences."""
     cluster.push("ann", publisher="p", batch_id="b", dropped=0, events=[event(n, n) for n in numbers])
 
 
-# -- the two surfaces ------------------------------------------------------------------------------
+# -- both clients' methods -------------------------------------------------------------------------
 
 OTHER_NAMES = {"__enter__": "__aenter__", "__exit__": "__aexit__"}
 OTHER_TYPES = (("AsyncGenerator[", "Iterator["), (", None]", "]"), ("Async", ""))
@@ -328,7 +328,7 @@ def test_a_blocking_client_calls_a_function_from_within_its_calls(
     heard: list[int] = []
 
     def hear(notification: Notification) -> None:
-        client.ping()  # it may use the client; what comes meanwhile is told after it
+        client.ping()  # it may use the client; notifications meanwhile are delivered afterwards
         heard.append(notification.event_index)
 
     listener = client.listen("ann", on_notification=hear)
@@ -375,9 +375,9 @@ def test_receiving_notices_a_cluster_that_is_gone_or_came_again(tmp_data_dir: Pa
             client.receive(0.05)
     with FakeCluster(tmp_data_dir, life="second") as cluster:
         while Op.LISTEN not in cluster.ops():
-            with suppress(ReplyTimeoutError):  # it may find the new life later than its time limit
+            with suppress(ReplyTimeoutError):  # it may notice the restart after its timeout
                 client.receive(0.05)
-        while not heard:  # it may have got another connection meanwhile
+        while not heard:  # it may have reconnected meanwhile
             push(cluster, 0)
             with suppress(ReplyTimeoutError):
                 client.receive(0.2)
@@ -389,7 +389,7 @@ def test_answers_of_a_kind_that_nobody_asked_for_are_strays(cluster: FakeCluster
         async with AsyncClient(tmp_data_dir) as client:
             await client.ping()
             cluster.later(reply_frames("nobody's", {}))
-            while client._session.connection.stray_count == 0:  # taken in though nobody waits
+            while client._session.connection.stray_count == 0:  # received although no call is waiting
                 await asyncio.sleep(0.01)
             assert client._session.connection.stray_count == 1
 

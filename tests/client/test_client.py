@@ -366,6 +366,6 @@ def test_what_cannot_be_sent_is_an_error_of_ours(
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
 def test_a_setting_is_finite_or_its_default(client: Client, cluster: FakeCluster, value: float) -> None:
-    """JSON has no such number: what arrived would be null, which sets the default."""
+    """JSON would send it as null, which sets the default."""
     with pytest.raises(ProtocolError, match="not a finite number"):
         client.tune_set("bm_max", value)

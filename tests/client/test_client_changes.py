@@ -1,4 +1,4 @@
-"""Items of a change on their way out: all at once, or one by one with the same bytes."""
+"""Items of a change are encoded to the same bytes in bulk and one by one."""
 
 from __future__ import annotations
 

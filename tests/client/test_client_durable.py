@@ -19,7 +19,7 @@ def notification(sequence: int, batch_id: str | None = None) -> Notification:
 
 
 class Talk:
-    """A listener, what it acknowledges, and a cluster that sends when it is waited for."""
+    """A listener, its acknowledgements, and a fake cluster that sends on demand."""
 
     def __init__(self, by_hand: bool = False, window: int = 4) -> None:
         self.said: list[tuple[int, int]] = []

@@ -120,7 +120,7 @@ def test_a_restarted_cluster_gets_the_pending_request(tmp_data_dir: Path, client
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("given", [True, False])
 def test_a_change_that_a_restart_has_already_seen(tmp_data_dir: Path, client: Client, given: bool) -> None:
-    """The first life makes the subscription durable and dies before it says so."""
+    """The coordinator stores the subscription and dies before it replies."""
     durable: dict[str, Any] = {}
 
     def carry_out_in_silence(fake: FakeCluster, message: Message) -> Frames | None:
@@ -247,7 +247,7 @@ def test_a_listener_survives_a_restart_of_the_cluster(tmp_data_dir: Path, client
         hearing.start()
         while Op.LISTEN not in second.ops():
             time.sleep(0.005)
-        while not got:  # it may have got another connection meanwhile
+        while not got:  # it may have reconnected meanwhile
             push(second, 0, 2)
             hearing.join(0.2)
         assert got == [2]

@@ -1,4 +1,4 @@
-"""The client publishes without waiting: answers as they come."""
+"""Publishing without waiting: answers resolve as they arrive."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_fram
 
 
 def test_answers_come_as_they_come(cluster: FakeCluster, client: Client) -> None:
-    """The later publication is answered first; each tells its own."""
+    """The later publication is answered first, and each gets its own answer."""
     held: list[Message] = []
 
     def script(fake: FakeCluster, message: Message) -> Frames | None:
@@ -63,7 +63,7 @@ def test_an_answer_that_waits_in_the_socket_is_not_late(cluster: FakeCluster, cl
     while Op.PUBLISH not in cluster.ops():
         time.sleep(0.005)
     with Client(endpoint=cluster.endpoint) as other:
-        other.ping()  # so that the answer before it is on its way
+        other.ping()  # so that the previous answer has been sent
     time.sleep(0.3)
     assert len(pending.result()) == 1
 

@@ -1,4 +1,4 @@
-"""Tasks of the keeper that a client waits for, and clusters that die meanwhile."""
+"""Maintenance tasks that a client waits for while the cluster dies."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_a_task_of_a_cluster_that_was_restarted_may_have_been_done(
 def test_a_cluster_that_is_gone_during_a_task_is_not_waited_for_long(
     cluster: FakeCluster, call: str, is_patient: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A restored catalogue is taken over for some seconds, without an answer."""
+    """The cluster does not answer for some seconds while it loads a restored catalogue."""
     monkeypatch.setattr("pubsub_cluster.client.operations.admin.AWAY_S_MAX", 0.5)
 
     def script(_: FakeCluster, message: Message) -> Frames | None:

@@ -1,4 +1,4 @@
-"""Notifications that come by several ways are given in order, each once, and what is lost is counted."""
+"""Notifications from several paths are delivered in order and once, and losses are counted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stacks against a session that answers what it is asked: how many batches are on their way."""
+"""Coalescing against a fake session: the number of batches in flight."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ ANSWERS = [["like", "range", "set"], ["any", "regex"], ["regex"], []]
 
 
 def catalogue(client: Client) -> dict[str, list[Any]]:
-    """Return what a cluster says of its subscriptions."""
+    """Return a cluster's description of its subscriptions."""
     described = client.describe_many([one.id for one in client.subscriptions()], expressions=True)
     fields = ("handle", "owner", "expr", "valid_from", "valid_until", "metadata")
     return {one["id"]: [one[field] for field in fields] for one in described}

@@ -1,4 +1,4 @@
-"""Lives of a coordinator in one process: what ends them, and that none outlives the next one's beginning."""
+"""Coordinator incarnations in one process: what ends them, and that they never overlap."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.collaborators import with_only
 
 
 class Lives:
-    """Takes the place of `Coordinator`: remembers who lives, and what is done to whom at which moment."""
+    """Replaces `Coordinator`: records the living instances and acts on them at chosen moments."""
 
     def __init__(
         self, monkeypatch: pytest.MonkeyPatch, at: dict[str, Callable[[], None]], again: int
@@ -35,7 +35,7 @@ class Lives:
             def __init__(self, config: ClusterConfig, *_: object) -> None:
                 outer.overlaps += sum(life() is not None for life in outer.living)
                 outer.living.append(weakref.ref(self))
-                self.itself = self  # as the parts of a coordinator know each other
+                self.itself = self  # a reference cycle, as in a real coordinator
                 self.is_stopped = False
                 pools = SimpleNamespace(pool=SimpleNamespace(shards=3, replica_count=2))
                 self.parts = SimpleNamespace(scheduler=SimpleNamespace(pool_manager=pools))
@@ -69,7 +69,7 @@ def test_no_life_is_kept_when_the_next_begins(monkeypatch: pytest.MonkeyPatch, t
 def test_a_signal_ends_the_process_at_any_moment(
     moment: str, lives_count: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Also while a coordinator is being made: nobody is there yet to be told."""
+    """Also during construction, when there is no coordinator to stop yet."""
     at: dict[str, Callable[[], None]] = {}
     lives = Lives(monkeypatch, at, again=5)
     at[moment] = lambda: lives.signal()

@@ -1,4 +1,4 @@
-"""What a coordinator holds on the machine, and whether it is still there."""
+"""A coordinator's segments and sockets, and the check that they still exist."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_segments_that_were_removed_are_noticed(which: str, tmp_path: Path) -> N
 
 
 def test_the_sockets_of_a_dead_coordinator_are_removed(tmp_path: Path) -> None:
-    """The one for records as well, which this one may never open."""
+    """This includes the multicast socket, which the new coordinator may never open."""
     config = ClusterConfig(data_dir=tmp_path / "data", shards=1, replicas=1, slab_chunks=2)
     Resources(config).close()
     for name in (CLIENT_SOCKET_NAME, WORKER_SOCKET_NAME, RECORDS_SOCKET_NAME):

@@ -1,4 +1,4 @@
-"""What the coordinator makes of a request, without its sockets."""
+"""Request routing in the coordinator, without sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Imported statistics: checked and copied before they count, kept over starts, let go again."""
+"""Imported statistics are validated and copied, survive restarts and can be cleared."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_copy_is_what_was_given(tmp_path: Path, data_dir: Path) -> None:
         facts = copy_statistics(path, data_dir, NO_SCHEMA)
         assert facts["events"] == facts["sampled_events"] == 1_000 and facts["made_us"] == 5
         assert (data_dir / facts["file"]).read_bytes() == (given / STATISTICS_FILE).read_bytes()
-    assert len(copies(data_dir)) == 2  # neither is in force
+    assert len(copies(data_dir)) == 2  # neither is active
 
 
 def test_what_cannot_be_used_is_refused_and_leaves_nothing(
@@ -113,7 +113,7 @@ def test_they_are_in_force_until_they_are_cleared(
 @pytest.mark.cluster
 @pytest.mark.long
 def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) -> None:
-    """After a start too; what cannot be imported changes nothing."""
+    """Also after a restart; a failed import changes nothing."""
     with Cluster(data_dir=tmp_data_dir) as cluster, cluster.client() as client:
         for number in range(20):
             client.subscribe(f"rare = {number} and common = {number % 2}")

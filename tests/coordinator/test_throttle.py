@@ -1,4 +1,4 @@
-"""How much of the coordinator's time work gets that gives way to everything else."""
+"""The share of the coordinator's time that background work gets."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def always(_now_s: float) -> bool:
 
 
 class Clock:
-    """Stands still but for the work, which has a processor for itself."""
+    """Advances only during work, as if that had its own CPU."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now_s = 100.0

@@ -1,4 +1,4 @@
-"""Events that matched nobody: which they are, how many are told, and how losses are counted."""
+"""Unmatched events: which are sent, how many, and how losses are counted."""
 
 from __future__ import annotations
 

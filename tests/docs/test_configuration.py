@@ -1,4 +1,4 @@
-"""`docs/reference/configuration.md` is what the settings are, and its examples work."""
+"""`docs/reference/configuration.md` matches the settings, and its examples work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The programs in examples/ run as they are, and do what they say."""
+"""The programs in examples/ run unchanged and give the documented results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All claims of the papers are there, and all experiments have a name."""
+"""All claims of the papers are listed, and all experiments have a name."""
 
 from __future__ import annotations
 

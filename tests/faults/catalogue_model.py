@@ -1,10 +1,9 @@
-"""What is known of the catalogue from outside, and the judgement of every answer by the naive matcher.
+"""A model of the catalogue as clients see it, which checks every answer against the naive matcher.
 
-A change is known by two versions: it was sent when `after` was the highest version that anybody had seen, and
-its acknowledgement told `upto`. So its own version is in (after, upto]; while it is unacknowledged, `upto` is
-infinite. A batch tells the version that it saw. An id whose last change is certain at that version must match
-exactly as its expression does; within the doubt it must match as before the change or as after it, and what
-it did narrows the doubt for every later answer.
+A change's version is in (after, upto]: `after` is the highest version seen when it was sent, and `upto` is
+the version in its acknowledgement, or infinite before that. Each answer names the version that it saw. If an
+id's last change is certain at that version, the id must match exactly as its expression does. Otherwise it
+must match as before or as after the change, and the outcome narrows the interval for later answers.
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ def random_events(draw: random.Random, count: int) -> list[dict[str, Any]]:
 
 
 def truth_of(expressions: Sequence[str], events: Sequence[dict[str, Any]]) -> npt.NDArray[np.bool_]:
-    """Return bool[expression, event], as the naive matcher has it."""
+    """Return bool[expression, event] according to the naive matcher."""
     naive = NaiveMatcher()
     for idx, text in enumerate(expressions):
         naive.subscribe(str(idx), parse_text(text, naive.schema, naive.limits))
@@ -104,14 +103,14 @@ class Answer:
 
 @dataclass
 class CatalogueModel:
-    """Ids, their changes, and the breaches found.
+    """Ids, their changes, and the violations found.
 
     Attributes
     ----------
     truth : bool[expression, event]
-    breaches : list of str
+    violations : list of str
     in_doubt : int
-        Answers about an id that were judged against both states of a change under way.
+        Answers about an id that were checked against both states of a pending change.
     """
 
     truth: npt.NDArray[np.bool_]
@@ -125,12 +124,12 @@ class CatalogueModel:
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
     def breach(self, text: str) -> None:
-        """Record that a promise was broken."""
+        """Record a violated guarantee."""
         with self._lock:
             self.breaches.append(text)
 
     def saw(self, version: int) -> None:
-        """A version was told by the cluster."""
+        """Record a version that the cluster reported."""
         with self._lock:
             self.seen_version = max(self.seen_version, version)
 
@@ -154,7 +153,7 @@ class CatalogueModel:
             del self._pending[id(change)]
 
     def refused(self, subscription_id: str, change: Change) -> None:
-        """The change was refused: nothing may be seen of it."""
+        """The change was refused, so it must never be visible."""
         with self._lock:
             self._changes[subscription_id].remove(change)
             del self._pending[id(change)]
@@ -173,7 +172,7 @@ class CatalogueModel:
             return sum(map(len, self._changes.values())) - len(self._pending)
 
     def settled_version(self) -> int:
-        """Return the version up to which nothing more will be learnt of changes."""
+        """Return the version up to which all changes are certain."""
         with self._lock:
             return min((change.after for change in self._pending.values()), default=NEVER)
 
@@ -194,7 +193,7 @@ class CatalogueModel:
     # ---- answers -------------------------------------------------------------------------------
 
     def judge(self, answer: Answer) -> None:
-        """Compare an answer with what the naive matcher says of the catalogue at its version."""
+        """Compare an answer with the naive matcher on the catalogue at its version."""
         with self._lock:
             found = self._rows(answer)
             for name, changes in self._changes.items():
@@ -258,7 +257,7 @@ class CatalogueModel:
         self.breach(f"{_of(answer)} at version {answer.version} is wrong about {name}: {known}")
 
     def may_match(self, name: str, event: int) -> bool:
-        """Say whether an id ever had an expression that matches this event."""
+        """Return whether an id ever had an expression that matches this event."""
         with self._lock:
             had = {change.expression for change in self._changes.get(name, ())}
             return any(self.truth[expression, event] for expression in had if expression is not None)
@@ -269,12 +268,12 @@ def _of(answer: Answer) -> str:
 
 
 def owner_of(subscription_id: str) -> str:
-    """Return who owns an id: its last digit says."""
+    """Return an id's owner, which its last digit determines."""
     return f"owner{int(subscription_id[-1]) % 4}"
 
 
 class OwnerRows(NamedTuple):
-    """What is remembered of an answer for the notifications of one owner: its ids by event of the batch."""
+    """One owner's ids for each event of a batch, kept to check notifications."""
 
     events: npt.NDArray[np.int64]
     crossed_restart: bool
@@ -282,7 +281,7 @@ class OwnerRows(NamedTuple):
 
 
 def rows_of_owner(answer: Answer, owner: str) -> OwnerRows:
-    """Return an owner's part of an answer; it holds on to nothing else of it."""
+    """Return a copy of an owner's part of an answer."""
     found: dict[int, set[str]] = {}
     event_of = np.repeat(np.arange(len(answer.events)), np.diff(answer.offsets)).tolist()
     for event_idx, name in zip(event_of, answer.ids, strict=True):

@@ -52,7 +52,7 @@ SERVER_KEY = b"JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6"  # from the ZeroMQ manu
 
 
 class Opened(NamedTuple):
-    """What a data directory gave, and whether anything was reported meanwhile."""
+    """The contents read from a data directory, and whether damage was reported."""
 
     data: dict[str, Any]
     queues: dict[str, list[Any]]
@@ -116,7 +116,7 @@ def copy_of(data_dir: Path, target: Path) -> Path:
 
 
 def damage(path: Path, draw: random.Random) -> str:
-    """Damage a file and say how. Bits are drawn mostly from used bytes and page headers."""
+    """Damage a file and describe how. Bits are drawn mostly from used bytes and page headers."""
     data = bytearray(path.read_bytes())
     if draw.random() < TRUNCATED_SHARE:
         anywhere = draw.randrange(len(data))

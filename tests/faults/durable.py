@@ -3,10 +3,10 @@
     python tests/faults/durable.py --kills 50,50            (coordinators, receivers)
     python tests/faults/durable.py --kills 50,50 --record
 
-Publishers go on through all of it. Each receiver is a process that writes down what it is told, and asks for
-the next when that is written; it is killed, and started again under its name. In the end, everything whose
-publisher was answered must have been written by every receiver of an owner that it matches. Prints one line
-of counts; ends with status 1, and says why, when a promise was broken.
+Publishers run throughout. Each receiver is a process that logs a notification before it requests the next;
+it is killed and restarted under the same name. In the end, every event of an answered batch must be in the
+log of every receiver whose owner it matches. Prints one line
+of counts; exits with status 1 and the reason if a guarantee was violated.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from pubsub_cluster.client import session
 from pubsub_cluster.system.fault_points import VARIABLE
 
 PATIENCE_S = 60.0
-SILENCE_S = 0.5  # after which a client asks whether the cluster is there: more restarts fit into a run
+SILENCE_S = 0.5  # before a client probes the cluster; short, so more restarts fit into a run
 SUBSCRIPTIONS = {"ann": "value < 60", "bob": "value >= 40"}
 OWNS = {"ann": lambda value: value < 60, "bob": lambda value: value >= 40}
 RECEIVERS = (("ann", "one"), ("ann", "two"), ("bob", "one"))
@@ -46,14 +46,14 @@ POINTS = (
     *("outbox.write", "outbox.report", "client.send", "client.message"),
     *("store.write", "slab.write", "page.read", "child.message"),
 )
-STARTS_KILLED = 0.2  # this share of the coordinator's
+STARTS_KILLED = 0.2  # the share of coordinator starts
 START_POINTS = ("lock.take", "segment.create", "store.replay", "child.spawn", "child.message")
 STARTS_MAX = 20
 POINT_WAIT_S = 2.0
 
 
 def receive(data_dir: str, owner: str, name: str, path: str) -> None:
-    """Be a receiver: write down each notification, then ask for the next."""
+    """Run a receiver: log each notification, then request the next."""
     session.SILENCE_S = SILENCE_S
     process = str(os.getpid())
     with open(path, "ab", buffering=0) as journal, Client(data_dir, timeout_s=PATIENCE_S) as client:
@@ -70,14 +70,14 @@ def wait_for_cluster(client: Client) -> None:
         try:
             client.hello()
             return
-        except ReplyTimeoutError:  # no socket file yet, or again
+        except ReplyTimeoutError:  # no socket file during a start
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(0.05)
 
 
 class Receivers:
-    """The processes that receive."""
+    """The receiver processes."""
 
     def __init__(self, data_dir: Path, base: Path, pairs: Sequence[tuple[str, str]]) -> None:
         self._data_dir = data_dir
@@ -99,7 +99,7 @@ class Receivers:
         self.start(pair)
 
     def stop(self) -> list[str]:
-        """End all; return those that had ended by themselves."""
+        """Stop all; return those that had exited by themselves."""
         ended = [
             f"the receiver {pair} ended by itself" for pair, one in self._processes.items() if one.poll()
         ]
@@ -110,7 +110,7 @@ class Receivers:
         return ended
 
     def lines(self, pair: tuple[str, str]) -> list[Line]:
-        """Return what one has written."""
+        """Return a receiver's log."""
         if not self.paths[pair].exists():
             return []
         found = []
@@ -121,7 +121,7 @@ class Receivers:
 
 
 class Publisher(threading.Thread):
-    """Publishes through everything, and remembers what it was answered."""
+    """Publishes throughout the run and records which batches were answered."""
 
     def __init__(self, data_dir: Path, number: int, seed: int, outcome: Outcome) -> None:
         super().__init__(daemon=True)
@@ -158,7 +158,7 @@ class Publisher(threading.Thread):
 
 
 class Killer:
-    """Kills the coordinator, at an instant or at any time, and brings it back."""
+    """Kills the coordinator, at a fault point or at random, and restarts it."""
 
     def __init__(
         self, cluster: Cluster, points: Path, draw: random.Random, outcome: Outcome, starts_killed: float
@@ -167,7 +167,7 @@ class Killer:
         self._starts_killed = starts_killed
 
     def kill(self, name: str | None = None) -> None:
-        """Kill the coordinator, half of the times at a named instant; start it until it serves."""
+        """Kill the coordinator, half of the time at a fault point, and restart it until it serves."""
         point = None
         if name is not None or self._draw.random() < 0.5:
             point = (
@@ -208,7 +208,7 @@ class Killer:
             self._outcome.named[point.name] += 1
 
     def _taken(self, point: Path) -> bool:
-        """Withdraw an instant's file; return whether somebody came by before."""
+        """Disarm a fault point; return whether a process had reached it."""
         point.unlink(missing_ok=True)
         taken = list(self._points.glob(f"{point.name}.*"))
         for path in taken:
@@ -225,7 +225,7 @@ def run(
     first_point: str | None = None,
     starts_killed: float = STARTS_KILLED,
 ) -> Outcome:
-    """Run a cluster, kill so many coordinators and receivers, and judge.
+    """Run a cluster, kill the given numbers of coordinators and receivers, and check the logs.
 
     Parameters
     ----------
@@ -278,7 +278,7 @@ def run(
 
 
 def _prepare(cluster: Cluster, pairs: Sequence[tuple[str, str]]) -> None:
-    """Subscribe, and make the receivers: what is published from now on is kept for them."""
+    """Subscribe and create the receivers, so that later notifications are stored for them."""
     with cluster.client(timeout_s=PATIENCE_S) as client:
         for owner, expression in SUBSCRIPTIONS.items():
             client.subscribe(expression, owner=owner)
@@ -313,7 +313,7 @@ def _kill(
 
 
 def wait_for_progress(threads: list[Publisher], outcome: Outcome) -> None:
-    """Wait until something was published, else nothing would be at stake."""
+    """Wait until something was published, so that a kill can lose data."""
     before = outcome.counts["batches answered"]
     deadline_s = time.monotonic() + PATIENCE_S
     while outcome.counts["batches answered"] < before + 5 * len(threads):
@@ -323,7 +323,7 @@ def wait_for_progress(threads: list[Publisher], outcome: Outcome) -> None:
 
 
 def _settle(cluster: Cluster, threads: list[Publisher], outcome: Outcome) -> None:
-    """Let everything be answered, told and acknowledged."""
+    """Wait until everything is answered, delivered and acknowledged."""
     for thread in threads:
         thread.stopping.set()
     for thread in threads:
@@ -374,7 +374,7 @@ def figures_of(outcome: Outcome) -> list[record.Figure]:
 
 
 def main() -> int:
-    """Run as the command line says; return the exit status."""
+    """Run from the command line; return the exit status."""
     parser = argparse.ArgumentParser(description="Kill a coordinator and durable receivers; lose nothing.")
     parser.add_argument("--kills", default="50,50", help="coordinators,receivers")
     parser.add_argument("--seed", type=int, default=None)

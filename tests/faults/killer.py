@@ -1,13 +1,10 @@
-"""Kills: which process, when; and the restart of a coordinator as a supervisor does it.
+"""Kills cluster processes, and restarts the coordinator as a supervisor would.
 
-A kill is at a random instant, or at a named one: then a file is put where `system.fault_points` looks, and
-the process that comes by kills itself. Children are found in ``/proc``, so that one that has just been
-started, and has said nothing yet, is killed as well.
-
-Some children are frozen instead, and the cluster has to replace them.
-
-A retainer's death counts when its coordinator has noticed it: what is handed to a dead one until then is lost
-with it.
+A kill happens at a random time or at a fault point. A point is armed by a file that `system.fault_points`
+looks for, and the next process to reach it kills itself. Children are found in ``/proc``, so that even one
+that has not reported yet can be killed. Some children are frozen instead, and the cluster must replace them.
+A retainer's death counts once the coordinator has noticed it, because events sent to it until then are lost
+too.
 """
 
 from __future__ import annotations
@@ -73,16 +70,16 @@ RESTORE_POINTS = {
 }
 SHAPES = ((1, 1), (2, 1), (1, 2))
 POINT_WAIT_S = 2.0
-NUDGE_AFTER_S = 0.1  # without a death by then what many instants need is asked for
+NUDGE_AFTER_S = 0.1  # if nothing died by then, trigger the fault point's operation
 DEATH_WAIT_S = 5.0
-NOTICE_S_MAX = 30.0  # from a child's death until its coordinator knows of it, where a machine is busy
+NOTICE_S_MAX = 30.0  # for the coordinator to notice a child's death on a busy machine
 STARTS_MAX = 20
-STARTS_KILLED = 0.3  # this share
+STARTS_KILLED = 0.3  # the share of starts
 RESTORE_S_MAX = 10.0
 
 
 class Killer:
-    """Kills the processes of one cluster and brings its coordinator back.
+    """Kills the processes of one cluster and restarts its coordinator.
 
     Parameters
     ----------
@@ -90,8 +87,8 @@ class Killer:
         Started with the environment variable of the fault points set to `points_dir`.
     points_dir : Path
     draw : random.Random
-    breach : callable
-        Told of every promise that is broken.
+    violation : callable
+        Called for every violated guarantee.
     """
 
     def __init__(
@@ -104,14 +101,14 @@ class Killer:
         self.point_wait_s = POINT_WAIT_S
         self.frozen_share = 0.0
         self.frozen: Counter[str] = Counter()
-        self.starting = threading.Lock()  # held while the coordinator is brought back
+        self.starting = threading.Lock()  # held while the coordinator is restarted
         self._points_dir = points_dir
-        self._misses: Counter[str] = Counter()  # in a row, by instant: each shortens the next wait for it
+        self._misses: Counter[str] = Counter()  # consecutive, by point; each shortens the next wait
         self._draw = draw
         self._breach = breach
 
     def kill(self, kind: str) -> bool:
-        """Kill a process of this kind, at a named instant or now; return whether one was killed."""
+        """Kill a process of this kind, at a fault point or now; return whether one was killed."""
         chance = self._draw.random()
         if kind != COORDINATOR and self._draw.random() < self.frozen_share:
             return self.freeze(kind)
@@ -166,7 +163,7 @@ class Killer:
         return False
 
     def _at_point(self, point: str, kind: str) -> bool:
-        """Let whoever comes by this instant next die; return False when nobody did in time."""
+        """Arm a fault point; return False if no process reached it in time."""
         path = self._points_dir / point
         path.touch()
         start_s = time.monotonic()
@@ -186,7 +183,7 @@ class Killer:
         return True
 
     def _count(self, kind: str, pid: int, point: str | None = None) -> None:
-        """Count a kill, at a named instant or not, that this process has died of or is about to."""
+        """Count a kill of this process, at a fault point or not; it may still be dying."""
         if kind == RETAINER and not _reaped(pid):
             self._breach(f"for {NOTICE_S_MAX:g} s the coordinator did not notice its retainer's death")
         self.kills[kind] += 1
@@ -194,7 +191,7 @@ class Killer:
             self.named[point] += 1
 
     def _nudge(self, name: str) -> None:
-        """Have the cluster do something that passes by an instant."""
+        """Trigger an operation that reaches a fault point."""
         with suppress(PubSubError), self.cluster.client(timeout_s=1.0) as client:
             if name in ("child.spawn", "seat.take", "seat.give"):
                 client.resize(*self._draw.choice(SHAPES), wait=False)
@@ -206,7 +203,7 @@ class Killer:
                 client.tune_now()
 
     def restore(self, path: Path) -> bool:
-        """Restore a backup, killing somebody at it; bring the cluster back; return whether anybody died."""
+        """Restore a backup with a kill during it, and restart the cluster; return whether a process died."""
         kind = self._draw.choice((KEEPER, COORDINATOR))
         name = self._point(RESTORE_POINTS[kind])
         point = self._points_dir / name
@@ -216,7 +213,7 @@ class Killer:
             with self.cluster.client(timeout_s=1.0) as client:
                 client.restore(path, timeout_s=0.0)
         except PubSubError:
-            pass  # it goes on
+            pass  # the restore continues
         process = self.cluster._process
         assert process is not None
         while point.exists() and time.monotonic() < deadline_s:
@@ -235,7 +232,7 @@ class Killer:
         return process.pid
 
     def _bring_back(self) -> None:
-        """Start the coordinator again, as often as it takes: some of these starts are killed as well."""
+        """Restart the coordinator until it serves; some of these starts are killed too."""
         begin_s = time.monotonic()
         orphans = children_of(self._coordinator_pid(), b"pubsub_cluster")
         left = set(list_segments(self.cluster.started["cluster_id"]))
@@ -267,7 +264,7 @@ class Killer:
                 raise
             ready = False
         pid = _taken_by(point)
-        if pid is not None:  # before it was ready, or in that very moment
+        if pid is not None:  # before or just as it became ready
             self._count(COORDINATOR, pid, point.name)
             return False
         if not ready:
@@ -292,7 +289,7 @@ def _command(pid: int) -> bytes:
 
 
 def _taken_by(point: Path) -> int | None:
-    """Withdraw an instant's file; return the pid of the process that came by before, or None."""
+    """Disarm a fault point; return the pid of the process that had reached it, or None."""
     point.unlink(missing_ok=True)
     for taken in point.parent.glob(f"{point.name}.*"):
         taken.unlink()
@@ -301,7 +298,7 @@ def _taken_by(point: Path) -> int | None:
 
 
 def _reaped(pid: int) -> bool:
-    """Wait until a dead process has been collected by its parent, which knows of its death then."""
+    """Wait until a dead process has been reaped, so that its parent knows of the death."""
     deadline_s = time.monotonic() + NOTICE_S_MAX
     while time.monotonic() < deadline_s:
         if not Path(f"/proc/{pid}").exists():

@@ -1,4 +1,4 @@
-"""Checks that listeners miss nothing without being told."""
+"""Checks that listeners miss nothing without a report of the loss."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Load on a cluster that is being killed: threads that publish, match, change subscriptions and listen.
+"""Load on a cluster under faults: threads that publish, match, change subscriptions and listen.
 
-None of them knows of the kills. What a thread cannot explain by the promises of `docs/reference/protocol.md`
-(Retries) is a breach; what it is told goes to the model, whose `judge` compares it with the naive
-matcher.
+The threads do not know of the kills. Anything that `docs/reference/protocol.md` (Retries) does not allow is a
+violation. Answers go to the model, which compares them with the naive matcher.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ LONG_TEXT = "x" * QUICK_SIZE_BYTES_MAX
 
 
 class _Sent(NamedTuple):
-    """A batch on its way; `life` is one that the coordinator had when it was sent, or an earlier one."""
+    """A batch in flight; `life` is the coordinator's incarnation when it was sent, or an earlier one."""
 
     pending: Pending
     batch_id: str
@@ -88,13 +87,13 @@ class Load:
     login : dict
         Arguments of `Client` for this tenant; empty for the owner, who also administers the cluster.
     pause_s : float
-        Of a publisher between batches, of a churner between requests: a machine has other work too.
+        Between a publisher's batches and between a churner's requests.
     was_full_since : callable
         Whether the volume was full since a monotonic time; only then may a write be refused.
     counts : Counter
     kills : dict of str to int
         By kind, so far: a batch may be refused as poison only when two workers were killed meanwhile, and
-        retained events go with the retainer or the coordinator only.
+        retained events may be lost only with the retainer or the coordinator.
     """
 
     data_dir: Path
@@ -137,7 +136,7 @@ class Load:
         return is_excused
 
     def _lives(self) -> int:
-        """Count the deaths that cost retained events."""
+        """Count the deaths that lose retained events."""
         return self.kills[COORDINATOR] + self.kills[RETAINER]
 
     def start(self, publishers: int, churners: int, seed: int, with_resizes: bool) -> None:
@@ -164,7 +163,7 @@ class Load:
             self._threads.append(thread)
 
     def stop(self) -> None:
-        """End the load: what is under way is answered first."""
+        """Stop the load after pending requests are answered."""
         self.stopping.set()
         for place, thread in reversed(list(enumerate(self._threads))):
             if place < 2:  # the listeners
@@ -179,7 +178,7 @@ class Load:
         self._published.set()
 
     def judge(self) -> None:
-        """Judge the answers about which nothing more will be learnt."""
+        """Check the answers whose catalogue version is certain."""
         settled = self.model.settled_version()
         for _ in range(len(self._answers)):
             answer = self._answers.popleft()
@@ -194,7 +193,7 @@ class Load:
 
     @property
     def waiting(self) -> int:
-        """Answers that could not be judged yet."""
+        """The number of answers that cannot be checked yet."""
         return len(self._answers)
 
     def _guarded(self, job: Callable[..., None], arguments: tuple[Any, ...]) -> None:
@@ -224,9 +223,7 @@ class Load:
                 retained = draw.random() < RETAINED_SHARE
                 valid_until = int((time.time() + RETAINED_S) * 1e6) if retained else None
                 told = self.retained.about_to_publish(publisher, batch_id, events, valid_until)
-                kills = self.kills[
-                    WORKER
-                ]  # before it goes out: this thread may have to wait for long after it
+                kills = self.kills[WORKER]  # before sending, since this thread may be descheduled right after
                 at_s = time.monotonic()
                 pending = client.publish_soon(
                     [self.events[idx] for idx in events.tolist()],
@@ -241,12 +238,12 @@ class Load:
                     self._take(client, under_way.popleft(), draw.random() < 0.05)
                 client.receive(self.pause_s * draw.random() * 2)
                 while len(self._answers) > ANSWERS_WAITING_MAX and not self.stopping.is_set():
-                    client.receive(self.pause_s)  # the judge comes first: the machine may be slow
+                    client.receive(self.pause_s)  # let the checks catch up on a slow machine
             while under_way:
                 self._take(client, under_way.popleft(), False)
 
     def _judge_poison(self, batch_id: str, kills_before: int, error: PoisonBatchError) -> None:
-        """Two workers died since; the answer may be here before the killer has counted the second."""
+        """Two workers must have died; the answer may arrive before the killer has counted the second."""
         deadline_s = time.monotonic() + KILL_SEEN_S
         while self.kills[WORKER] - kills_before < 2 and time.monotonic() < deadline_s:
             time.sleep(0.01)
@@ -299,7 +296,7 @@ class Load:
         return answer
 
     def _publish_again(self, client: Client, sent: _Sent, answer: Answer) -> None:
-        """Within one life the same batch id gives the same answer; after a restart it is matched afresh."""
+        """Within one incarnation a batch id gives the same answer; after a restart it is matched again."""
         events = [self.events[idx] for idx in sent.events.tolist()]
         kills = self.kills[WORKER]
         try:
@@ -358,7 +355,7 @@ class Load:
         matches = found.offsets, found.handles, found.ids
         self._answers.append(Answer("a SharedIndex", "-", np.array(picked), found.version, *matches, False))
         self.count("shared reads")
-        # `match` tells no version, so it is judged between two batches of the same one.
+        # `match` reports no version, so it is checked between two batches with equal versions.
         alone = index.match(events[0])
         if index.match_many([]).version == found.version and alone != found.ids_of(0):
             self.model.breach(f"SharedIndex.match and match_many differ at version {found.version}")
@@ -453,7 +450,7 @@ class Load:
     # ---- the operator --------------------------------------------------------------------------
 
     def _resize(self, draw: random.Random) -> None:
-        """Change the number of workers now and then; a resize that a death has ended is not repeated."""
+        """Change the number of workers periodically; a resize that a death aborted is not repeated."""
         with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * RESIZE_PAUSE_S_MAX):
@@ -461,7 +458,7 @@ class Load:
                     client.resize(*draw.choice(SHAPES), wait=False)
                     self.count("resizes")
                 except ClusterError:
-                    self.count("resizes refused")  # the last one is not over
+                    self.count("resizes refused")  # the previous resize is still running
 
     def _rotate(self) -> None:
         """Rotate an account repeatedly; after any kill, only its latest token may work."""
@@ -490,7 +487,7 @@ class Load:
         return True
 
     def _back_up(self, draw: random.Random) -> None:
-        """Back up now and then; it fails only when a coordinator, or several keepers, died meanwhile."""
+        """Back up periodically; only deaths of the coordinator or maintenance process excuse a failure."""
         path = self.data_dir.parent / "under_load.backup"
         with self.connect() as client:
             _wait_for_cluster(client)
@@ -538,7 +535,7 @@ class Load:
                     self.listeners.durable(notification)
 
     def _judge_notifications(self) -> None:
-        """A notification says what the answer says; only what two lives have matched is repeated."""
+        """A notification must agree with the answer; only a batch matched by two incarnations may repeat."""
         for _ in range(len(self._told)):
             at_s, told = self._told.popleft()
             with self._lock:
@@ -564,7 +561,7 @@ class Load:
 
 
 def _done_before(op: Op, error: PubSubError, crossed_restart: bool) -> bool:
-    """Say whether a refusal only means that the first attempt of a retried request succeeded."""
+    """Return whether a refusal only means that the first attempt of a retried request succeeded."""
     told = {Op.SUBSCRIBE: DuplicateIdError, Op.UNSUBSCRIBE: UnknownIdError}.get(op)
     return crossed_restart and told is not None and isinstance(error, told)
 
@@ -575,7 +572,7 @@ def _wait_for_cluster(client: Client) -> None:
         try:
             client.hello()
             return
-        except ReplyTimeoutError:  # no socket file yet, or again: a coordinator is being started
+        except ReplyTimeoutError:  # no socket file while a coordinator starts
             if time.monotonic() > deadline_s:
                 raise
             time.sleep(0.05)

@@ -1,4 +1,4 @@
-"""What a run that kills has done and found."""
+"""The results of a fault run."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ BREACHES_SHOWN = 20
 
 @dataclass
 class Outcome:
-    """What a run has done and found.
+    """The counts and violations of a run.
 
     Attributes
     ----------
@@ -20,13 +20,13 @@ class Outcome:
         Of the run.
     seed : int
     kinds : sequence of str
-        Of processes that are killed, in the order in which they are told.
+        Of processes that are killed, in display order.
     counts_shown : sequence of str, optional
         None: all.
     seconds : float
     kills, named, counts : Counter
-        Kills by kind, kills by named instant, everything else by its name.
-    breaches : list of str
+        Kills by kind, kills by fault point, everything else by its name.
+    violations : list of str
     restart_s : list of float
         From a coordinator's death to the next one's readiness.
     """
@@ -53,7 +53,7 @@ class Outcome:
         )
 
     def status(self) -> int:
-        """Say what was broken, if anything; return the exit status."""
+        """Print the violations, if any; return the exit status."""
         for breach in self.breaches[:BREACHES_SHOWN]:
             print(f"  {breach}", file=sys.stderr)
         return 1 if self.breaches else 0

@@ -1,9 +1,9 @@
-"""Ask too much of a cluster: publishers that never wait, receivers that read nothing; how much memory is it?
+"""Measure a cluster's memory under overload from peers that publish constantly and read nothing.
 
     python tests/faults/overload.py [--peers 24] [--seconds 20] [--record]
 
-Each peer publishes as fast as its socket takes it, small batches with many matches, and reads no answer. A
-client that behaves publishes beside them and waits for each answer, behind theirs. Prints a line; `--record`
+Each peer publishes as fast as its socket takes it, small batches with many matches, and reads no answer.
+A well-behaved client publishes beside them and waits for each answer. Prints a line; `--record`
 writes ``benchmarks/results/overload.csv``.
 """
 
@@ -42,7 +42,7 @@ def anonymous_mb(pid: int) -> float:
 
 @contextmanager
 def deaf_peers(endpoint: str, count: int) -> Iterator[list[Any]]:
-    """Sockets that take one message and leave the rest where it is."""
+    """Sockets that buffer one message and never read."""
     context = zmq.Context()
     peers = []
     for _ in range(count):
@@ -60,7 +60,7 @@ def deaf_peers(endpoint: str, count: int) -> Iterator[list[Any]]:
 
 
 def run(peer_count: int, seconds: float) -> dict[str, float]:
-    """Overload a cluster twice, for so long each time; return the figures by name."""
+    """Overload a cluster twice, each time for the given duration; return the figures by name."""
     with Cluster(replicas=1) as cluster, cluster.client(timeout_s=120.0) as client:
         client.subscribe_many([{"expr": f"x >= 0 AND y != {i}"} for i in range(SUBSCRIPTIONS)])
         client.publish([{"x": 1, "y": -1}])
@@ -95,7 +95,7 @@ def run(peer_count: int, seconds: float) -> dict[str, float]:
 
 
 def _publish(peer: Any, number: int, sent: int) -> int:
-    """Send what the socket takes now, at most ten batches; return how many it took."""
+    """Send up to ten batches without blocking; return how many were sent."""
     for turn in range(10):
         fields = {"publisher": f"deaf{number}", "batch_id": f"{sent}-{turn}"}
         events = [{"x": turn, "y": -1}] * EVENTS_PER_BATCH
@@ -109,7 +109,7 @@ def _publish(peer: Any, number: int, sent: int) -> int:
 
 
 def main() -> None:
-    """Run as the command line says."""
+    """Run from the command line."""
     parser = argparse.ArgumentParser(description="Overload a cluster; say how much memory it takes.")
     parser.add_argument("--peers", type=int, default=24)
     parser.add_argument("--seconds", type=float, default=20.0)

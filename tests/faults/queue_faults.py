@@ -53,7 +53,7 @@ def write(journal, items) -> None:
 
 
 def consume(base: Path, name: str, address: str, token: str) -> None:
-    """Be a consumer: fail some deliveries, and write down the others."""
+    """Run a consumer: fail some deliveries and log the others."""
     session.SILENCE_S = SILENCE_S
     with (
         open(base / name, "ab", buffering=0) as journal,
@@ -179,7 +179,7 @@ class Run:
         time.sleep(self.draw.random())  # so that its successor gets some work done
 
     def finish(self) -> None:
-        """Stop publishing, wait until the queues are empty, and judge the journals."""
+        """Stop publishing, wait until the queues are empty, and check the journals."""
         outcome, deadline_s = self.outcome, time.monotonic() + 3 * PATIENCE_S
         for thread in self.publishers:
             thread.stopping.set()
@@ -200,7 +200,7 @@ class Run:
 
 
 def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
-    """Cause the faults of `kinds`, then random ones up to `faults`, and judge."""
+    """Inject the faults of `kinds`, then random ones up to `faults`, and check the result."""
     outcome, start_s = Outcome("queues", seed, tuple(WEIGHTS)), time.monotonic()
     base = Path(tempfile.mkdtemp(prefix="psc-", dir="/tmp"))
     (base / "points").mkdir()
@@ -226,7 +226,7 @@ def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
 
 
 def main() -> int:
-    """Run as the command line says; return the exit status."""
+    """Run from the command line; return the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--faults", type=int, default=500)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))

@@ -1,4 +1,4 @@
-"""What durable receivers must be told, and have been told: the judge of `tests/faults/durable.py`."""
+"""Checks the logs of durable receivers for `tests/faults/durable.py`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Key(NamedTuple):
-    """What recognises a notification."""
+    """The identity of a notification."""
 
     publisher: str
     batch_id: str
@@ -16,16 +16,16 @@ class Key(NamedTuple):
 
 
 class Line(NamedTuple):
-    """A notification as a receiver wrote it down.
+    """A notification as a receiver logged it.
 
     Attributes
     ----------
     process : str
-        Of the receiver, which is killed now and then.
+        The receiver process, which changes with each kill.
     value : int
         Of the event's attribute.
     dropped : int
-        That were lost before it, as it was told.
+        The reported number of losses before it.
     """
 
     process: str
@@ -38,14 +38,14 @@ class Line(NamedTuple):
 def judge(
     sent: dict[Key, int], answered: set[Key], heard: Iterable[Line], deaths: int
 ) -> tuple[Counter[str], list[str]]:
-    """Judge what one receiver has written down; return counts and the broken promises.
+    """Check one receiver's log; return counts and violations.
 
     Parameters
     ----------
     sent : dict of Key to int
-        Every event that it may be told of, and its value.
+        Every event that it may receive, and its value.
     answered : set of Key
-        Those whose publisher was answered: it must be told of them.
+        The events of answered batches, which it must receive.
     heard : iterable of Line
         In the order in which they were written.
     deaths : int

@@ -1,8 +1,8 @@
-"""What is known of retained events from outside, and the judgement of what new subscriptions are told.
+"""A model of retained events as clients see them, which checks the results of new subscriptions.
 
-Every event that a subscription is told of must be one that was published so and matches it. And it must be
-told of all that were answered before it was sent and stay valid, unless the process that retains events, or
-the coordinator, died between: then they are lost, and said to be.
+Every returned event must have been published as retained and must match. The result must include all events
+that were acknowledged before the subscription was sent and are still valid, unless the retainer or the
+coordinator died in between. Then they are lost, and the loss must be reported.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from catalogue_model import CatalogueModel
 
 from pubsub_cluster.coordinator.events.retained import QUERY_SILENCE_S_MAX
 
-MARGIN_US = 2_000_000  # an event that ends so soon may be told of or not
+MARGIN_US = 2_000_000  # an event that expires this soon may be returned or not
 SETTLE_S = 4.0  # a death is counted by then
 REMEMBERED = 20_000
 
@@ -53,11 +53,11 @@ class RetainedModel:
     Parameters
     ----------
     model : CatalogueModel
-        Its truth judges, and it is told of breaches.
+        Provides the expected matches and records violations.
     count : callable
         Counts things by their names.
     lives : callable
-        Deaths so far that cost retained events.
+        The number of deaths so far that lose retained events.
     """
 
     model: CatalogueModel
@@ -80,9 +80,9 @@ class RetainedModel:
         return valid_until
 
     def answered(self, publisher: str, batch_id: str) -> None:
-        """From now on a new subscription is told of this batch, if nobody has died since it was sent.
+        """From now on new subscriptions must get this batch, unless a process has died since it was sent.
 
-        Its answer may have waited here to be read while what retained it died.
+        The answer may have been waiting to be read when the retainer died.
         """
         with self._lock:
             batch = self._published[publisher, batch_id]
@@ -90,7 +90,7 @@ class RetainedModel:
                 self._answered.append(batch)
 
     def moment(self) -> Moment:
-        """Return what a subscription that is sent now has to be told of."""
+        """Return the state that determines what a subscription sent now must get."""
         now_us = time.time_ns() // 1_000
         with self._lock:
             while self._answered and self._answered[0].valid_until < now_us:
@@ -99,7 +99,7 @@ class RetainedModel:
             return Moment(lives, now_us, [batch for batch in self._answered if batch.lives == lives])
 
     def judge(self, expression: int, told: dict[str, Any] | None, asked: Moment) -> None:
-        """Judge what a new subscription was told."""
+        """Check the retained events that a new subscription got."""
         matching = self.model.truth[expression]
         if told is not None and "error" in told:
             if "busy retainer" in str(told["error"]) and _was_starved(asked):
@@ -125,7 +125,7 @@ class RetainedModel:
             self._shortfalls.append(_Shortfall(time.monotonic(), lives, text))
 
     def settle(self, after_s: float = SETTLE_S) -> None:
-        """Look again at what was missing so long ago: a death that explains it may be counted by now."""
+        """Recheck old shortfalls, since a death that explains them may have been counted by now."""
         with self._lock:
             while self._shortfalls and self._shortfalls[0].at_s <= time.monotonic() - after_s:
                 one = self._shortfalls.popleft()

@@ -1,13 +1,13 @@
-"""Inject faults into a cluster under load and check everything that it says: ``make faults MINUTES=2``.
+"""Inject faults into a cluster under load and check all its answers: ``make faults MINUTES=2``.
 
     python tests/faults/run.py --minutes 2
     python tests/faults/run.py --faults 1000 --record        (kills and the faults of `disturber` together)
     python tests/faults/run.py --kills 500                   (only kills, of all kinds, in quick rounds)
     python tests/faults/run.py --kills 500,100,100           (workers, coordinators, tuners)
 
-Prints one line of counts. Ends with status 1, and says why, when a promise was broken: an acknowledged
-change lost or undone, a batch lost or answered otherwise than the naive matcher does, anything shown to
-another tenant, or a process, segment or socket left behind. SIGUSR1 shows where its threads stand.
+Prints one line of counts. Exits with status 1 and the reason if a guarantee was violated: an acknowledged
+change lost or undone, a batch lost or answered differently from the naive matcher, anything shown to
+another tenant, or a process, segment or socket left behind. SIGUSR1 prints the thread stacks.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from pubsub_cluster.shm.segments.owner import list_segments
 from pubsub_cluster.system.fault_points import VARIABLE
 from tests.support.proxy import Proxy, free_port
 
-SNAPSHOT_AFTER = 50  # changes at rest; ten times as many under load: every few seconds
+SNAPSHOT_AFTER = 50  # changes when idle, ten times as many under load: every few seconds
 RESTORES = 4
 CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1, GATEWAY: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
@@ -88,16 +88,14 @@ COUNTS_SHOWN = (
     "notifications repeated",
 )
 START_S_MAX = 300.0  # a first start compiles the kernels
-SILENCE_S_MAX = 60.0  # where a machine is busy, a worker may be silent for long without hanging
-PROGRESS_BATCHES = 4  # answered between two kills, mostly; else nothing would be under load
-HURRY = 0.5  # of the single kills come without waiting for that
-CLIENT_SILENCE_S = (
-    0.5  # a client asks after this silence instead of two seconds: more restarts fit into a run
-)
+SILENCE_S_MAX = 60.0  # on a busy machine a worker may be silent for long without hanging
+PROGRESS_BATCHES = 4  # answered between most kills, so that kills happen under load
+HURRY = 0.5  # the share of single kills that do not wait for that
+CLIENT_SILENCE_S = 0.5  # before a client probes the cluster; short, so more restarts fit into a run
 
 
 def endless(draw: random.Random) -> Iterator[list[str]]:
-    """Yield whom to kill, without end."""
+    """Yield the kinds of process to kill, endlessly."""
     while True:
         yield draw.choices(list(CHANCES), list(CHANCES.values()))
 
@@ -105,7 +103,7 @@ def endless(draw: random.Random) -> Iterator[list[str]]:
 def by_counts(
     draw: random.Random, killer: Killer, wanted: dict[str, int] | int, others: Counter[str]
 ) -> Iterator[list[str]]:
-    """Yield whom to kill in each round until so many of each, or in all with `others`, were."""
+    """Yield the kinds to kill in each round until each count, or the total with `others`, is reached."""
     if isinstance(wanted, int):
         endings = itertools.cycle([[COORDINATOR]] + [[WORKER]] * (ROUNDS_PER_COORDINATOR - 1))
         while killer.kills.total() + others.total() < wanted:
@@ -116,7 +114,7 @@ def by_counts(
         left = {kind: number for kind, number in left.items() if number > 0}
         if not left:
             return
-        rest = sum(left.values()) / 20  # the retainer and the keeper have no number
+        rest = sum(left.values()) / 20  # the retainer and the maintenance process have no target count
         yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), rest, rest])
 
 
@@ -132,7 +130,7 @@ def run(
     with_restores: bool = True,
     is_mixed: bool = False,
 ) -> Outcome:
-    """Run a cluster under load and kill, for some time or so often; `is_mixed` adds the other faults."""
+    """Run a cluster under load with kills, for a time or a count; `is_mixed` adds the other faults."""
     draw = random.Random(seed)
     outcome = Outcome("faults", seed, list(CHANCES), COUNTS_SHOWN)
     begin_s = time.monotonic()
@@ -187,14 +185,14 @@ def run(
         for load in loads:
             load.stop()
             load.judge()
-            load.retained.settle(after_s=0.0)  # nobody is killed any more, and all deaths are counted
+            load.retained.settle(after_s=0.0)  # the kills have stopped, and all deaths are counted
             if load.waiting:
                 breach(f"{load.waiting} answers could not be judged: some changes were never settled")
         _judge_the_end(loads)
         if with_restores:
             _restore_and_judge(cluster, killer, loads, base / "at_the_end.backup")
         cluster.stop()
-        cluster.start()  # what was acknowledged is there without any kill, too
+        cluster.start()  # acknowledged changes must also survive a clean restart
         _judge_the_end(loads)
     except Exception as error:
         breach(f"the run ended early: {type(error).__name__}: {error}")
@@ -233,7 +231,7 @@ def _kill_for(
         for load in loads:
             load.judge()
         if len(loads[0].model.breaches) >= BREACHES_SHOWN:
-            break  # more would tell nothing new
+            break  # further violations add no information
         time.sleep(draw.random() * 0.1)
 
 
@@ -276,7 +274,7 @@ def _judge_tenant(load: Load) -> None:
 
 
 def _restore_and_judge(cluster: Cluster, killer: Killer, loads: list[Load], path: Path) -> None:
-    """Restore what there is, again and again, somebody dying at it: nothing may have changed by it."""
+    """Restore the current state repeatedly with a kill each time; nothing may change."""
     for _ in range(RESTORES):
         with cluster.client(timeout_s=PATIENCE_S) as client:
             client.backup(path)
@@ -324,8 +322,8 @@ def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
 
 
 def main() -> int:
-    """Run as the command line says; return the exit status."""
-    faulthandler.register(signal.SIGUSR1)  # where does it stand?
+    """Run from the command line; return the exit status."""
+    faulthandler.register(signal.SIGUSR1)  # prints the thread stacks
     parser = argparse.ArgumentParser(description="Inject faults under load; check every answer.")
     parser.add_argument("--minutes", type=float, default=2.0)
     parser.add_argument("--kills", help="a total, or workers,coordinators,tuners: until so many were killed")

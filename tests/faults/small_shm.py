@@ -1,6 +1,6 @@
 """A cluster with too little shared memory; run by test_environment.py in a mount namespace of its own.
 
-Prints a word for each thing that went as it must.
+Prints a word for each check that passes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MOST = 9_000
 
 
 def fill(name: str, leave_bytes: int) -> Path:
-    """Take all of the shared memory but so much."""
+    """Fill shared memory, leaving the given amount free."""
     path = SHM / name
     found = os.statvfs(SHM)
     with path.open("wb") as file:
@@ -43,7 +43,7 @@ def matched(client: Client, count: int) -> set[int]:
 
 
 def main() -> None:
-    """Go through it."""
+    """Run the checks."""
     data_dir = Path(sys.argv[1]) / "data"
     cluster = Cluster(data_dir, limits=Limits(batch_size_bytes_max=1 << 20), result_slot_bytes=1 << 16)
     with cluster, cluster.client(timeout_s=200.0) as client:
@@ -79,7 +79,7 @@ def main() -> None:
         print("recovered")
         children = [pid for pid in _flat(cluster.pids().values()) if pid]
         cluster.kill()
-        # What it held is free once its children are gone too; a start would sweep it, and have room.
+        # Its memory is free only once its children have exited; a start would sweep it and find room.
         _until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in children))
         sweep_dead()
         filler = fill("filler", 1 << 20)

@@ -1,4 +1,4 @@
-"""The same load in three tenants at once, each judged by its own model.
+"""The same load in three tenants at once, each checked by its own model.
 
 All use the same ids, owners, publishers and batch ids, so whatever crosses between them is a wrong answer.
 """

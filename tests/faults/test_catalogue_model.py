@@ -1,4 +1,4 @@
-"""The judge of the fault runs: it must see what is lost, undone, wrong or repeated, and excuse only doubt."""
+"""The catalogue model detects lost, undone, wrong and repeated changes, and excuses only pending ones."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ TRUTH = np.array([[True, False], [False, True], [True, True]])  # [expression, e
 
 
 def answer(version: int, rows: dict[str, str], handles: dict[str, int] | None = None) -> Answer:
-    """Return the answer to both events: by id, which of them it is said to match, such as "10"."""
+    """Return an answer to both events: for each id, flags such as "10" for the events that it matches."""
     handles = handles or {name: number for number, name in enumerate(sorted(rows), 1)}
     by_event = [
         sorted((handles[name], name) for name, row in rows.items() if row[event] == "1") for event in (0, 1)

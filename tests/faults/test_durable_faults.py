@@ -1,4 +1,4 @@
-"""A coordinator and a durable receiver are killed, and nothing is lost; briefly."""
+"""A short run that kills a coordinator and a durable receiver and loses nothing."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Faults of the environment: a full disk, full shared memory, a truncated store, a clock that steps.
 
-Each is a clear error, nothing acknowledged is lost, and the cluster goes on when the cause is gone. Small
+Each is a clear error, nothing acknowledged is lost, and the cluster recovers when the cause is gone. Small
 file systems need the right to mount; where that is missing these tests are skipped.
 """
 
@@ -47,7 +47,7 @@ def small_disk(tmp_data_dir: Path) -> Iterator[Path]:
 
 
 def fill(disk: Path, name: str = "filler") -> Path:
-    """Take all that is free on a disk; return the file that does."""
+    """Fill a disk; return the filler file."""
     filler = disk / name
     with filler.open("wb", buffering=0) as file:
         try:
@@ -159,8 +159,8 @@ def test_a_full_disk_refuses_batches_for_durable_receivers_and_no_others(small_d
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
 def test_a_full_disk_refuses_an_extension_of_the_schema_as_a_whole(small_disk: Path) -> None:
-    """Who sends it is told; nobody reads by a schema that a restart would not find; it can be sent again."""
-    values = [f"{number:05d}{'v' * 95}" for number in range(500)]  # kept anew with each extension
+    """The sender gets an error, no event is read by the unstored schema, and a retry succeeds."""
+    values = [f"{number:05d}{'v' * 95}" for number in range(500)]  # stored again with each extension
     given = Schema.from_json(
         {
             "domains": [{"name": "wide", "domain": "enumerated", "values": values}],
@@ -216,7 +216,7 @@ def test_full_shared_memory_refuses_what_does_not_fit(tmp_data_dir: Path) -> Non
 
 
 def test_a_truncated_store_is_said_or_complete(tmp_path: Path) -> None:
-    """Wherever the file ends, either every change is read or the error says that they are not."""
+    """Wherever the file ends, either every change is read or the error reports the loss."""
     store = ChangeLog(tmp_path, "full")
     store.start()
     for version in range(1, 301):
@@ -269,14 +269,14 @@ def test_a_restart_goes_on_from_the_clock_that_was_told(
 
 
 def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
-    """Every wait and time limit is by the monotonic clock, so a step of the other one moves none of them."""
+    """All waits and timeouts use the monotonic clock, so a step of the wall clock does not affect them."""
     users = []
     for folder in ("coordinator", "client", "workers", "tuner", "shm", "system", "registry", "api"):
         for path in sorted((PACKAGE / folder).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_text())):
                 if isinstance(node, ast.Attribute) and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
-    # The others tell operators since when is counted, and when statistics were imported.
+    # The others show operators when counting began and when statistics were imported.
     modules = ("components", "storage/statistics_file")
     expected = [f"coordinator/{module}.py: time.time_ns" for module in modules]
     expected += ["registry/clock.py: time.time_ns"] * 2

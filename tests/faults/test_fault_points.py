@@ -1,4 +1,4 @@
-"""Fault points: nothing without the variable; one death, at the right instant, with it."""
+"""Fault points do nothing without the variable, and kill once at the right place with it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Processes of a live cluster are killed under load, and every answer is checked; briefly, or for long."""
+"""Short and long runs that kill cluster processes under load and check every answer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The killer counts every death, and a retainer's when its coordinator knows of it, not before."""
+"""The killer counts every death, and a retainer's only once its coordinator has noticed it."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ while True:
 
 @pytest.fixture
 def retainer(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that looks like a retainer; its coordinator is this one, which collects it when it wants."""
+    """A process that looks like a retainer; the test acts as its coordinator and decides when to reap it."""
     child = subprocess.Popen(
         [sys.executable, "-c", SCRIPT, "workers.retained.process"],
         env={**os.environ, VARIABLE: str(tmp_path)},

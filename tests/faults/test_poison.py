@@ -1,4 +1,4 @@
-"""What makes a batch poison: workers that died while they matched it, and no other deaths."""
+"""A batch is poison only if workers died while matching it."""
 
 from __future__ import annotations
 

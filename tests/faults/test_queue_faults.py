@@ -1,4 +1,4 @@
-"""A short run of `queue_faults`, and its judge."""
+"""A short run of `queue_faults`, and its journal check."""
 
 from __future__ import annotations
 

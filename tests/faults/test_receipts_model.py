@@ -1,4 +1,4 @@
-"""The judge of durable delivery sees what it must see."""
+"""The check of receiver logs finds planted errors."""
 
 from __future__ import annotations
 

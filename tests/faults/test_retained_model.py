@@ -1,4 +1,4 @@
-"""The judge of retained events sees what is wrong, what is missing, and a loss that no death explains."""
+"""The retained model finds wrong events, missing events and losses that no death explains."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TRUTH = np.array([[True, False], [True, True]])
 
 
 def judged(told: dict[str, Any] | None, lives_after: int = 0, expression: int = 0) -> list[str]:
-    """Return the breaches when a subscription is told this; events 0 and 1 are retained."""
+    """Return the violations for a subscription's result; events 0 and 1 are retained."""
     lives = [0]
     catalogue = CatalogueModel(TRUTH)
     model = RetainedModel(catalogue, lambda *_: None, lambda: lives[0])

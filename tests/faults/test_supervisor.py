@@ -1,4 +1,4 @@
-"""``start --supervise``: a coordinator that is killed comes back without anybody's doing."""
+"""``start --supervise`` restarts a killed coordinator automatically."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ def test_what_a_status_has_is_told_with_its_kind() -> None:
     assert 'pubsub_cluster_memory_bytes{process="worker 0"} 20.0' in lines
     samples = [line for line in lines if not line.startswith("#")]
     assert all(SAMPLE.fullmatch(line) for line in samples)
-    assert len(samples) == 11  # what an older cluster does not tell is left out
+    assert len(samples) == 11  # fields that an older cluster lacks are omitted
 
 
 def test_names_are_given_once_and_every_family_is_explained() -> None:

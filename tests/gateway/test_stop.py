@@ -1,4 +1,4 @@
-"""What open requests get when the gateway is told to stop."""
+"""What open requests get when the gateway stops."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A live cluster of two shards answers as the vectors say and as the naive matcher does."""
+"""A live cluster of two shards passes the vectors and agrees with the naive matcher."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_vector(client: Client, vector: dict[str, Any]) -> None:
 def check_against_naive(
     client: Client, schema: Schema, expressions: list[Any], events: list[Any], later: int, swaps: set[int]
 ) -> None:
-    """Publish the events one batch at a time while subscriptions come, go and are swapped in."""
+    """Publish the events one batch at a time while subscriptions are added, removed and indexed."""
     naive = NaiveMatcher(schema)
     prefix = f"{next(SERIAL)}:"
     names = [f"{prefix}{idx}" for idx in range(len(expressions))]

@@ -1,4 +1,4 @@
-"""Each of these once brought a cluster down, or cost somebody else's batch. Names say what happened."""
+"""Regression tests for inputs and faults that crashed a cluster or failed another client's batch."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_a_stray_message_on_the_workers_socket_is_ignored(cluster: Cluster) -> N
     for frames in ([b"a", b"b"], [b""], [b"x" * 100], [b"1"] * 9):
         socket.send_multipart(frames)
     socket.close(10_000)
-    context.term()  # when they have gone
+    context.term()  # after they disconnect
     with cluster.client() as client:
         client.ping()
 
@@ -182,7 +182,7 @@ def test_listeners_that_are_gone_make_room() -> None:
     desk = Dispatcher(send)
     for number in range(LISTENERS_MAX):
         desk.listen(b"one", f"owner-{number}")
-    desk.listen(b"one", "owner-7")  # again is no error, also at the limit
+    desk.listen(b"one", "owner-7")  # repeating it is no error, even at the limit
     with pytest.raises(LimitError):
         desk.listen(b"two", "owner")
     gone.add(b"one")
@@ -226,7 +226,7 @@ def test_the_successor_of_a_dead_worker_that_is_stopped_is_replaced_too(tmp_data
     with Cluster(tmp_data_dir, **patience) as cluster, cluster.client() as client:
         client.subscribe("x = 1")
         os.kill(client.status()["workers"][0]["pid"], signal.SIGSTOP)
-        # Idle and silent: found without a task, too.
+        # An idle frozen worker is detected without a task too.
         wait_until(lambda: client.status()["counters"]["worker_restarts"] >= 1, "it is replaced")
         assert len(client.publish([{"x": 1}])[0]) == 1
 

@@ -1,4 +1,4 @@
-"""A running cluster's snapshots, backups and verification, and starts from what they leave."""
+"""Snapshots, backups and verification in a running cluster, and restarts from their files."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_what_is_durable_comes_back_from_snapshot_and_backup(tmp_data_dir: Path)
         client.subscribe("x = 0", id="later", valid_until=1 << 60, metadata={"title": "t"})
         before = client.status()
 
-        # A backup is of one version, whatever is changed meanwhile.
+        # A backup is consistent at one version despite concurrent changes.
         churn = threading.Thread(target=_churn, args=(cluster,))
         churn.start()
         told = client.backup(backup)
@@ -68,7 +68,7 @@ def test_what_is_durable_comes_back_from_snapshot_and_backup(tmp_data_dir: Path)
         life, now = client.hello()["life"], client.status()
         at = now["version"]
         assert client.restore(backup)["subscriptions"] == told["subscriptions"]
-        with cluster.client() as other:  # a connection remembers what it was greeted with
+        with cluster.client() as other:  # a connection caches the cluster's greeting
             assert other.hello()["life"] != life
         maps = Path(f"/proc/{now['pid']}/maps").read_text().splitlines()
         left = [line for line in maps if SHM_DIRECTORY in line and line.endswith("(deleted)")]
@@ -81,7 +81,7 @@ def test_what_is_durable_comes_back_from_snapshot_and_backup(tmp_data_dir: Path)
         assert client.subscribe("x = 7").handle > handle, "a handle is never given twice"
         assert client.verify(300)["differences"] == 0
 
-        # What is wrong in the change table is found.
+        # Damage in the change log is found.
         with sqlite3.connect(data_dir / STORE_FILE) as connection:
             connection.execute(
                 "DELETE FROM changes WHERE first_version = (SELECT min(first_version) FROM changes)"

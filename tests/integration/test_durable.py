@@ -1,4 +1,4 @@
-"""Durable receivers of a live cluster: what is kept while nobody listens, restores, functions, takeovers."""
+"""Durable receivers in a live cluster: backlogs, restores, callbacks and takeovers."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def client(cluster: Cluster) -> Iterator[Client]:
 
 
 def hear(listener: Listener, count: int) -> list[Notification]:
-    """Return all that comes; it is waited for so many notifications, and a moment for more."""
+    """Wait for the given number of notifications, and briefly for more; return them all."""
     with listener:
         heard = [next(listener) for _ in range(count)]
         listener.timeout_s = QUIET_S
@@ -40,7 +40,7 @@ def hear(listener: Listener, count: int) -> list[Notification]:
 
 
 def prices(listener: Listener, count: int) -> list[Any]:
-    """Return the prices of all that comes."""
+    """Return the prices of all received notifications."""
     return [notification.event["price"] for notification in hear(listener, count)]
 
 

@@ -49,7 +49,7 @@ def test_a_matcher_over_the_socket(cluster: Cluster) -> None:
 
 
 def test_workers_are_killed_under_load(cluster: Cluster) -> None:
-    """Every answer is the naive matcher's: a new worker has all that was acknowledged before the batch."""
+    """Every answer is correct: a new worker has all changes acknowledged before the batch."""
     naive, ids = make_matcher("naive"), dict[int, str]()
     events = [{"x": x, "y": -x} for x in range(60)]
     batch = raw_batch([{name: (value,) for name, value in event.items()} for event in events])

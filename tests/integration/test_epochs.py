@@ -1,4 +1,4 @@
-"""Epochs in a live cluster: rows of the dead are given back, and no answer ever tells."""
+"""Epochs in a live cluster reclaim dead rows without affecting any answer."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.support.clusters import next_generation, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 TURNS, TUNER_DIES, WORKER_DIES = 90, 30, 60
-MOVES, MOST_S = 3, 90.0  # epochs that must have been moved to: a quick machine takes more turns for them
-PAUSE_S = 0.005  # of the watcher: answers are to be checked, not processors to be kept busy
+MOVES, MOST_S = 3, 90.0  # epochs to reach; a fast machine needs more rounds for them
+PAUSE_S = 0.005  # of the watcher, which checks answers and should not saturate the CPUs
 EVENTS = [{"x": value, "name": f"n{value}"} for value in range(8)]
 STEADY = {f"steady{value}": {value} for value in range(8)}
 
@@ -34,7 +34,7 @@ def cluster(tmp_data_dir: Path) -> Iterator[Cluster]:
 
 
 def expression(values: set[int]) -> str:
-    """Return what holds for these values of x, in one of several forms."""
+    """Return an expression that matches these values of x, in one of several forms."""
     numbers = ", ".join(map(str, sorted(values)))
     texts = ", ".join(f"'n{value}'" for value in sorted(values))
     return f"x in ({numbers}) and name in ({texts})"
@@ -59,7 +59,7 @@ def moves(client: Client) -> int:
 
 
 def turns_with_epochs(client: Client) -> Iterator[int]:
-    """Count turns: so many at least, and on until there were epochs enough among them."""
+    """Count at least the given number of rounds, and continue until enough epochs have passed."""
     until_s = time.monotonic() + MOST_S
     for turn in itertools.count():
         if turn >= TURNS and (time.monotonic() > until_s or (turn % 10 == 0 and moves(client) >= MOVES)):
@@ -68,7 +68,7 @@ def turns_with_epochs(client: Client) -> Iterator[int]:
 
 
 def watch_steady(cluster: Cluster, stop: threading.Event, wrong: list[object]) -> None:
-    """Publish all the time: what does not change must be in every answer."""
+    """Publish continuously; the unchanged subscriptions must be in every answer."""
     with cluster.client() as client:
         while not stop.is_set():
             found = client.publish(EVENTS, ids=True)
@@ -81,7 +81,7 @@ def watch_steady(cluster: Cluster, stop: threading.Event, wrong: list[object]) -
 
 
 def test_answers_do_not_tell_epochs_apart(cluster: Cluster) -> None:
-    """Changes, epochs, a killed tuner and a killed worker at once; a dictionary knows every answer."""
+    """Changes, epochs, a killed tuner and a killed worker together, checked against a dictionary."""
     random_source = random.Random(1)
     stop, wrong = threading.Event(), []
     watcher = threading.Thread(target=watch_steady, args=(cluster, stop, wrong))
@@ -128,7 +128,7 @@ def test_answers_do_not_tell_epochs_apart(cluster: Cluster) -> None:
 
 
 def test_rows_are_used_again_and_a_restart_finds_the_same(cluster: Cluster) -> None:
-    """Far more subscriptions come and go than there may be at a time."""
+    """Far more subscriptions are added and removed than the limit allows at one time."""
     with cluster.client() as client:
         for turn in range(5):
             made = [{"id": f"a{turn}.{i}", "expr": f"x = {i % 8}", "owner": f"o{turn}"} for i in range(150)]

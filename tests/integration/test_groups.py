@@ -1,6 +1,6 @@
-"""Small publications of a live cluster that travel as one group: each is answered as if it were alone.
+"""Small publications that the coordinator coalesces are each answered as if sent alone.
 
-A worker that is stopped for a moment makes them wait for one another.
+Pausing the worker makes them queue up together.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def answer(client: Client, sent: Any) -> Any:
 def publish_while_stopped(
     cluster: Cluster, client: Client, batches: list[Any], then: Callable[[int], None] = lambda _: None
 ) -> list[Any]:
-    """Publish batches that wait for one another; return the answer to each."""
+    """Publish batches while the worker is paused; return the answer to each."""
     with stopped(cluster) as pid, cluster.client() as other:
         before = accepted(other)
         sent = [send(client, batch, ids=True) for batch in batches]
@@ -95,7 +95,7 @@ def test_columns_travel_together_too(cluster: Cluster) -> None:
 
 
 def test_more_bytes_than_a_chunk_holds_travel_in_several_groups(cluster: Cluster) -> None:
-    """Each is small, all that wait together are not: nobody is refused for the others' sake."""
+    """Each batch is small but their total is not; none is refused because of the others."""
     with cluster.client() as client:
         batches = [[{"x": at % EVENTS, "text": "t" * 30_000}] for at in range(200)]
         found = publish_while_stopped(cluster, client, batches)
@@ -146,7 +146,7 @@ def test_a_worker_that_dies_with_a_group_costs_nobody_an_answer(cluster: Cluster
 def test_a_batch_sent_twice_in_a_group_is_matched_once(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(session, "SILENCE_S", 0.2)  # who was not answered asks again
+    monkeypatch.setattr(session, "SILENCE_S", 0.2)  # an unanswered publisher retries
     with cluster.client(publisher="twice") as client, cluster.client(publisher="twice") as other:
         answered = client.status()["counters"]["batches_answered"]
         with stopped(cluster):
@@ -177,7 +177,7 @@ def test_times_are_not_mixed(tmp_data_dir: Path) -> None:
 
 
 def test_columns_are_checked_though_their_like_was_good(cluster: Cluster) -> None:
-    """Dense numbers of a known form are not looked at again; anything else is, each time."""
+    """Only dense numbers of a known shape skip validation."""
     with cluster.client() as client:
         numbers = {f"c{i}": np.arange(4) for i in range(3)} | {"x": np.arange(4)}
         texts = {"x": np.arange(4), "y": np.array(["a", "b", "c", "d"])}

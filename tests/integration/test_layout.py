@@ -1,4 +1,4 @@
-"""``start --layout``: an empty data directory begins from a folder, and is a cluster like any other."""
+"""``start --layout`` fills an empty data directory from a folder, and then runs as usual."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def rows(count: int = COUNT) -> list[Row]:
 
 
 def expected() -> list[list[str]]:
-    """Return the ids for each event; s07 is over."""
+    """Return the ids for each event; s07 has expired."""
     return [
         [f"s{n:02d}" for n in range(COUNT) if n != 7 and n % 5 == event["a"] and event["b"] >= n % 9]
         for event in EVENTS
@@ -40,7 +40,7 @@ def expected() -> list[list[str]]:
 
 
 def check(client: Client) -> None:
-    """The cluster has what the folder had, as if it had been told."""
+    """Check that the cluster has the folder's subscriptions."""
     found = client.publish(EVENTS, ids=True)
     assert [sorted(found.ids_of(event)) for event in range(len(EVENTS))] == expected()
     assert [(one.id, one.handle, one.expression) for one in client.subscriptions()] == [
@@ -65,7 +65,7 @@ def test_a_cluster_begins_from_a_folder_and_keeps_what_it_took(tmp_data_dir: Pat
             client.unsubscribe("new")
             assert client.backup(tmp_path / "backup")["subscriptions"] == COUNT
         cluster.kill()
-        build_folder(tmp_path / "layout", rows(3))  # another build: it goes on with what is its own
+        build_folder(tmp_path / "layout", rows(3))  # after another build the cluster keeps its own state
         cluster.start()
         with cluster.client() as client:
             check(client)

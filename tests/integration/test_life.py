@@ -1,4 +1,4 @@
-"""What happens to real processes: killed, restarted, refused a place, stopped; and nothing is left."""
+"""Cluster processes are killed, restarted, refused at start and stopped, and leave nothing behind."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def _kill_workers_for_a_while(cluster: Cluster, count: int) -> None:
         for turn in range(count):
             worker = client.status()["workers"][turn % 2]
             os.kill(worker["pid"], signal.SIGKILL)
-            # Not sooner than it is back: a batch whose shard loses two workers in a row is refused, rightly.
+            # Wait until it is back, because a batch whose shard loses two workers in a row is refused.
             wait_until(
                 lambda: (
                     client.status()["counters"]["worker_restarts"] > turn  # noqa: B023
@@ -231,7 +231,7 @@ def test_replicas_share_the_batches(tmp_data_dir: Path) -> None:
         def tasks() -> list[int]:
             return [worker["tasks"] for worker in client.status()["workers"]]
 
-        def both_have_worked() -> bool:  # the first is enough where it is done before the next batch comes
+        def both_have_worked() -> bool:  # the first worker suffices if it finishes before the next batch
             for matches in client.publish_stream(batches(60), in_flight=4):
                 assert matches.match_count == EVENTS_PER_BATCH
             count = 60 * next(sent)

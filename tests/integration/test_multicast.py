@@ -1,4 +1,4 @@
-"""Groups in a real cluster: formed of listeners, used, set by an operator; each hears what it should."""
+"""Multicast groups in a live cluster: forming, use and settings; each listener gets its own events."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TIMEOUT_S = 120.0
 
 
 def wants(owner: int, x: int) -> bool:
-    """Owners of equal remainder by 3 want the same: a third of all events."""
+    """Owners with the same remainder modulo 3 match the same third of all events."""
     return x // 5 == owner % 3
 
 
@@ -37,7 +37,7 @@ class Press:
         return found
 
     def publish(self) -> None:
-        """Publish an event for each point, and see that each listener hears what it wants, in order."""
+        """Publish an event for each point, and check that each listener gets its events in order."""
         x = np.random.default_rng(7).permutation(np.arange(EVENTS)) % SIDE
         self.press.publish({"x": x, "other": np.arange(EVENTS)})
         for owner, listener in enumerate(self.listeners):
@@ -47,7 +47,7 @@ class Press:
             assert all(one.dropped == 0 and one.ids == (f"s{owner}",) for one in heard)
 
     def wait_for_groups(self, count: int) -> None:
-        """Let listeners answer invitations until so many groups are in use."""
+        """Let listeners answer invitations until the given number of groups is in use."""
 
         def are_there() -> bool:
             hear_nothing(self.listeners[0])

@@ -1,4 +1,4 @@
-"""Listeners that are told by records, in a real cluster: the same is heard by every way, each thing once."""
+"""Multicast records in a live cluster: every delivery method gives the same notifications, once each."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def prefer_records(client: Client) -> None:
 
 
 def wait_until(condition: Callable[[], bool], listener: Listener) -> None:
-    """Wait, as a listener that hears nothing, until something holds."""
+    """Poll an idle listener until a condition holds."""
     end_s = time.monotonic() + TIMEOUT_S
     listener.timeout_s = 0.05
     while not condition():
@@ -59,7 +59,7 @@ def wait_until(condition: Callable[[], bool], listener: Listener) -> None:
 
 
 def joined(cluster: Cluster, count: int) -> Callable[[], bool]:
-    """Return whether so many owners are told by records."""
+    """Return whether the given number of owners receive records."""
 
     def all_have() -> bool:
         with cluster.client() as other:
@@ -186,7 +186,7 @@ def test_a_client_by_tcp_takes_records_from_the_next_port(tmp_data_dir: Path) ->
 
 
 def two_free_ports() -> int:
-    """Return a port that is free, and so is the next; of those that the kernel gives to nobody by itself."""
+    """Return the first of two consecutive free ports outside the ephemeral range."""
     for port in random.SystemRandom().sample(PORTS, 20):
         with socket.socket() as first, socket.socket() as second, suppress(OSError):
             first.bind(("127.0.0.1", port))
@@ -196,7 +196,7 @@ def two_free_ports() -> int:
 
 
 def listen_and_count(data_dir: str, way: str, owner: str, pipe: Connection) -> None:
-    """Say how much was heard, how much was lost, and which of the last events it was that came."""
+    """Report the numbers of received and lost notifications, and which of the final events arrived."""
     heard = lost = last = 0
     with Client(data_dir, notified_by=way) as ears, ears.listen(owner) as listener:
         pipe.send("ready")
@@ -210,7 +210,7 @@ def listen_and_count(data_dir: str, way: str, owner: str, pipe: Connection) -> N
 
 @pytest.mark.slow
 def test_readers_that_are_stopped_cost_others_nothing_and_bounded_memory(tmp_data_dir: Path) -> None:
-    """More is published than may be held back for both of them, by records and by pushes."""
+    """More is published than the limits can buffer for both readers, as records and as pushes."""
     events, text = 2_000, "x" * 200_000
     context = multiprocessing.get_context("spawn")
     with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:

@@ -1,4 +1,4 @@
-"""What clients may ask of a live cluster, and what bad input gets: an answer, and nobody else anything."""
+"""Requests to a live cluster; bad input gets an error and does not affect other clients."""
 
 from __future__ import annotations
 
@@ -292,7 +292,7 @@ def test_what_is_not_our_protocol_is_refused_counted_and_survived(
         body = raw_request(cluster, frames)
         assert body["op"] == "error", body
         assert body["error"]["condition"]
-        told = body["error"]["code"] == "bad_message"  # a limit reached is an answer, not a broken message
+        told = body["error"]["code"] == "bad_message"  # a limit error is a normal reply, not a protocol error
         assert counters(client)["messages_refused"] == before + told
         client.ping()
 

@@ -1,4 +1,4 @@
-"""Another number of workers under load: every batch answered once, and right, and nothing left behind."""
+"""Resizing under load: every batch is answered once and correctly, and nothing leaks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ EXPECTED = [number % 20 * 3 for number in range(20)]  # of `a > n`, n = 0, 0, 0,
 
 
 class Load:
-    """A publisher that goes on until it is told to stop; what it sees is checked at the end."""
+    """A publisher that runs until stopped; its answers are checked at the end."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -76,7 +76,7 @@ def test_resize_under_load() -> None:
                     "they are started behind others, and then are not"
                 )
                 wait_until(lambda: load.batches > before + 1 or load.error is not None, "the next batch")  # noqa: B023
-            # Given up before it is over, and one whose worker dies on the way.
+            # One resize is superseded before it finishes, and another loses a worker.
             client.resize(2, 1, wait=False)
             found = client.resize(1, 1)
             assert found["resizing"] is None and len(found["workers"]) == 1

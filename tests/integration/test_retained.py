@@ -1,4 +1,4 @@
-"""Retained events in a live cluster: the vectors, the order of things, the death of the process."""
+"""Retained events in a live cluster: the vectors, ordering and the retainer's death."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 class Live:
-    """A client as what `run_retained` wants; its time goes on from vector to vector."""
+    """Adapts a client to `run_retained`; its clock keeps advancing across vectors."""
 
     def __init__(self, client: Client, start: int) -> None:
         self._client, self._start = client, start
@@ -94,7 +94,7 @@ def test_a_death_loses_events_and_keeps_nobody_waiting(cluster: Cluster) -> None
         client.publish([{"d": 1}], valid_until=2 * END)
         wait_until(lambda: client.status()["retained"]["events"] > 0, "the event is retained")
         before = client.status()["retained"]
-        os.kill(before["pid"], signal.SIGSTOP)  # what is asked meanwhile waits for it
+        os.kill(before["pid"], signal.SIGSTOP)  # requests wait for the new retainer
         subscriptions = client.status()["subscriptions"]
         with cluster.client() as other, ThreadPoolExecutor(1) as thread:
             waiting = thread.submit(other.subscribe, "d = 1", id="d1")

@@ -1,4 +1,4 @@
-"""A schema with event types, extended while a cluster works and kept by it."""
+"""A schema with event types, extended in a running cluster and stored by it."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         cluster.client() as other,
     ):
         client.subscribe("price > 0", id="priced")
-        client.subscribe('event_type = "furniture"', id="furniture")  # a type that is yet to come
+        client.subscribe('event_type = "furniture"', id="furniture")  # a type that is added later
         with pytest.raises(CallerError, match="'kind' is not declared"):
             client.subscribe('kind UNDER "dining"', id="dining")
         told = client.publish([ITEM, CHAIR, {"event_type": "item"}])

@@ -1,4 +1,4 @@
-"""`Client.publish_soon` with a live cluster: answers as they come, one by one and several in a message."""
+"""`Client.publish_soon` in a live cluster, with answers in separate and in shared messages."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_each_has_its_own_answer(cluster: Cluster, ids: bool) -> None:
     with cluster.client() as client:
         handles = [client.publish([{"x": i}])[0].tolist() for i in range(EVENTS)]
         before = accepted(cluster)
-        with stopped(cluster):  # so that they travel as one group, and their answers in one message
+        with stopped(cluster):  # so that they are coalesced and answered in one message
             sent = [client.publish_soon([{"x": i}], ids=ids, on_answer=told.append) for i in range(EVENTS)]
             wait_until(lambda: accepted(cluster) - before == EVENTS, "they are accepted")
             assert client.receive() == 0 and not told

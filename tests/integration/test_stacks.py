@@ -1,4 +1,4 @@
-"""A list of batches of columns: stacked on their way, and answered as if each had gone alone."""
+"""The client coalesces a list of column batches, and each is answered as if sent alone."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def accepted(client: Client) -> int:
 
 
 def compare(client: Client, batches: list[Any], answer: Any = "handles") -> int:
-    """Compare what a list is answered with what each batch is alone; return how many the cluster took."""
+    """Compare the answers to a list with those to single batches; return how many the cluster accepted."""
     expected = [client.publish(one, answer=answer) for one in batches]
     before = accepted(client)
     found = list(client.publish_stream(batches, in_flight=IN_FLIGHT, answer=answer))
@@ -91,7 +91,7 @@ def test_what_cannot_be_stacked_goes_alone_in_its_place(client: Client) -> None:
 
 
 def test_refused_events_are_those_of_their_batch(client: Client) -> None:
-    """A column of integers is no boolean: each of its events says so, by its own index."""
+    """Integers are not booleans, so each event is refused with its own index."""
     batches = [batch(seed, 50, b=np.ones(50, np.int64)) for seed in range(4)]
     assert compare(client, batches) == 1
     for matches in client.publish_stream(batches, in_flight=IN_FLIGHT):
@@ -100,7 +100,7 @@ def test_refused_events_are_those_of_their_batch(client: Client) -> None:
 
 
 def test_a_stack_that_is_too_much_is_taken_apart(client: Client) -> None:
-    """All batches have as many matches as one may have, or one has more: it alone is refused."""
+    """All batches are at the match limit, or one exceeds it and only that one is refused."""
     many = {"x": np.ones(900, np.int64), "y": np.zeros(900, np.int64), "z": np.zeros(900, np.int64)}
     assert compare(client, [many] * 4) == 5, "the stack and each of them"
     more = {name: np.tile(column, 2) for name, column in many.items()}
@@ -118,7 +118,7 @@ def test_stacks_have_a_size(client: Client) -> None:
 
 
 def test_without_waiting(cluster: Cluster) -> None:
-    """The same for the client of asyncio."""
+    """The same for the asyncio client."""
 
     async def publish() -> list[int]:
         async with AsyncClient(cluster.data_dir) as client:

@@ -1,4 +1,4 @@
-"""What operators set while a cluster works."""
+"""Changing tuner settings in a running cluster."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_settings_change_and_are_told(client: Client) -> None:
 
     wait_until(is_back, "another tuner")
     assert client.tune_show()["settings"]["bm_max"] == 5000.0
-    next_generation(client)  # the new process has been told, and can still build
+    next_generation(client)  # the new process has the settings and can still build
     assert client.tune_freeze(False)["frozen"] is False
     assert client.tune_set("bm_max", None)["bm_max"] == "auto"
 

@@ -34,7 +34,7 @@ def test_only_new_subscriptions_are_refused(
 ) -> None:
     monkeypatch.setattr(budget, "PATTERN_COST_MAX", 10_000)
     engine = Engine(limits=LIMITS)
-    for _ in range(3):  # caches must not let it through in the end
+    for _ in range(3):  # warm caches must not let it through
         with pytest.raises(LimitError) as caught:
             engine.subscribe(expression)
         assert caught.value.fields["limit_name"] == name

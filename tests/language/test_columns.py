@@ -130,7 +130,7 @@ def test_arrow_times_lists_and_decimals() -> None:
 @needs_arrow
 @pytest.mark.parametrize("values", [["ab", None, "", "é€"], ["ab", "c"], [None], []])
 def test_arrow_views_are_their_texts(values: list[str | None]) -> None:
-    """Arrow has few functions for them: neither filling of nulls nor decoding of a dictionary."""
+    """Arrow can neither fill their nulls nor decode their dictionaries."""
     import pyarrow as arrow
 
     if not hasattr(arrow, "string_view"):
@@ -210,7 +210,7 @@ def test_dense_columns_are_the_payload_in_one_block(
 def test_integers_go_as_the_narrowest_type(
     monkeypatch: pytest.MonkeyPatch, types: list[str], count: int, data: st.DataObject
 ) -> None:
-    """The values are the same, whatever carries them; nothing narrower would hold them."""
+    """The values are unchanged, and no narrower type would hold them."""
     monkeypatch.setattr(payload_dense, "NARROW_FROM_BYTES", 0)
     payload_dense._kept.__dict__.clear()
     columns = arrays(types, count, data)
@@ -274,7 +274,7 @@ def test_what_is_not_alike_is_not_stacked(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_a_wider_type_is_kept_for_some_batches() -> None:
-    """Batches of one type travel together: one large value among many batches does not part the others."""
+    """Only batches of one type are coalesced, so one large value must not split up the others."""
     few, many = np.zeros(1_000, np.int64), np.full(1_000, 300)
     kinds = []
     for values in (few, many, *[few] * (payload_dense.WIDER_BATCHES + 1), -many, few):
@@ -285,7 +285,7 @@ def test_a_wider_type_is_kept_for_some_batches() -> None:
 
 
 def test_small_batches_and_integers_among_floats_stay_wide() -> None:
-    """Only what is worth it is looked at."""
+    """Narrowing is tried only where it pays off."""
     rows = payload_dense.NARROW_FROM_BYTES // 8
     few, many = np.arange(rows - 1), np.arange(rows)
     for columns, kind in (

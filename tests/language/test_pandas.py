@@ -19,12 +19,12 @@ if importlib.util.find_spec("pandas") is None:
 import pandas as pd
 
 HAS_ARROW = importlib.util.find_spec("pyarrow") is not None
-WIDE = 2**62 + 1  # no double
+WIDE = 2**62 + 1  # not exact as a double
 EPOCH = pd.Timestamp("1970-01-01")
 
 
 def events_of(batch: Any) -> tuple[list[dict[str, Any]], set[int], str]:
-    """Return the values of every event, which are refused, and the format in which they go."""
+    """Return the values of every event, the refused events and the payload format."""
     payload = payload_of(batch)
     check_payload(payload.header, payload.buffers)
     raw = decode_payload(payload.header, payload.buffers)

@@ -1,4 +1,4 @@
-"""Payloads that lie, are damaged, or whose buffers start anywhere: refused, or decoded to something sound."""
+"""Inconsistent, damaged and unaligned payloads are refused or decode to valid batches."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
 
 @pytest.fixture(scope="session")
 def connect_url(spark: SparkSession) -> str:
-    """Return where Spark Connect serves the same JVM, for ``SPARK_REMOTE``."""
+    """Return the Spark Connect URL of the same JVM, for ``SPARK_REMOTE``."""
     pytest.importorskip("grpc", reason="the extra `connect` is not installed")
     assert spark._jvm is not None
     service = getattr(spark._jvm, "org.apache.spark.sql.connect.service.SparkConnectService$")

@@ -1,4 +1,4 @@
-"""Runs commands of the pipeline in one session of Spark Connect: ``SPARK_REMOTE`` says where.
+"""Runs commands of the pipeline in one session of Spark Connect, at ``SPARK_REMOTE``.
 
 Reads a JSON list of commands, each a list of arguments; writes one of exit codes and outputs.
 """
@@ -15,7 +15,7 @@ from pubsub_cluster.pipeline.spark.session import get_session
 
 
 def main() -> None:
-    """Run what standard input says."""
+    """Run the commands from standard input."""
     done = [CliRunner().invoke(pipeline, arguments) for arguments in json.load(sys.stdin)]
     told = [[one.exit_code, one.stdout, str(one.exception or "")] for one in done]
     json.dump({"session": type(get_session()).__module__, "commands": told}, sys.stdout)

@@ -1,4 +1,4 @@
-"""A slice of the flights' files, for what joins them; some keys stand twice, and the first counts."""
+"""An extract of the flight files for join tests; some keys are duplicated, and the first wins."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ EVERY = 400
 
 
 def write_extract(folder: Path) -> Path:
-    """Write every 400th flight, and all that is known of airports, planes and weather."""
+    """Write every 400th flight, and all airports, planes and weather."""
     try:
         source = data_folder()
     except CallerError:

@@ -23,7 +23,7 @@ from pubsub_cluster.tuner.builder import build_layout
 def write_folder(
     root: Path, subscriptions: Sequence[Mapping[str, Any]], schema: Schema = EMPTY_SCHEMA, parts: int = 1
 ) -> LayoutGeneration:
-    """Write a generation, subscriptions dealt to parts in turn; handles are 1, 2, ... in the order given.
+    """Write a generation, subscriptions assigned round-robin; handles are 1, 2, ... in the order given.
 
     Subscriptions are as `Registry.stage_subscribe` takes them.
     """

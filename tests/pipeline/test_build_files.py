@@ -1,4 +1,4 @@
-"""Fragments, and what is made of them, without Spark: a merge holds what a cluster would hold."""
+"""Fragments and their merge, without Spark: the result equals a cluster's catalogue."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def loaded(rows: Sequence[Row], schema: Schema = EMPTY_SCHEMA) -> PackedCatalogu
 
 
 def meaning(packed: PackedCatalogue) -> list[tuple[Any, ...]]:
-    """Return what a catalogue says, row by row, whatever numbers its predicates have."""
+    """Return a catalogue's rows independently of predicate numbering."""
     reader = CatalogueReader.over(packed)
     return [
         (

@@ -1,4 +1,4 @@
-"""Layout folders built by Spark: however rows are dealt to tasks, the same catalogue and the same answers."""
+"""Layout folders built by Spark have the same catalogue and answers for any partitioning."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_what_cannot_be_built_leaves_nothing(
 
 
 def test_a_torn_file_is_named_and_nothing_is_built(spark: SparkSession, tmp_path: Path) -> None:
-    """The footer is torn, or a page: Spark finds the one when the file is opened, the other in a task."""
+    """Spark finds a damaged footer when it opens the file, and a damaged page in a task."""
     path, table = tmp_path / "torn.parquet", pa.table({"id": ["a" * 99], "expr": ["x = 1"]})
     pq.write_table(table, path)
     whole = path.read_bytes()

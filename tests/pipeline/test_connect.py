@@ -1,4 +1,4 @@
-"""The commands where Spark is somebody else's: by Spark Connect, and submitted by ``spark-submit``."""
+"""The commands on an external Spark: through Spark Connect and ``spark-submit``."""
 
 from __future__ import annotations
 

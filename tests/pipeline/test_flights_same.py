@@ -1,4 +1,4 @@
-"""Flights and alerts: Spark by tables, by files and as a stream finds what a cluster finds."""
+"""Spark gives a cluster's flight matches from tables, files and streams."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def pairs_of_cluster(data_dir: Path, layout: Path, batch: Any) -> Pairs:
         return sorted((at, one) for at in range(len(found)) for one in found[at].tolist())
 
 
-@pytest.mark.timeout(300)  # a session and a cluster, which may have to be compiled for
+@pytest.mark.timeout(300)  # a session and a cluster, perhaps with a cold kernel cache
 def test_every_way_to_match_flights_finds_the_same(
     spark: SparkSession, tmp_path: Path, tmp_data_dir: Path
 ) -> None:

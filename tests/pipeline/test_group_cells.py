@@ -1,4 +1,4 @@
-"""What workers do for groups, on record batches without Spark: the same numbers as over owners at hand."""
+"""The workers' steps of group forming, on record batches without Spark, against the local algorithm."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ GRID = make_grid([Dimension("x", np.array([1.0, 2.0, 4.0])), Dimension("kind", N
 
 
 def owner_batches(interests: Interests, sizes: list[int]) -> list[pa.RecordBatch]:
-    """Return rows of owners in batches of some sizes, the last one of what is left."""
+    """Return owner rows in batches of the given sizes, and the rest in a last batch."""
     batches, first = [], 0
     for size in [*sizes, len(interests.owners)]:
         rows = slice(first, first + size)
@@ -62,7 +62,7 @@ def owner_batches(interests: Interests, sizes: list[int]) -> list[pa.RecordBatch
 
 @st.composite
 def many_interests(draw: st.DrawFn) -> Interests:
-    """Owners, more than a word of them, with few different interests."""
+    """More than 64 owners with few distinct interests."""
     count = draw(st.integers(0, 80))
     kinds = np.array(
         draw(st.lists(st.lists(st.booleans(), min_size=20, max_size=20), min_size=1, max_size=5))
@@ -130,7 +130,7 @@ def test_owners_in_several_parts_are_merged(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_events_are_counted_by_cell() -> None:
-    """Outside the grid, and refused by the schema, are counts of their own."""
+    """Events outside the grid and events that the schema refuses are counted separately."""
     schema = Schema.from_json({"attributes": [{"name": "x", "domain": "integer"}]})
     events = pa.table({"x": [1, 2, None, 2], "kind": ["a", "b", "a", "b"]}).to_batches()
     wrong = pa.table({"x": [1.5, 1.0], "kind": ["a", "a"]}).to_batches()
@@ -147,7 +147,7 @@ def test_events_are_counted_by_cell() -> None:
 
 
 def test_rectangles_are_as_subscriptions() -> None:
-    """Open below, closed above; null has no end; nobody's rectangles are left out."""
+    """Open below, closed above; null is unbounded; rectangles without an owner are omitted."""
     grid = make_grid([Dimension("x", np.array([1.0, 2.0, 4.0])), Dimension("y", np.array([0.0]))])
     rows = [
         ("o", 1, 3, None, 0),

@@ -1,4 +1,4 @@
-"""Groups on Spark are the groups that are formed at hand."""
+"""Groups formed on Spark equal those formed locally."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Matching on Spark: the same answers by every way in, and what goes wrong is told."""
+"""Matching on Spark gives the same answers on every input route, and reports failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Matching in a worker, without Spark: the naive matcher's answers, whatever form events and parts have."""
+"""Matching in a worker, without Spark, agrees with the naive matcher for all event and part formats."""
 
 from __future__ import annotations
 
@@ -55,12 +55,12 @@ def json_events(events: Sequence[Any]) -> Payload:
 
 
 def has_json(event: Any) -> bool:
-    """Say whether an event can be written as JSON, be it a bad one."""
+    """Return whether an event, valid or not, can be written as JSON."""
     return "Infinity" not in json.dumps(event)
 
 
 class FolderAdapter:
-    """A folder, written anew when something changed before a batch, as the vector runner's `Matcher`."""
+    """Adapts a layout folder to the vector runner; it is rewritten before a batch if anything changed."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -146,7 +146,7 @@ def test_a_call_that_finds_too_much_is_divided(tmp_path: Path, monkeypatch: pyte
     found = PartsEngine(generation, (0,)).match(column_payload(columns, 7), 0)
     assert found.event.tolist() == np.repeat([0, 2, 3, 5, 6], 8).tolist()
     monkeypatch.setattr(engines, "LIMITS", Limits(matches_per_batch_max=7))
-    with pytest.raises(LimitError):  # a single event has more: nothing is left out in silence
+    with pytest.raises(LimitError):  # one event over the limit is reported, never silently dropped
         PartsEngine(generation, (0,)).match(column_payload(columns, 7), 0)
 
 

@@ -1,4 +1,4 @@
-"""Files to Parquet with Spark: what is bad is named with its place, and costs nothing but itself."""
+"""Files to Parquet with Spark: bad input is reported with its position and affects nothing else."""
 
 from __future__ import annotations
 

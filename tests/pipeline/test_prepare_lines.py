@@ -63,7 +63,7 @@ def batch_of(lines: list[bytes]) -> Any:
 
 
 def verdict(name: str, value: Any) -> tuple[str | None, Any]:
-    """What the language says of one value: a reason, or its canonical values."""
+    """Return the language's refusal reason for a value, or its canonical values."""
     try:
         flat = EventReader(SCHEMA).flatten({name: value})
     except EventError as error:

@@ -1,4 +1,4 @@
-"""Values judged by Spark's own expressions, against the language: one job judges many values at once."""
+"""Spark's validation expressions against the language, with many values per job."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def micros(when: date) -> int:
 
 
 def meaning(text: str, domain: DomainKind) -> Any:
-    """What a field of a file without types says: by Python's own readers, where its form is a number's."""
+    """Parse an untyped field, with Python's parsers where it looks like a number."""
     stripped = text.strip(" ")
     if domain is DomainKind.BOOLEAN and stripped.lower() in ("true", "false"):
         return stripped.lower() == "true"
@@ -111,7 +111,7 @@ def meaning(text: str, domain: DomainKind) -> Any:
 
 
 def expected(kind: str, attribute: Attribute, given: Any) -> tuple[str | None, Any]:
-    """Return the reason that the language has against a raw value, or its canonical form."""
+    """Return the language's refusal reason for a raw value, or its canonical form."""
     value = given
     if isinstance(given, date):
         value = micros(given)
@@ -133,7 +133,7 @@ def canonical(attribute: Attribute, value: Any) -> Any:
     return EventReader(Schema((attribute,))).flatten({attribute.name: value})[attribute.name][0]
 
 
-# One example of many values, never shrunk: the job is what costs.
+# One example with many values and no shrinking, because each job is expensive.
 @seed(20)
 @settings(
     max_examples=1, deadline=None, database=None, phases=[Phase.generate],

@@ -1,4 +1,4 @@
-"""A cluster as Spark's sink and source: rows become events, notifications become rows, repeats are known."""
+"""A cluster as Spark's sink and source: rows become events, and notifications become rows."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ SCHEMA = Schema.from_json({"attributes": [{"name": "price", "domain": "integer"}
 
 
 class FakeClient:
-    """Takes batches of at most four events, and refuses those with a price of 13; answers come later."""
+    """Accepts batches of at most four events and refuses a price of 13; answers are deferred."""
 
     def __init__(self, late: bool) -> None:
         self.late = late
@@ -55,7 +55,7 @@ class FakeClient:
             raise LimitError("too much")
 
     class Answer:
-        """An answer, when it is asked for."""
+        """A deferred answer."""
 
         def __init__(self, client: FakeClient, batch: pa.RecordBatch, batch_id: str) -> None:
             self.client, self.batch, self.batch_id = client, batch, batch_id
@@ -95,7 +95,7 @@ def test_a_repeat_has_the_same_ids_and_other_rows_have_others() -> None:
         (moved, [1, 2, 1, 2], "1"),
     ):
         publish_rows(client, batches(prices, 2), WriteOptions({}), prefix)
-    assert len(first.taken) == 2  # the same content twice is no repeat
+    assert len(first.taken) == 2  # equal content is not a retry
     assert list(first.taken) == list(again.taken)
     assert len(set(first.taken) & set(other.taken)) == 1
     assert not set(first.taken) & set(moved.taken)
@@ -255,7 +255,7 @@ def test_a_micro_batch_that_is_replayed_is_not_matched_again(spark: SparkSession
             sink = events.writeStream.format(FORMAT).option("dataDir", str(cluster.data_dir))
             sink = sink.option("checkpointLocation", str(tmp_path / "checkpoint")).trigger(availableNow=True)
             assert sink.start().awaitTermination(WAIT_S)
-            (tmp_path / "checkpoint" / "commits" / "0").unlink()  # killed before the commit, as it were
+            (tmp_path / "checkpoint" / "commits" / "0").unlink()  # simulates a kill before the commit
             (tmp_path / "checkpoint" / "commits" / ".0.crc").unlink(missing_ok=True)
         told = [next(notified) for _ in range(3)]
         notified.timeout_s = 0.2

@@ -1,4 +1,4 @@
-"""Statistics: what a job finds is what one process finds; what cannot be read is named, the rest is right."""
+"""Statistics jobs agree with a single process; unreadable input is reported and the rest is counted."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ SCHEMA = Schema((Attribute("side", DomainKind.ENUMERATED, ("buy", "sell"), order
 
 
 def trades(first: int, count: int) -> pa.Table:
-    """Events with all kinds of columns; one in ten sells what nobody declared."""
+    """Events with all kinds of columns; one in ten has an undeclared enum value."""
     number = np.arange(first, first + count)
     return pa.table(
         {
@@ -67,7 +67,7 @@ def trades(first: int, count: int) -> pa.Table:
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Three good files, a damaged one, one of another shape, and what is no Parquet file."""
+    """Three good files, a damaged one, one with another schema, and one that is not Parquet."""
     root = tmp_path_factory.mktemp("events")
     for number in range(3):
         pq.write_table(trades(400 * number, 400), root / f"{number}.parquet", row_group_size=150)
@@ -124,7 +124,7 @@ def check_folder(found: Statistics, folder: Path) -> None:
 
 
 def test_slices_of_files_are_counted_as_one_process_counts(folder: Path) -> None:
-    """However the files are dealt to tasks; what cannot be read costs itself alone."""
+    """For any assignment of files to tasks; an unreadable file affects no other."""
     sizes = {str(path): path.stat().st_size for path in folder.iterdir()}
     columns = frozenset(trades(0, 1).schema.names) - {"event_id"}
     for cores in (1, 1_000):

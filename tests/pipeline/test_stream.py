@@ -1,4 +1,4 @@
-"""Streams on Spark: each micro-batch on one generation, and its result once, whatever is killed and when."""
+"""Spark streams: each micro-batch uses one generation and is written once, despite failures."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """All vectors through a session: every batch of every vector in one catalogue and one table of events.
 
 A batch's subscriptions and events have its number in their names, and answers across batches are left out.
-Events that JSON cannot say (an infinity) go through the function that tasks call: `test_match_worker.py`.
+Events that JSON cannot express (an infinity) go through the function that tasks call: `test_match_worker.py`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ COLUMNS = "event_id string, body string"
 
 
 class Table:
-    """What all batches are made of: subscriptions, events by time of acceptance, right answers by event."""
+    """The contents of all batches: subscriptions, events by acceptance time, and expected answers."""
 
     def __init__(self) -> None:
         self.batches = 0
@@ -60,7 +60,7 @@ class Table:
 
 
 class Batches(NaiveAdapter):
-    """Answers as the naive matcher, and takes down each batch with the subscriptions that it met."""
+    """Answers like the naive matcher, and records each batch with the subscriptions that it saw."""
 
     def __init__(self, table: Table) -> None:
         super().__init__()
@@ -132,7 +132,7 @@ def test_all_vectors_in_tables(spark: SparkSession, table: Table, layout: Path) 
 
 
 def test_all_vectors_in_streams(spark: SparkSession, table: Table, layout: Path, tmp_path: Path) -> None:
-    """A stream has one time of acceptance here, so there is one for each."""
+    """A stream has a single acceptance time here, so each time gets its own stream."""
     found: list[Any] = []
     for at, events in table.events.items():
         place = tmp_path / str(at)

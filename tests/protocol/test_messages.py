@@ -1,4 +1,4 @@
-"""Frames of the wire protocol: round trips, and a typed refusal for whatever is not ours."""
+"""Frames of the wire protocol: round trips, and typed errors for foreign input."""
 
 from __future__ import annotations
 
@@ -210,4 +210,4 @@ def test_what_is_no_change_is_left_to_the_long_way() -> None:
     assert parse_change([MAGIC, good]) is not None
     for frames in ([MAGIC], [b"XXXX", good], [MAGIC, good[:-1]], [MAGIC, good.replace(b'"x"', b'"\xff"')]):
         found = parse_change(list(frames))
-        assert found is None or b"\xff" in bytes(found.header["items"][0].expr)  # its own item's error
+        assert found is None or b"\xff" in bytes(found.header["items"][0].expr)  # fails only its own item

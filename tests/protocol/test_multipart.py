@@ -1,4 +1,4 @@
-"""Several answers or requests in one message: what went in comes out, and what lies is refused."""
+"""Several answers or requests in one message round-trip, and inconsistent ones are refused."""
 
 from __future__ import annotations
 

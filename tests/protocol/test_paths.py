@@ -1,4 +1,4 @@
-"""Directories that hold sockets: private, ours, never a link; and socket paths that fit."""
+"""Socket directories are private, owned by the user and not links; socket paths fit the length limit."""
 
 from __future__ import annotations
 

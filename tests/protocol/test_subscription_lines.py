@@ -1,4 +1,4 @@
-"""Lines of subscription files: every form, read alike by the short way and the long one."""
+"""Every line format of subscription files is read alike by the fast and the general path."""
 
 from __future__ import annotations
 

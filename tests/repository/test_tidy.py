@@ -1,4 +1,4 @@
-"""The house rules as tests: who may import what, and a package list that matches the disk."""
+"""Repository conventions: allowed imports, and a package list that matches the disk."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.xdist_group("tidy")  # every module is read and taken apart once
+pytestmark = pytest.mark.xdist_group("tidy")  # every module is parsed once
 
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "pubsub_cluster"
@@ -77,7 +77,7 @@ def nodes(path: Path) -> list[ast.AST]:
 
 @pytest.fixture(scope="module", autouse=True)
 def spared() -> Iterator[None]:
-    """Spare this module collections of garbage, and what comes later those of a million nodes."""
+    """Disable garbage collection here, and free the million AST nodes before later tests."""
     gc.disable()
     yield
     for kept in (tree, nodes):
@@ -139,7 +139,7 @@ def test_packages_stay_where_they_belong() -> None:
 
 
 def test_calls_stay_where_they_belong() -> None:
-    """`SharedMemory(` has one home, `print` belongs to the command line."""
+    """`SharedMemory(` is used in one module, and `print` only in the command line."""
     wrong = []
     for path in sources():
         for node in nodes(path):
@@ -157,7 +157,7 @@ def test_calls_stay_where_they_belong() -> None:
 
 
 def _is_script(path: Path) -> bool:
-    """A module that is also a command, such as the generator of a document, says what it has done."""
+    """A module that is also a command, such as a document generator, may print."""
     return '__name__ == "__main__"' in path.read_text()
 
 

@@ -1,4 +1,4 @@
-"""All rules of the archive: what is loaded; the importer against the oracle on made and on real events."""
+"""All rules of the archive: loading, and the importer against the oracle on generated and real events."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def fitting(value: Any, rng: random.Random) -> Any:
 
 
 def test_made_events() -> None:
-    """On each rule, events that are made of its own constants; it holds on many and fails on many."""
+    """Events are generated from each rule's constants; many match and many do not."""
     rng, normaliser = random.Random(20_130), Normaliser()
     outcomes: Counter[bool] = Counter()
     fired = set()
@@ -119,7 +119,7 @@ def test_made_events() -> None:
 @needs_events
 @pytest.mark.timeout(600)
 def test_real_events() -> None:
-    """Every rule on a sample of recorded events; frozen answers for all of them are another test's."""
+    """Every rule on a sample of recorded events; `test_answers.py` covers all of them."""
     normaliser = Normaliser()
     for number, (file, line_number, line) in enumerate(event_lines()):
         if number % REAL_EVENT_STRIDE:

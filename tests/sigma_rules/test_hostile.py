@@ -1,6 +1,6 @@
-"""What a hostile rule or log can do: it is answered or refused, within bounded memory and work.
+"""Hostile rules and logs are processed or refused, within bounded memory and work.
 
-Nothing here is timed: what is not bounded would take minutes or gigabytes, and is cut off by the runner.
+Nothing here is timed: unbounded work would take minutes or gigabytes and hit the test timeout.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ def test_an_archive_that_lies_or_is_torn_is_refused_by_member(tmp_path: Path) ->
     torn[45:60] = b"\xff" * 15
     path.write_bytes(torn)
     assert [rule.id for rule in load_rules([path]).rules] == [RULE_ID]
-    # The directory says that the first member has 10 bytes: no more of it is unpacked.
+    # The directory claims that the first member has 10 bytes, so no more is unpacked.
     size_at = data.index(b"PK\x01\x02") + 24
     data[size_at : size_at + 4] = (10).to_bytes(4, "little")
     path.write_bytes(data)
@@ -183,7 +183,7 @@ def test_hostile_events_are_reported_and_the_others_matched(tmp_path: Path) -> N
 
 
 def test_no_rules_are_no_clean_log(tmp_path: Path) -> None:
-    """Nothing found because there was nothing to look for is said, and a torn archive is an error."""
+    """A run without rules is reported, and a truncated archive is an error."""
     torn, events = tmp_path / "rules.zip", tmp_path / "events.json"
     torn.write_bytes(b"PK\x03\x04 no archive")
     events.write_text("{}\n")

@@ -16,7 +16,7 @@ WAIT_S_MAX = 120.0
 
 
 def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = WAIT_S_MAX) -> None:
-    """Wait for a condition, fail with `what` when it does not come true in time."""
+    """Wait for a condition; fail with `what` on timeout."""
     deadline_s = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline_s, f"not in time: {what}"
@@ -33,7 +33,7 @@ def subscribe_and_search(client: Client, expression: Any, **options: Any) -> Any
 
 
 def next_generation(client: Client) -> int:
-    """Ask for a new generation and wait until it is in force; return its number."""
+    """Request a new generation and wait until it is active; return its number."""
     before = client.status()["generation"]
     client.tune_now()
     wait_until(lambda: client.status()["generation"] > before, "a new generation")
@@ -42,7 +42,7 @@ def next_generation(client: Client) -> int:
 
 @contextmanager
 def stopped(cluster: Cluster) -> Iterator[int]:
-    """Stop the only worker; give its pid. It goes on afterwards, unless it was killed."""
+    """Pause the only worker and yield its pid. It resumes afterwards, unless it was killed."""
     with cluster.client() as client:
         wait_until(lambda: bool(client.status()["workers"][0]["ready"]), "the worker is ready")
         pid = int(client.status()["workers"][0]["pid"])
@@ -63,7 +63,7 @@ class ClusterAdapter:
     prefix : str
         Of every id; `clean` removes what is left.
     swap_every : int
-        A new generation is published before every so many-th batch; 0: never.
+        A new generation is published once in this many batches; 0: never.
     """
 
     def __init__(self, client: Client, prefix: str, swap_every: int = 0) -> None:

@@ -1,6 +1,6 @@
-"""A cluster that is only its client socket: a ROUTER in a thread, answering as a test tells it to.
+"""A cluster that is only its client socket: a ROUTER in a thread, with scripted answers.
 
-By default it behaves: it greets, keeps subscriptions in a dictionary, answers every batch with no match, and
+By default it greets, keeps subscriptions in a dictionary, answers every batch with no match, and
 gives a request that it has seen the stored reply. A test puts a function in `script` to misbehave.
 """
 
@@ -33,7 +33,7 @@ Script = Callable[["FakeCluster", Message], "Frames | None"]
 
 
 class FakeCluster:
-    """One life of a fake coordinator; use it as a context manager.
+    """One incarnation of a fake coordinator; use it as a context manager.
 
     Attributes
     ----------
@@ -115,7 +115,7 @@ class FakeCluster:
         return self._replies[message.request]
 
     def behave(self, op: Op, message: Message) -> Frames:
-        """Return the answer of a cluster that works."""
+        """Return the answer of a healthy cluster."""
         header = message.header
         fields: dict[str, Any] = {}
         if op is Op.HELLO:

@@ -1,4 +1,4 @@
-"""Support for tests of what is kept on disk: a catalogue that changes at random, and what comes back of it.
+"""Support for storage tests: a catalogue that changes at random, and its recovered contents.
 
 Processes that are to be killed import it, so it does without pytest.
 """
@@ -64,7 +64,7 @@ def change_at_random(registry: Registry, store: ChangeLog, count: int, seed: int
 
 
 def contents(registry: Registry) -> dict[str, Any]:
-    """Everything that is told of the live subscriptions, by id."""
+    """Return the description of every live subscription, by id."""
     columns, reader = registry.catalogue.columns, CatalogueReader.of(registry.catalogue)
     rows = [row for row in range(registry.catalogue.counts().rows) if not columns.removed_version[row]]
     return {

@@ -1,4 +1,4 @@
-"""Support for tests of layout folders: built in this process, by what Spark's tasks are made of."""
+"""Support for tests of layout folders, built in this process with the code of the Spark tasks."""
 
 from __future__ import annotations
 

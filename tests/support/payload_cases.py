@@ -1,4 +1,4 @@
-"""A schema and batches of columns for tests of payloads, and what holds of every decoded one."""
+"""A schema and column batches for payload tests, and the invariants of decoded batches."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What `tuner.planner.clustering` and `tuner.planner.dynamic` keep in columns, worked out plainly from who
-lies where."""
+"""Plain recomputation of the columns of `tuner.planner.clustering` and `tuner.planner.dynamic`."""
 
 from __future__ import annotations
 
@@ -16,14 +15,14 @@ DOMAIN = 3
 
 
 def make_books(attributes: int, nu: list[float] | None = None) -> Clustering:
-    """Return empty books with `DOMAIN` equalities per attribute, atom ``DOMAIN * attribute + value``."""
+    """An empty clustering with `DOMAIN` equalities per attribute, atom ``DOMAIN * attribute + value``."""
     count = attributes * DOMAIN
     way = 2 * np.repeat(np.arange(attributes, dtype=np.int32), DOMAIN)
     return Clustering(way, np.array(nu or [1.0 / DOMAIN] * count), np.ones(attributes))
 
 
 def insert(dynamic: DynamicClustering | Clustering, subscriptions: list[tuple[int, ...]]) -> list[int]:
-    """Insert subscriptions given by their atoms; every one is as large as it has atoms."""
+    """Insert subscriptions given by their atoms; the size of each is its number of atoms."""
     start = np.cumsum([0, *map(len, subscriptions)])
     atom = np.array([atom for mine in subscriptions for atom in mine], np.int32)
     return dynamic.insert(start, atom, np.diff(start).astype(np.int32)).tolist()

@@ -1,7 +1,7 @@
-"""The clustering of RIABOV A.2 and A.3 straight from its words, over sets and fractions: slow and plain.
+"""The clustering of RIABOV A.2 and A.3 from its definitions, over sets and fractions: slow and plain.
 
 A cell is (p, l): the number of its events and the set of its subscribers. A distance is the difference of two
-expected wastes, each rounded once, as a machine that decides has to.
+expected wastes, each rounded once, as in the implementation.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def members(group: Sequence[PlainCell]) -> frozenset[int]:
 
 
 def waste_by_definition(group: Sequence[PlainCell]) -> Fraction:
-    """The expected number of members who get an event of the group in vain."""
+    """The expected number of members that get an event of the group without wanting it."""
     everybody = members(group)
     wasted = sum(p * len(everybody - interested) for p, interested in group)
     return Fraction(wasted, sum(p for p, _ in group))
@@ -37,7 +37,7 @@ def waste_by_recursion(group: Sequence[PlainCell], as_printed: bool = False) -> 
 
 
 def waste(group: Sequence[PlainCell], measure: str) -> float:
-    """What is wasted: of a message of the group, or of all messages (times the number of events)."""
+    """The waste per message of the group, or of all messages (times the number of events)."""
     mean = waste_by_definition(group) if group else Fraction(0)
     return float(mean if measure == "mean" else mean * sum(p for p, _ in group))
 
@@ -57,7 +57,7 @@ def plain_forgy(
     passes_max: int = 100,
     is_growing: bool = False,
 ) -> tuple[list[int], int, bool]:
-    """Return the group of each cell, the number of passes, and whether they came to rest.
+    """Return the group of each cell, the number of passes, and whether they converged.
 
     `founded` are the groups of the first cells; when the others join these they grow at once, or afterwards.
     """

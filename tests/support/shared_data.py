@@ -1,4 +1,4 @@
-"""Rules and logs that are never committed: they lie beside the repository; without them tests are skipped."""
+"""Rules and logs that are kept beside the repository; tests are skipped without them."""
 
 from __future__ import annotations
 

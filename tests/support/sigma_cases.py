@@ -39,7 +39,7 @@ def rule_text(detection: str, source: str = "", rule_id: str = RULE_ID) -> str:
 
 
 def load_text(text: str, folder: Path) -> RuleSet:
-    """What becomes of one rule file."""
+    """Return the result of loading one rule file."""
     path = folder / "rule.yml"
     path.write_text(text, encoding="utf-8")
     return load_rules([path])

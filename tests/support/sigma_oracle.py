@@ -1,4 +1,4 @@
-"""A straight evaluator of Sigma rules over events as they came: the importer's oracle.
+"""A straight evaluator of Sigma rules over raw events: the importer's oracle.
 
 It walks the parser's condition tree and looks at raw values; it shares nothing with the importer but the
 table of log sources, which is data. Slow, and as plain as can be.

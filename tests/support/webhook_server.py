@@ -1,4 +1,4 @@
-"""A loopback HTTP server that records requests and answers as a test tells it to."""
+"""A loopback HTTP server that records requests and gives scripted answers."""
 
 from __future__ import annotations
 

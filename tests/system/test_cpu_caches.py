@@ -1,4 +1,4 @@
-"""The size of the second-level cache, as Linux tells it."""
+"""The size of the second-level cache, as Linux reports it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pubsub_cluster.system.cpu_caches import USUAL_SECOND_LEVEL_BYTES, second_le
     ],
 )
 def test_it_is_what_the_system_tells(tmp_path: Path, told: list[tuple[str, str]], expected: int) -> None:
-    (tmp_path / "index9").mkdir()  # tells nothing
+    (tmp_path / "index9").mkdir()  # no information
     for number, (level, size) in enumerate(told):
         folder = tmp_path / f"index{number}"
         folder.mkdir()

@@ -1,4 +1,4 @@
-"""A process's place on the machine."""
+"""Process set-up: time slices, priorities, signals and exit."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pubsub_cluster.system.child_process import child_environment
 
 
 def turn_us_now() -> int:
-    """What the system says of this thread; 0 where it does not know turns of other lengths."""
+    """Return this thread's time slice, or 0 if the kernel has no custom slices."""
     attributes = ctypes.create_string_buffer(process._SCHED_ATTR.size)
     number = process._SCHED_SETATTR[platform.machine()] + 1
     assert ctypes.CDLL(None).syscall(number, 0, attributes, len(attributes), 0) == 0
@@ -29,7 +29,7 @@ def turn_us_now() -> int:
 
 @pytest.mark.skipif(platform.machine() not in process._SCHED_SETATTR, reason="an unknown machine")
 def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_changes() -> None:
-    """Elsewhere in this process they stay what they were."""
+    """Other threads of this process keep theirs."""
     seen: dict[str, int] = {}
 
     def inner() -> None:
@@ -51,7 +51,7 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
     thread.start()
     thread.join()
     assert turn_us_now() == seen["again"] == before
-    if seen["taken"] and before:  # Linux before 6.12 tells 0, whatever was asked for
+    if seen["taken"] and before:  # Linux before 6.12 always reports 0
         assert seen["inner"] == process.SHORT_SLICE_US
 
 
@@ -181,7 +181,7 @@ process.leave(3)
 
 
 def test_a_child_computes_in_one_thread() -> None:
-    """A helper of its linear algebra would not give way with whoever asks it, and spin while it waits."""
+    """A BLAS helper thread would not follow the caller's priority, and would spin while it waits."""
     script = """
 import os
 import numpy as np

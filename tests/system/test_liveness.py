@@ -1,4 +1,4 @@
-"""Frozen processes are told from working and idle ones."""
+"""Frozen processes are distinguished from working and idle ones."""
 
 from __future__ import annotations
 

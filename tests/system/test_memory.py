@@ -1,4 +1,4 @@
-"""Memory that is given back: what it held is still there when it is next used."""
+"""Released memory still has its contents when it is next used."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_forgotten_pages_come_back_as_they_were() -> None:
         mapped.close()
         assert view.sum() == 5_000
         before = resident_kb("RssShmem")
-        part = view[1_000_000:][::2]  # whatever view of it
+        part = view[1_000_000:][::2]  # through any view
         left = [resident_kb("RssShmem") for _ in forget_pages(part)]
         assert len(left) == slices and left == sorted(left, reverse=True)
         assert before - left[-1] >= slices * FORGOTTEN_BYTES // 1024 - 64

@@ -1,4 +1,4 @@
-"""The layout builder: what is in a layout, equal bytes every time, and its way through a segment."""
+"""The layout builder: contents, determinism and the round trip through a segment."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_small_sets_spread_and_large_ones_do_not() -> None:
 
 
 def test_always_and_never() -> None:
-    """Clauses without a positive literal are looked at for every event; impossible ones are not there."""
+    """Clauses without a positive literal are checked for every event; impossible ones are omitted."""
     never = {"attr": "a", "op": "between", "lo": 1, "hi": 1, "lo_open": True}
     layout = build(Case([{"and": []}, {"not": eq("a", 1)}, {"or": []}, never, eq("a", 1)]))
     found = slots_of(layout)
@@ -99,7 +99,7 @@ def test_uniform_columns(value_count: int) -> None:
     counts = catalogue.writer.counts()
     layout = build_layout(catalogue.reader, counts, 1, None, 1, configuration=EMPTY_CONFIGURATION)
     heads = layout.cluster_blob[layout.cluster_start]
-    # One of the forty ranges of "b" may hold one label alone, which is a way in of its own.
+    # One of the forty ranges of "b" may hold a single label, and so be an access predicate.
     found = heads[(heads & form.ENTRY_MASK) >= 39] >> form.UNIFORM_SHIFT & form.UNIFORM_MASK
     assert set(found.tolist()) == ({2} if value_count == 40 else {1, 2})
     assert (heads & form.HEAD_ONCE).all()
@@ -113,7 +113,7 @@ def test_uniform_columns(value_count: int) -> None:
 
 
 def test_sections_told_once_have_no_row_twice() -> None:
-    """A section says so only of rows that no other entry leads to."""
+    """A section has the flag only if no other entry leads to its rows."""
     both = {"or": [eq("a", 1), eq("b", 1)]}
     layout = build(Case([eq("a", 1), both, eq("b", 1), {"attr": "a", "op": "in", "value": [1, 2]}]))
     assert layout.row_many.tolist() == [0, form.MANY_CLAUSES, 0, form.MANY_KEYS]

@@ -1,4 +1,4 @@
-"""Segments that the tuner holds: their pages are freed by it, and not before it is time."""
+"""The tuner holds dropped segments for a while, and then frees their pages itself."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pubsub_cluster.tuner.deferred_release import HELD_S, HeldSegments
 
 
 def is_open(segment: str) -> bool:
-    """Tell whether this process has a descriptor of an unlinked segment; other tests have others."""
+    """Return whether this process has a descriptor of the given unlinked segment."""
     names = [os.readlink(link) for link in Path("/proc/self/fd").iterdir() if link.is_symlink()]
     return f"/dev/shm/{segment} (deleted)" in names
 

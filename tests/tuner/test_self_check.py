@@ -1,4 +1,4 @@
-"""A cluster checks its own answers: right ones pass, wrong ones are an alarm."""
+"""A cluster checks its own answers: correct ones pass, wrong ones raise an alarm."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_differences_are_found_and_only_they(case: Any, wrong: int, row_count: i
         assert 1 <= compared <= row_count and not differences
         row = wrong % total
         changed = [other for other in range(total) if (other in right) != (other == row)]
-        # Rows are picked at random: with so many none is left out.
+        # Rows are picked at random; this many cover them all.
         _, differences = check(changed, total)
         (found,) = differences
         assert (found.handle, found.expected) == (catalogue.reader.columns.handle[row], row in right)
@@ -55,7 +55,7 @@ def test_differences_are_found_and_only_they(case: Any, wrong: int, row_count: i
 @pytest.mark.parametrize("row_count", [1, ROWS_PER_PAUSE, 250, 10_000])
 def test_a_check_lets_others_have_the_processor(row_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rests: list[float] = []
-    # Here alone: other threads of this process may sleep meanwhile.
+    # Only in this module, since other threads may sleep meanwhile.
     monkeypatch.setattr(self_check, "time", SimpleNamespace(sleep=rests.append))
     catalogue = Case([{"attr": "a", "op": "=", "value": 1}])
     monkeypatch.setattr(self_check, "_picked", lambda *_: [0] * row_count)

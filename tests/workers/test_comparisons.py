@@ -1,4 +1,4 @@
-"""Comparing two attributes of an event, against a look at all pairs."""
+"""Comparing two attributes of an event, against trying all pairs."""
 
 from __future__ import annotations
 

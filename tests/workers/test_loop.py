@@ -1,4 +1,4 @@
-"""The worker's loop: heartbeats, and layouts that come and go."""
+"""The worker's loop: heartbeats, and attaching and dropping layouts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SETUP = wire.Setup(0, 1, "c", "s", "r", "n", 0, {}, {})
 
 
 def test_a_worker_is_heard_of_while_it_makes_a_swap_ready(monkeypatch: Any) -> None:
-    """A long delta takes longer than a silence may be, after which the coordinator would kill the worker."""
+    """A long delta takes longer than the silence after which the coordinator kills a worker."""
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     now_s = 0.0
@@ -67,7 +67,7 @@ def test_a_layout_that_cannot_be_mapped_is_said_and_the_worker_goes_on(monkeypat
 
 @pytest.fixture
 def given_back(monkeypatch: Any) -> list[bool]:
-    """What a loop has given back of its heap."""
+    """Records the loop's heap releases."""
     calls: list[bool] = []
     monkeypatch.setattr("pubsub_cluster.workers.loop.release_memory", lambda: calls.append(True))
     return calls
@@ -75,7 +75,7 @@ def given_back(monkeypatch: Any) -> list[bool]:
 
 @pytest.fixture
 def idle_loop(monkeypatch: Any) -> Iterator[WorkerLoop]:
-    """A loop over an empty catalogue that nobody sends anything; it ends after some looks at its socket."""
+    """An idle loop over an empty catalogue that ends after a few polls."""
     loop = WorkerLoop("inproc://nobody", 0, None)
     looks = 0
 
@@ -101,7 +101,7 @@ def idle_loop(monkeypatch: Any) -> Iterator[WorkerLoop]:
 def test_whatever_generation_is_dropped_the_worker_goes_on(
     idle_loop: WorkerLoop, given_back: list[bool], generation: int
 ) -> None:
-    """A refused generation is dropped by everybody, the worker that refused it included."""
+    """Every worker drops a refused generation, including the one that refused it."""
     idle_loop._handle(wire.DropLayout(generation))
     idle_loop.run()
     assert not idle_loop._swap.is_pending and idle_loop._matcher.engine.layout(generation) is None

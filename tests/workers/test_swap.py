@@ -1,4 +1,4 @@
-"""A swap between batches: a generation is said to be attached when its delta is there."""
+"""A swap between batches: a generation is reported as attached once its delta is ready."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def pages(count: int) -> Callable[[int], Iterator[None]]:
 
 
 def test_a_generation_is_unmapped_when_nothing_else_is_to_be_done() -> None:
-    """Or when the next one is no longer needed either."""
+    """Or when the next generation is dropped too."""
     swap = SwapWork()
     assert swap.retire(1) == [] and swap.is_pending
     assert swap.work() == [], "not between two batches"
@@ -82,7 +82,7 @@ def test_pages_are_forgotten_slice_by_slice(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_prepared_delta_answers_like_any_other() -> None:
-    """Slices of any size; a batch in between; rows that keys hold and rows that they do not."""
+    """Slices of any size, a batch in between, and both keyed and unkeyed rows."""
     expressions: list[Any] = [{"attr": "a", "op": "=", "value": value} for value in range(4)]
     catalogue = Case(expressions)
     engine = MatchEngine(catalogue.reader, EMPTY_SCHEMA)

@@ -1,4 +1,4 @@
-"""The client's state machine, without sockets and with an invented clock."""
+"""The client's state machine, without sockets and with a simulated clock."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_another_life_gets_everything_again_at_once() -> None:
 
 
 def test_a_listener_notices_another_life_however_much_is_answered() -> None:
-    """Answers do not tell which life they are from: greetings do, and are due all the same."""
+    """Only greetings identify the incarnation, so they are due even while answers arrive."""
     connection = connected("a")
     connection.set_listening({"owner": "me"}, True)
     watch = HeartbeatMonitor(connection, ("me", None), 60.0, None)
@@ -117,7 +117,7 @@ def test_a_quiet_cluster_that_answers_greetings_is_there(timeout_s: float) -> No
         for each in (None, lambda: told.append(None))
     ]
     for turn in range(1, 40):
-        now_s = turn * (HEARTBEAT_S + 0.001)  # whoever waits wakes a little later than at the time asked for
+        now_s = turn * (HEARTBEAT_S + 0.001)  # a waiter wakes slightly later than requested
         due = [watch.look(now_s) for watch in watches]
         sent = [one for one in due if one.send]
         assert len(sent) == 1, "one greeting serves both"
@@ -138,7 +138,7 @@ def test_a_greeting_without_an_answer_is_told_once_or_raised() -> None:
     assert len(told) == 1
     with pytest.raises(ReplyTimeoutError, match="listening for `me`"):
         other.look(3 * HEARTBEAT_S)
-    other.look(3.1 * HEARTBEAT_S)  # whoever waits once more waits as long again
+    other.look(3.1 * HEARTBEAT_S)  # a second wait gets the full timeout again
 
 
 def test_the_end_of_a_silence_that_was_told_is_told() -> None:
@@ -240,7 +240,7 @@ def test_something_else_at_the_endpoint_is_said(frames: list[Buffer]) -> None:
 
 @given(st.lists(st.tuples(st.sampled_from("rbhHt"), st.floats(0.001, 5.0)), max_size=60))
 def test_every_request_is_finished_by_its_deadline(steps: list[tuple[str, float]]) -> None:
-    """Replies, refusals, greetings of this and another life, and time, in any order."""
+    """Replies, refusals, greetings of this and another incarnation, and time, in any order."""
     connection = connected("a")
     now_s, life = 0.0, "a"
     requests: list[Request] = []

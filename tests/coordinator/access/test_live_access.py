@@ -38,7 +38,7 @@ pytestmark = pytest.mark.cluster
 
 TIMEOUT_S = 60.0
 ROLES = ("publisher", "subscriber", "operator")
-# Who may send it, by the role's initial; O is an operator of the default tenant. No request has an effect.
+# The roles that may send it, by initial; O is an operator of the default tenant. No request has an effect.
 REQUESTS = {
     "hello": ("pso", {"client": "c", "version": 1}),
     "ping": ("pso", {}),

@@ -1,4 +1,4 @@
-"""What a publication tells the owners that are listened to, against a plain reference; the desk's pushes."""
+"""The notifications of a publication against a plain reference, and the dispatcher's pushes."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ def test_what_is_told_is_what_the_reference_says(
 def test_a_record_has_the_columns_of_the_entries_that_are_chosen(
     event: list[set[int]], data: st.DataObject
 ) -> None:
-    """Those of the second of three events, whose entries match the rows in ``event``."""
+    """The second of three events is selected; its entries are the rows in ``event``."""
     rows = [row for entry in [{99}, *event, {98}] for row in sorted(entry)]
     count = len(event) + 2
     told = NotificationBatch(

@@ -1,4 +1,4 @@
-"""Groups of small publications: who may travel with whom, in what order, and what the chunk then holds."""
+"""Coalescing of small publications: which may be combined, in what order, and the resulting chunk."""
 
 from __future__ import annotations
 

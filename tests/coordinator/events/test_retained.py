@@ -1,4 +1,4 @@
-"""Retained events within their bounds, and the coordinator's side: who waits for whom."""
+"""The limits on retained events, and the ordering of batches and queries in the coordinator."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ def test_the_oldest_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch, wai
     assert store.told(50) == [6, 7, 8, 9]
     assert store.told(50, most=3) == [7, 8, 9]
     assert store.events.counts == wire.Counts(4, store.events.counts.size_bytes, 10, 0, 6)
-    store.add([10, float("nan"), 11], at=20, until=30)  # a refused event has no place
+    store.add([10, float("nan"), 11], at=20, until=30)  # a refused event is not retained
     assert store.told(29) == [8, 9, 10, 11] and store.told(30) == [8, 9]
     store.events.tick(30)
     assert (store.events.counts.events, store.events.counts.expired) == (2, 2)
-    store.events.tick(68)  # the age of the one that is left
+    store.events.tick(68)  # the age of the remaining event
     assert store.told(60) == [] and store.events.counts.dropped == 10
 
 
@@ -173,7 +173,7 @@ def test_batches_are_handed_over_as_they_were_accepted() -> None:
     for batch_no in (3, 2):  # a small one overtakes a large one
         desk.done(batch_no, (1, batch_no), [publication()])
     assert desk.status()["untaken_batches"] == 2, "they count as soon as they are held"
-    desk.died()  # a death meanwhile costs nothing of what was not sent
+    desk.died()  # a death meanwhile does not lose unsent batches
     assert answered and desk.status() | {"lost": 0, "untaken_batches": 2} == desk.status()
     backend.says(wire.RetainerHello(2))
     desk.done(1, (1, 1), [publication()])
@@ -203,7 +203,7 @@ def test_a_death_answers_everybody_and_is_counted() -> None:
         assert result["retained"]["error"]["code"] == "cluster_error"
     assert desk.status() | {"lost": 5, "restarts": 1, "retained": 6, "expired": 1} == desk.status()
     assert backend.spawned == 2
-    desk.done(3, (1, 1), [publication()])  # the next one takes it in
+    desk.done(3, (1, 1), [publication()])  # the next retainer receives it
     backend.says(wire.RetainerHello(2))
     assert isinstance(backend.sent[-1], wire.Retain)
 

@@ -1,4 +1,4 @@
-"""What the cluster tells of its subscriptions: expressions as written, by id and page by page."""
+"""Describing subscriptions: expressions as written, by id and page by page."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 
 def plain(value: Any) -> Any:
-    """Return an answer as it arrives."""
+    """Return an answer as the client receives it."""
     return orjson.loads(orjson.dumps(value))
 
 
@@ -132,7 +132,7 @@ def test_pages_show_the_live_subscriptions_once(desk: Desk, monkeypatch: pytest.
 
 
 class Written:
-    """What a change table tells: expressions by version; what is compacted is not among them."""
+    """A change log that returns expressions by version, except compacted ones."""
 
     def __init__(self) -> None:
         self.by_version: dict[int, bytes] = {}
@@ -142,7 +142,7 @@ class Written:
 
 
 class LivingCatalogue:
-    """A catalogue that changes, moves, is compacted and starts again between the pages of a listing."""
+    """A catalogue that changes, is compacted and restarts between the pages of a listing."""
 
     def __init__(self, seed: int) -> None:
         self.source = random.Random(seed)
@@ -189,7 +189,7 @@ class LivingCatalogue:
         self.registry.start_at(before.version, before.next_handle)
 
     def live_on(self) -> None:
-        """Change something; now and then what rows there are."""
+        """Make a change, which sometimes renumbers the rows."""
         for _ in range(self.source.randrange(4)):
             name = self.source.choice(sorted(self.live))
             match self.source.randrange(3):
@@ -282,7 +282,7 @@ def test_versions_of_rows_take_memory_where_they_drift_apart() -> None:
 
 @given(st.lists(st.sampled_from(["add", "jump", "move", "settle", "look"]), max_size=60), st.randoms())
 def test_versions_follow_their_rows_a_slice_at_a_time(steps: list[str], source: random.Random) -> None:
-    """Rows move, some are gone, others are added before the last move is carried out."""
+    """Rows are moved, removed and added before the last move is applied."""
     versions, wanted, version = RowVersions(), list[int](), 0
     with mock.patch.object(row_versions, "SLICE_ROWS", 3):
         for step in steps:

@@ -1,4 +1,4 @@
-"""Snapshots, compaction, backups: whatever is killed or damaged, the same subscriptions come back."""
+"""Snapshots, compaction and backups recover the same subscriptions after any kill or damage."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ FIRST, LATER = 1_500, 500  # changes before the snapshot and after it
 
 @pytest.fixture
 def history(tmp_path: Path) -> tuple[Path, Registry]:
-    """A table with a snapshot in the middle of its history, and what it should give."""
+    """A change log with a snapshot halfway, and its expected contents."""
     registry, store = new_registry(), ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, FIRST, 1)
@@ -264,7 +264,7 @@ def test_a_backup_takes_the_place_of_another_and_of_nothing_else(
         back_up(path)
         prepare_restore(task_for(data_dir, registry, path))
     with pytest.raises(StoreError, match="not a regular file"):
-        prepare_restore(task_for(data_dir, registry, pipe))  # which nobody writes to, ever
+        prepare_restore(task_for(data_dir, registry, pipe))  # never written to
 
 
 def test_a_backup_that_cannot_be_restored_changes_nothing(
@@ -318,7 +318,7 @@ exchange(data_dir, prepared["lineage"], registry.version, registry.next_handle)
 
 
 def killed_at(instant: str, points: Path, script: str, *arguments: str) -> None:
-    """Run a script in a process of its own, which dies at a named instant."""
+    """Run a script in a new process that dies at a fault point."""
     points.mkdir(exist_ok=True)
     (points / instant).touch()
     environment = {**os.environ, "PUBSUB_CLUSTER_FAULT_POINTS": str(points)}
@@ -328,7 +328,7 @@ def killed_at(instant: str, points: Path, script: str, *arguments: str) -> None:
 
 
 def restarted(data_dir: Path) -> Registry:
-    """What a start makes of a directory: leftovers go, then the newest snapshot that there is, or none."""
+    """Recover a directory as a start does: remove leftovers, then load the newest snapshot, if any."""
     store = ChangeLog(data_dir, "full")
     remove_foreign(data_dir, store.lineage)
     store.close()

@@ -1,4 +1,4 @@
-"""A change table from a layout folder: all of it or nothing, and only where there was nothing."""
+"""Importing a layout folder into the change log: atomic, and only into an empty log."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def config_of(data_dir: Path, layout: Path | None, **settings: Any) -> ClusterCo
 
 
 def recovered(store: ChangeLog, data_dir: Path) -> Registry:
-    """Start from what is durable, as the keeper's desk does."""
+    """Recover from the stored files, as the maintenance service does."""
     writer = CatalogueWriter.in_memory(1 << 10)
     registry = Registry(writer, SCHEMA, DEFAULT_LIMITS)
     with newest_snapshot(data_dir, store.lineage, store.stored_schema() or "", store.end.version) as snapshot:
@@ -96,7 +96,7 @@ def test_the_same_settings_start_it_again_and_another_folder_does_not(tmp_path: 
     for name, count in (("layout", 7), ("other", 3)):
         build_folder(tmp_path / name, rows(count))
     open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path).close()
-    build_folder(tmp_path / "layout", rows(5))  # it may go on, or go
+    build_folder(tmp_path / "layout", rows(5))  # the folder may change or be deleted
     store = open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
     assert store.end.version == 7
     assert store.wake_fd >= 0, "it is open"

@@ -1,4 +1,4 @@
-"""What the keeper does beside a coordinator that goes on, and what it refuses to begin."""
+"""The maintenance process beside a running coordinator, and the tasks that it refuses."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CHANGES = 1_500
 def test_the_keeper_goes_on_with_a_catalogue_that_is_left(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Reading the table takes long, and the live rows may have moved when it is over."""
+    """Reading the log is slow, and the live rows may have moved meanwhile."""
     writer = CatalogueWriter.create(current_owner("4d2a5c11"), Limits(subscriptions_max=1 << 14))
     registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")
     store.start()
@@ -56,7 +56,7 @@ def test_the_keeper_goes_on_with_a_catalogue_that_is_left(
 def test_a_backup_that_does_not_fit_into_shared_memory_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What the present catalogue takes is free by then."""
+    """The current catalogue's memory counts as free."""
     registry, store = new_registry(), ChangeLog(tmp_path, "normal")
     store.start()
     change_at_random(registry, store, CHANGES, 1)

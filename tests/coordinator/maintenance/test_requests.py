@@ -1,4 +1,4 @@
-"""The keeper's desk: tasks that are refused, begun, begun anew when their process died, and told."""
+"""The maintenance service: tasks are refused, started, retried after a death and reported."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from tests.support.collaborators import with_only
 
 
 def desk_at_work() -> MaintenanceService:
-    """A desk whose keeper needs no process: `dies` ends it."""
+    """A service without a real process; `dies` simulates the death of one."""
     return with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs={})
 
 
 def dies(desk: MaintenanceService) -> None:
-    """The keeper takes the first task and is killed at it."""
+    """The maintenance process takes the first task and is killed."""
     job = desk._waiting.popleft()
     job.attempts += 1
     desk._running = job
@@ -47,7 +47,7 @@ def test_a_task_whose_keeper_died_is_begun_anew_a_few_times() -> None:
 def test_a_task_that_cannot_be_begun_fails_alone(
     what: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Neither a table that was taken away nor a machine without room for a keeper ends the coordinator."""
+    """Neither a missing log nor a failure to spawn the process ends the coordinator."""
     store = ChangeLog(tmp_path, "full")
     desk = desk_at_work()
     if what == "table":

@@ -1,4 +1,4 @@
-"""The scheduler in single cases: partitions, deaths in a row, builds that fail, batches that wait, turns."""
+"""Scheduler examples: partitions, repeated deaths, failing builds, waiting batches and fairness."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_builds_that_fail_again_and_again_are_tried_again() -> None:
         desk.building = Build(number, "asked for", 0.0)
         desk.failed(BuildFailed(number, {}), 0.0)
     assert desk.paused_until_s == 60.0
-    for number in range(2_000):  # with an epoch: the next one waits, not the next generation
+    for number in range(2_000):  # with an epoch: the next epoch waits, not the next generation
         desk.building = Build(number, "asked for", 0.0, epoch=1)
         desk.failed(BuildFailed(number, {}), 0.0)
     assert desk.policy.reclaim_from_s == 600.0
@@ -102,7 +102,7 @@ def test_only_the_first_build_after_a_drift_replans():
 
 
 def test_live_rows_are_counted_or_estimated() -> None:
-    """A few thousand exactly, many evenly."""
+    """Up to a few thousand rows are counted exactly; more are sampled evenly."""
     columns = CatalogueWriter.in_memory(200_000).columns
     columns.removed_version[:100_000] = 7
     columns.removed_version[100_000:150_000:2] = 9
@@ -122,7 +122,7 @@ def test_samples_are_taken_now_and_then(event_count: int, held: int, interval_s:
     desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True)
     desk.policy.sample_count = held
     desk.lend(0, 100.0)
-    assert not desk.wants_sample(event_count, 200.0)  # it has not given back what it was lent
+    assert not desk.wants_sample(event_count, 200.0)  # it has not released its chunk
     desk.lent_chunk = None
     assert not desk.wants_sample(event_count, 100.0 + 0.9 * interval_s)
     assert desk.wants_sample(event_count, 100.0 + 1.1 * interval_s)
@@ -167,7 +167,7 @@ def test_a_new_worker_maps_the_catalogue_of_the_batches_that_wait() -> None:
 
 
 def test_a_batch_outlives_its_team_and_a_death_in_it() -> None:
-    """Two shards take over while a batch waits for the one of before, whose worker dies once."""
+    """Two shards take over while a batch waits for the old single shard, whose worker dies once."""
     scheduler = Scheduler(1, 1, 10.0)
     scheduler.worker_spawned(0, 0.0)
     scheduler.worker_hello(0, SETUP, 0.0)
@@ -203,13 +203,13 @@ def next_task(scheduler: Scheduler, now_s: float) -> int:
 
 
 def test_only_deaths_at_a_batch_make_it_poison() -> None:
-    """A worker that is dead, which nobody has seen yet, is sent tasks too, and a live one more than one."""
+    """An undetected dead worker is still sent tasks, and a live one has several at a time."""
     scheduler = Scheduler(1, 1, 10.0)
     first, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
     second, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
     for now_s in (1.0, 2.0, 3.0):
         task_id = next_task(scheduler, now_s)
-        scheduler.worker_died(0, task_id - 1, now_s)  # what its predecessor was at still stands there
+        scheduler.worker_died(0, task_id - 1, now_s)  # its predecessor's batch is still recorded there
     task_id = next_task(scheduler, 4.0)
     scheduler.worker_died(0, task_id + 1, 4.0)  # the first one's page was lost with its worker
     task_id = next_task(scheduler, 5.0)
@@ -232,7 +232,7 @@ def test_a_group_is_divided_only_when_a_worker_has_begun_it() -> None:
 
 
 class Line:
-    """One worker with a task at a time, and who is answered when."""
+    """One worker with one task at a time, and the order of its answers."""
 
     def __init__(self) -> None:
         self.scheduler = Scheduler(1, 1, 10.0)

@@ -1,7 +1,7 @@
-"""The scheduler under every order of events that hypothesis can think of.
+"""The scheduler under random orders of events.
 
 The model plays the processes: workers receive their messages in order, answer in pages, attach layouts,
-die at any moment. What must hold whatever happens is written as invariants and checked at the end.
+die at any moment. Invariants are checked after each step and at the end.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class SchedulerMachine(RuleBasedStateMachine):
                     assert len(pool.members) == shards * replicas and all(w.ready for w in pool.members)
 
     def deaths_at(self, batch_no: int) -> int:
-        """Return how many workers of one shard have died at a batch, of the shard with most."""
+        """Return the largest number of workers of one shard that died on a batch."""
         return max((deaths for (no, _), deaths in self.deaths_with.items() if no == batch_no), default=0)
 
     def close(self, batch_no: int, verdict: str) -> None:
@@ -143,7 +143,7 @@ class SchedulerMachine(RuleBasedStateMachine):
     def die(self, worker_idx: int, has_begun: bool = True) -> None:
         worker = self.workers[worker_idx]
         assert worker is not None
-        # It does one thing after the other, in the order of its inbox, and may have been dead for a while.
+        # It works through its inbox in order, and may have been dead for a while.
         at_task = 0
         if has_begun and worker.inbox and isinstance(worker.inbox[0], wire.Task):
             at_task = worker.inbox[0].task_id
@@ -161,7 +161,7 @@ class SchedulerMachine(RuleBasedStateMachine):
             self.deliver_next(worker_idx, 1)
 
     def live(self, number: int) -> int:
-        """Return a worker that is alive if any is: a number is drawn, because they change all the time."""
+        """Return a live worker if there is one, chosen by index because the set keeps changing."""
         live = [idx for idx, worker in sorted(self.workers.items()) if worker is not None]
         return live[number % len(live)] if live else 0
 
@@ -211,7 +211,7 @@ class SchedulerMachine(RuleBasedStateMachine):
         generation = worker.inbox.popleft().generation
         is_held = self.scheduler.is_held and self.scheduler.pending == generation
         self.carry_out(self.scheduler.layout_refused(worker_idx, generation, self.now_s))
-        if is_held:  # its rows are being carried over: the worker starts anew
+        if is_held:  # its rows are being carried over, so the worker starts again
             assert self.workers[worker_idx] is None
             return
         assert self.scheduler.pending != generation, "what one worker cannot map is not published"

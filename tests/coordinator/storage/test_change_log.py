@@ -1,4 +1,4 @@
-"""The durable change table: group commit, replay, failure without a gap."""
+"""The change log: group commit, replay, and failures that leave no gap."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_after_a_failure_everything_behind_fails_until_resumed(tmp_path: Path) -
     store.start()
     store.commit([change(1)])
     wait_for(store, 1)
-    # The same version again violates the primary key: a stand-in for a disk that refuses.
+    # A repeated version violates the primary key, which simulates a failing disk.
     store.commit([change(1)])
     (report,) = wait_for(store, 1)
     assert isinstance(report.error, StoreError)

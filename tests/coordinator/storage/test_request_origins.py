@@ -1,4 +1,4 @@
-"""Requests that are sent again to the next life: what was durable is answered, the rest carried out."""
+"""Requests resent after a restart: stored changes are answered, the rest are applied."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ REQUESTS: list[tuple[str, Op, list[Any]]] = [
 
 
 class Life:
-    """A registry, its table and its desk, until it ends."""
+    """One incarnation of a registry with its change log and change queue."""
 
     def __init__(self, folder: Path) -> None:
         self.store = ChangeLog(folder, "normal")
@@ -55,7 +55,7 @@ class Life:
         self.answers[key[-1]] = orjson.loads(orjson.dumps(fields["results"]))
 
     def run(self, requests: list[tuple[str, Op, list[Any]]] = REQUESTS) -> Life:
-        """Carry out all requests, one after the other; end."""
+        """Run all requests in order, then close."""
         for name, op, items in requests:
             self.desk.submit(b"c", ("change", op, name), op, items)
         while self.desk.busy:
@@ -84,7 +84,7 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def cut(folder: Path, version: int) -> None:
-    """Leave what was durable when the change of this version was the last one."""
+    """Truncate the log after the change of this version."""
     with contextlib.closing(sqlite3.connect(folder / "catalogue.sqlite")) as connection, connection:
         connection.execute("DELETE FROM changes WHERE first_version > ?", (version,))
     (folder / "marks").unlink()

@@ -1,4 +1,4 @@
-"""The desk of changes: turns of connections, groups on their way to the disk, and what comes of refusals."""
+"""The change queue: fairness between connections, group commits and refusals."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.coordinator.subscriptions.test_registry import EXPR, content, new_reg
 
 
 class StoppedStore:
-    """A store that says when, and how, each group ended."""
+    """A store whose commits finish when and how the test says."""
 
     def __init__(self) -> None:
         self.groups = 0
@@ -85,7 +85,7 @@ def test_groups_that_are_durable_at_once_come_into_force_in_their_order() -> Non
 
 
 def test_what_is_reported_at_once_comes_into_force_in_goes() -> None:
-    """Of groups of 2, 1, 1, 1, 2 and 1 changes; one that is too large alone comes alone."""
+    """The groups have 2, 1, 1, 1, 2 and 1 changes; an oversized group is applied alone."""
     for most, versions in ((3, [3, 5, 8]), (1, [2, 3, 4, 5, 7, 8]), (9, [8])):
         desk = desk_with_changes()
         seen = []
@@ -97,7 +97,7 @@ def test_what_is_reported_at_once_comes_into_force_in_goes() -> None:
 
 
 def desk_with_changes() -> ChangeQueue:
-    """Return a desk whose groups are all durable and not in force yet."""
+    """Return a queue whose groups are all committed but not yet applied."""
     store = StoppedStore()
     desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
     requests: list[tuple[Op, list[Any]]] = [
@@ -128,7 +128,7 @@ def test_slices_fit_the_time_that_they_take() -> None:
 
 @pytest.mark.parametrize("kept", [True, False])
 def test_what_waits_for_the_disk_is_bounded(monkeypatch: pytest.MonkeyPatch, kept: bool) -> None:
-    """However large slices have become."""
+    """The bound holds at any slice size."""
     monkeypatch.setattr(change_queue, "CHANGES_OUTSTANDING_MAX", 5)
     store = StoppedStore()
     desk = ChangeQueue(new_registry(), store, lambda key, fields: None)

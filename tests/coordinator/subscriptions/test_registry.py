@@ -67,14 +67,14 @@ EXPR = {"attr": "x", "op": "=", "value": 1}
 
 
 def as_received(op: Op, items: list[Any]) -> list[Any]:
-    """Return items as the coordinator has them when they came in a request of the usual shape."""
+    """Return items as the coordinator decodes them from a typical request."""
     found = parse_change([MAGIC, msgspec.json.encode({"op": op.value, "request": "r", "items": items})])
     assert found is not None
     return list(found.header["items"])
 
 
 def told(staged: list[tuple[Change, Any] | Exception]) -> list[Any]:
-    """Return what staging gave, with the expressions read."""
+    """Return the results of staging, with decoded expressions."""
     found: list[Any] = []
     for one in staged:
         if isinstance(one, PubSubError):
@@ -98,7 +98,7 @@ def content(registry: Registry) -> list[Any]:
 
 
 def test_items_as_they_are_received_give_what_items_alone_give() -> None:
-    """The short way of the commonest items, against the definition."""
+    """The fast path for common items, against the general one."""
     one, many = new_registry(), new_registry()
     expected = told([staged_alone(one, item) for item in ITEMS])
     assert told(many.stage_many(Op.SUBSCRIBE, as_received(Op.SUBSCRIBE, ITEMS))) == expected
@@ -204,7 +204,7 @@ def described(registry: Registry, subscription_id: str) -> dict[str, Any]:
 
 
 def test_metadata_of_before_are_told_as_they_are_stored() -> None:
-    """They were taken before anybody asked whether they can be written once more."""
+    """It was accepted before metadata was checked for being encodable."""
     registry = new_registry()
     stored = b'{"n":100000000000000000000,"deep":' + b"[" * 260 + b"]" * 260 + b"}"
     made = registry.stage_subscribe({"id": "a", "expr": EXPR})[0]

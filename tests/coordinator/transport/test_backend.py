@@ -1,4 +1,4 @@
-"""Children are started when they are due, also where the machine had no room for them at first."""
+"""Children are started when due, and again after a failed spawn."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pubsub_cluster.system.child_process import Child
 
 
 class Process(subprocess.Popen[bytes]):
-    """A process that ends at once, whatever was to be started."""
+    """A process that exits at once, whatever the command."""
 
     def __init__(self, *_: Any, **__: Any) -> None:
         super().__init__(["true"])

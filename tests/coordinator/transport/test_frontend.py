@@ -53,7 +53,7 @@ def test_a_bad_request_among_others_costs_itself_an_answer() -> None:
     fields = {"batch": {"format": "json", "event_count": 0}, "batch_id": "b", "publisher": "p"}
     good = request_frames(Op.PUBLISH, "good", fields)
     bad = request_frames(Op.PUBLISH, "bad", {**fields, "unknown": 1})
-    other = request_frames(Op.STATUS, "other", {})  # of which hundreds would hold all up
+    other = request_frames(Op.STATUS, "other", {})  # hundreds of these would block the loop
     frames = multipart_frames(REQUESTS, [good, bad, other, good])
     first, refused, alone, last = module._requests_of(frames)
     assert isinstance(first, PublishRequest) and isinstance(last, PublishRequest) and first.request == "good"

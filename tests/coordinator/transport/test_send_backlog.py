@@ -1,4 +1,4 @@
-"""What slow receivers leave unread is bounded, per peer and in all, and costs nobody else anything."""
+"""The backlog of slow peers is bounded, per peer and in total, and does not affect others."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tests.support.clusters import wait_until
 
 
 class Followed:
-    """A tracker that is done when the test says so."""
+    """A message tracker that the test completes."""
 
     def __init__(self) -> None:
         self.done = False
 
 
 def send(unread: SendBacklog, identity: bytes, size_bytes: int) -> Followed | None:
-    """Send if there is room; return the tracker, or None where there is none."""
+    """Send if there is room; return the tracker, or None."""
     if not unread.has_room(identity, size_bytes):
         return None
     tracker = Followed()
@@ -53,7 +53,7 @@ def test_small_messages_are_counted_too() -> None:
 
 
 def test_small_messages_are_counted_too_while_others_hold_much() -> None:
-    """Then it is asked before every message what has left: what a peer holds is not forgotten over that."""
+    """The trackers are then polled before every message, which must not reset a peer's count."""
     unread = SendBacklog(4 * FOLLOWED_SIZE_BYTES, 8 * FOLLOWED_SIZE_BYTES)
     for name in (b"a", b"b"):
         assert send(unread, name, 4 * FOLLOWED_SIZE_BYTES) is not None
@@ -89,7 +89,7 @@ def test_all_together_have_a_bound_and_readers_do_not_suffer_from_it() -> None:
     ("peers", "size_bytes"), [(1, 1 << 20), (50, 1 << 20), (511, (64 << 20) // 512), (4_000, 64 << 10)]
 )
 def test_the_more_peers_the_more_often_one_is_followed(peers: int, size_bytes: int) -> None:
-    """So that, however many there are, no more than an eighth of the bound over all goes unseen."""
+    """With any number of peers, at most an eighth of the total limit is untracked."""
     unread = SendBacklog(128 << 20, 512 << 20)
     for number in range(peers):
         unread.sent(b"peer%d" % number, 1, None)

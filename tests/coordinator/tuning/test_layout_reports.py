@@ -1,4 +1,4 @@
-"""What workers count of a layout, priced beside what the tuner expected."""
+"""The workers' observed costs of a layout, beside the tuner's estimate."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_lookups_in_words() -> None:
         ("c", "search", 0, "search", 0),
     ]
     reports.attached(1, lookups)
-    reports.attached(1, [])  # a second worker says the same; the first word stands
+    reports.attached(1, [])  # a second worker's report does not replace the first
     assert reports.encoder() == {
         "a": "numbers by direct (1,200)",
         "b": "numbers by search (2), texts by hash (3,500)",

@@ -1,4 +1,4 @@
-"""When a new generation is asked for."""
+"""When the policy requests a new generation."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_delta_is_folded_when_it_rests_costs_or_is_large() -> None:
 
 
 def test_a_delta_that_would_be_there_again_is_not_folded() -> None:
-    """A thousand come each second; a build takes 4 s, and each stays for 3 s or for an hour."""
+    """A thousand rows arrive per second; a build takes 4 s, and each row lives for 3 s or an hour."""
 
     def reasons(stay_s: float, build_cpu_s: float) -> list[str | None]:
         policy = built(10_000)

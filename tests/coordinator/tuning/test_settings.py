@@ -1,4 +1,4 @@
-"""What operators set: kept, reported, taken back; nothing changes that cannot be kept."""
+"""Runtime settings are stored, reported and reset; one that cannot be stored is not applied."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FROZEN = (FrozenTable(("b", "a"), (4, 0)),)
 
 
 class Parts:
-    """What a coordinator has that knobs act on."""
+    """The parts of a coordinator that settings act on."""
 
     def __init__(self, data_dir: Path, **settings: Any) -> None:
         self.said: list[Tune] = []
@@ -130,11 +130,11 @@ def test_where_there_are_no_tables_yet_those_of_the_first_layout_are_frozen(
     parts.tuner.summary = {"subscriptions": 0, "tables": []}
     parts.knobs.layout_built()
     assert [message.frozen for message in parts.said] == [None]
-    parts = Parts(tmp_path)  # nor is there a layout when a start finds them to be frozen
+    parts = Parts(tmp_path)  # a start that finds them frozen has no layout either
     parts.tuner.summary = {"subscriptions": 10, "tables": [TABLE]}
     with monkeypatch.context() as patch:
         patch.setattr(settings_module, "write_settings", failing)
-        parts.knobs.layout_built()  # said in the log; a coordinator does not end of it
+        parts.knobs.layout_built()  # logged; the coordinator keeps running
     assert parts.said == []
     parts.knobs.layout_built()
     assert parts.said[-1].frozen == FROZEN
@@ -151,7 +151,7 @@ def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
     parts = Parts(tmp_path)
     parts.knobs.set("rp_min", 10)
     before = parts.knobs.status()
-    (tmp_path / f"{SETTINGS_FILE}.part").mkdir()  # in the way of what is written
+    (tmp_path / f"{SETTINGS_FILE}.part").mkdir()  # blocks the write
     with pytest.raises(StoreError, match="could not be saved"):
         parts.knobs.set("bm_max", 1)
     with pytest.raises(LimitError, match="above `rp_min`"):

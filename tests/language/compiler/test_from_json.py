@@ -1,4 +1,4 @@
-"""The compiler's short way gives what the long way gives, also when it has seen much before."""
+"""The JSON fast path agrees with the general path, also with warm caches."""
 
 from __future__ import annotations
 

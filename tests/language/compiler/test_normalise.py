@@ -1,4 +1,4 @@
-"""Normal forms: equivalent to the expression on every event, folded, counted before they are made."""
+"""Normal forms are equivalent to their expressions, folded, and counted before expansion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What has no normal form: constants and comparisons that do not suit their attributes, unknown names."""
+"""Normalisation refuses unknown names, and constants and comparisons that do not suit their attributes."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def test_what_is_no_tree_is_refused() -> None:
 def test_refuses_what_the_naive_matcher_refuses(
     schema: Schema, expression: Expression, event: dict[str, Any]
 ) -> None:
-    """Expressions that know nothing of the schema: both accept them, or neither does."""
+    """For expressions generated without regard to the schema, both accept or both refuse."""
     try:
         test = compile_expression(expression, schema)
     except CallerError as refused:

@@ -1,4 +1,4 @@
-"""What is read from the bytes of a conjunction is what the long way gives, or nothing."""
+"""The fast path over a conjunction's bytes agrees with the general path, or declines."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ UNIQUE = Schema.from_json({"attributes": [{"name": "a", "domain": "integer", "un
 
 
 def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits: Limits) -> bool:
-    """Say whether `data` was read; what was read must be what the compiler makes of the same bytes."""
+    """Return whether the fast path read `data`; if so, it must agree with the compiler."""
     found = conjunctions.read(data)
     if found is None:
         return False
@@ -70,7 +70,7 @@ def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
     first, again, other = (conjunctions.read(spelt(*parts)) for parts in ((A, B), (A, B), (B,)))
     assert first is not None and again is not None and other is not None
     assert (first.numbers, again.numbers, other.numbers) == ([0, 1], [0, 1], [1])
-    # The cut falls into a text.
+    # The truncation falls inside a string.
     assert conjunctions.read(spelt(A, b'{"attr":"c","op":"in","value":["},%b{","y"]}' % blank)) is None
     assert conjunctions.read(A) is not None
 

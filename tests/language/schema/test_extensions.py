@@ -61,7 +61,7 @@ TABLE = {
 
 
 def refusals(schema: Schema, events: list[dict[str, Any]], one_fault_each: bool = False) -> list[str | None]:
-    """Return what refuses each event, the same one by one, as rows and as columns."""
+    """Return each event's refusal, which must be the same singly, as rows and as columns."""
     singly: list[str | None] = []
     for event in events:
         try:
@@ -75,7 +75,7 @@ def refusals(schema: Schema, events: list[dict[str, Any]], one_fault_each: bool 
         raw = decode_payload(payload.header, payload.buffers, schema)
         batch = [raw.refused[n].condition if n in raw.refused else None for n in range(len(events))]
         assert [found is None for found in batch] == [found is None for found in singly]
-        assert batch == singly or not one_fault_each  # of several faults the forms tell different ones
+        assert batch == singly or not one_fault_each  # with several faults, the formats report different ones
         for event_idx in raw.refused:
             assert raw.refused[event_idx].fields["event_index"] == event_idx
             assert event_values(raw, event_idx) == {}
@@ -307,7 +307,7 @@ EVENTS = st.builds(
 def test_extensions_keep_valid_events_valid(
     steps: list[tuple[str, dict[str, Any]]], events: list[dict[str, Any]]
 ) -> None:
-    """Random sequences of rules (LESUB-32): the refused ones change nothing, the others refuse nobody."""
+    """Random rule sequences (LESUB-32): refused rules change nothing, accepted ones invalidate no event."""
     schema = first = FURNITURE
     valid = {n for n, found in enumerate(refusals(schema, events)) if found is None}
     for rule, definition in steps:

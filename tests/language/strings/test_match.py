@@ -130,7 +130,7 @@ def test_regular_expressions_with_too_many_steps_are_refused(monkeypatch: pytest
         compile_matches(many)
     assert refused.value.fields["limit_name"] == "pattern_steps_max"
     assert isinstance(refused.value.seen, int) and refused.value.seen > PATTERN_STEPS_MAX
-    # A class is one step, however many bytes it is spelt by: what is no Latin-1 counts as any other.
+    # A class is one step regardless of its size in bytes, also outside Latin-1.
     monkeypatch.setattr(text_match, "PATTERN_STEPS_MAX", 20)
     for pattern in (r"\p{L}+x", r"[\x{1680}-\x{2000}é]x", r"\\x{3}", "[\u0430-\u044f]x"):
         assert compile_matches(pattern)("") is False

@@ -1,4 +1,4 @@
-"""The JSON form: everything it can say comes back, everything else is refused with its name."""
+"""The JSON form: valid expressions round-trip, and invalid ones are refused by name."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def atom(value: Any, op: str = "=") -> dict[str, Any]:
 
 
 def same(left: Expression, right: Expression) -> bool:
-    """Equal with types: dataclasses hold 1, 1.0 and True to be equal, and both zeros."""
+    """Compare with types, since dataclass equality conflates 1, 1.0 and True, and both zeros."""
     return left == right and repr(left) == repr(right)
 
 

@@ -1,4 +1,4 @@
-"""The text form: what it reads, that writing is its inverse, and that its errors point at the place."""
+"""The text form: parsing, formatting as its inverse, and error positions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ A1, B2, C3 = (Atom(name, Operator.EQ, number) for name, number in (("a", 1), ("b
 
 
 def same(left: Expression, right: Expression) -> bool:
-    """Equal with types: dataclasses hold 1, 1.0 and True to be equal, and both zeros."""
+    """Compare with types, since dataclass equality conflates 1, 1.0 and True, and both zeros."""
     return left == right and repr(left) == repr(right)
 
 

@@ -1,4 +1,4 @@
-"""Payloads in all formats: what goes in comes out, bad events cost only themselves."""
+"""Payloads round-trip in all formats, and a bad event affects no other."""
 
 from __future__ import annotations
 
@@ -352,7 +352,7 @@ def test_one_event_instead_of_a_list_says_so(event: dict[str, Any]) -> None:
 
 
 class Moment(datetime.datetime):
-    """A kind of its own, as pandas has one."""
+    """A datetime subclass, like that of pandas."""
 
 
 def test_instants_travel_to_attributes_that_are_timestamps() -> None:
@@ -374,7 +374,7 @@ def test_instants_travel_to_attributes_that_are_timestamps() -> None:
 
 
 def test_a_timestamp_needs_a_date() -> None:
-    """They are texts on their way, which a declared timestamp refuses."""
+    """They are encoded as strings, which a declared timestamp refuses."""
     moment = datetime.datetime(2026, 1, 31, 12)
     for value in (moment.time(), datetime.timedelta(1)):
         payload = payload_from_dicts([{"t": value}, {"s": value}])

@@ -1,4 +1,4 @@
-"""A part of a payload says what a payload of that part says."""
+"""A slice of a payload equals a payload built from those events."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ MANY = Payload(
 
 
 def rows_of(payload: Payload) -> list[str]:
-    """Return what a cluster makes of it, event by event."""
+    """Return the events as a cluster decodes them."""
     check_payload(payload.header, payload.buffers, DEFAULT_LIMITS)
     raw = decode_payload(payload.header, payload.buffers, EMPTY_SCHEMA, DEFAULT_LIMITS)
     refused = {**raw.refused, **payload.refused}

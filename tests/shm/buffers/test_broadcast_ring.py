@@ -1,4 +1,4 @@
-"""The ring: what is written is read whole, or known to have been missed; records, there and back."""
+"""The broadcast ring: records round-trip, and are either read whole or detected as missed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def ring() -> Iterator[BroadcastRing]:
 
 
 class Entry(NamedTuple):
-    """What a record tells one owner."""
+    """One owner's part of a record."""
 
     number: int
     sequence: int
@@ -126,7 +126,7 @@ def test_a_record_that_is_too_large_is_refused_and_nothing_is_written(ring: Broa
 
 
 def test_what_was_overwritten_under_the_reader_is_not_taken(ring: BroadcastRing) -> None:
-    """The position fits, the bytes do not: as if the writer were in the middle of the next round."""
+    """The position is valid but the bytes are not, as if the writer were midway through the next lap."""
     reader = RingReader(ring.facts)
     end = ring.write([b"x" * 100], 1, 0)
     ring._data[FRAME.size + 50] ^= 1
@@ -153,7 +153,7 @@ def test_facts_that_are_none_are_refused(ring: BroadcastRing) -> None:
 
 
 def _read_all(facts: dict[str, Any], pipe: Connection) -> None:
-    """Read as fast as one can; report what is wrong, what was read, and how often it was lapped."""
+    """Read as fast as possible; report errors, the records read and the number of overruns."""
     reader = RingReader(facts)
     wrong = read = 0
     last, told = -1, (False, False)
@@ -184,7 +184,7 @@ def test_a_writer_that_laps_another_process_is_never_mistaken() -> None:
     process.start()
     try:
         assert here.poll(TIMEOUT_S) and here.recv() == "ready"
-        for _ in range(2 * SHARE_MAX):  # as much as laps whoever is not told of it: the race alone may not
+        for _ in range(2 * SHARE_MAX):  # enough to force an overrun, which the race alone may not
             end = ring.write([bytes(RING_SIZE_BYTES // SHARE_MAX // 2)], 1, 0)
         here.send(end)
         assert here.poll(TIMEOUT_S) and here.recv() == (True, False)

@@ -1,4 +1,4 @@
-"""Counters: watched from another process, taken over by the next one, never running backwards."""
+"""Counters are readable from another process, continued by a successor, and never decrease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The batch slab: payloads come back as they went in, and a full slab says so."""
+"""The batch slab: payloads round-trip, and a full slab refuses."""
 
 from __future__ import annotations
 

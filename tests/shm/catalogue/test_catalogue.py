@@ -1,4 +1,4 @@
-"""The catalogue: what is appended reads back, whoever reads it, and an append that fails changes nothing."""
+"""The catalogue: appended rows read back in any process, and a failed append changes nothing."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def forms(draw: st.DrawFn) -> NormalForm:
 
 
 def meaning(form: NormalForm) -> Any:
-    """Return what a form says without the numbers of its predicates."""
+    """Return a form independently of predicate numbering."""
 
     def literal(code: int) -> Any:
         return code if code < 0 else (form.predicates[code >> 1], bool(code & 1))

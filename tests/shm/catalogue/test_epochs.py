@@ -33,7 +33,7 @@ OWNERS = st.sampled_from(["ann", "bo", "é", "default"])
 
 
 def told(reader: CatalogueReader, windows: int, rows: Iterable[int]) -> list[Any]:
-    """Return all that rows say, without numbers."""
+    """Return the contents of rows independently of numbering."""
     return [
         (
             int(reader.columns.handle[row]),
@@ -115,7 +115,7 @@ class EpochMachine(RuleBasedStateMachine):
         self.staged: list[tuple[str, tuple[Any, ...] | None]] = []
         self.copy: Copy | None = None
         self.move: CatalogueCutover | None = None
-        # A batch that is not answered: reader, counts, version, what it must see.
+        # An unanswered batch: reader, counts, version and expected contents.
         self.batch: tuple[CatalogueReader, Any, int, list[Any]] | None = None
 
     def expected(self) -> dict[str, tuple[Any, ...] | None]:

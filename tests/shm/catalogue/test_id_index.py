@@ -71,7 +71,7 @@ class IdIndexMachine(RuleBasedStateMachine):
         new_row[kept] = np.arange(len(kept), dtype=np.int32)[::-1]
         self.expected = {text_id: int(new_row[row]) for text_id, row in self.expected.items()}
         self.ids = [self.ids[row] for row in kept[::-1]]
-        ids = self.ids  # the old ones stay what they are
+        ids = self.ids  # bind this list, which later steps replace
         self.index.renumber(new_row, lambda row: ids[row])
 
     @rule()

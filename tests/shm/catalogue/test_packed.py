@@ -1,4 +1,4 @@
-"""Packing the catalogue: what is live stays as it was, what is not leaves nothing."""
+"""Packing the catalogue keeps live rows unchanged and drops the rest."""
 
 from __future__ import annotations
 

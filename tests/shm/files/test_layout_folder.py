@@ -1,4 +1,4 @@
-"""Layout folders: what is written is mapped back and matches; what is damaged or foreign is refused."""
+"""Layout folders map back and match; damaged and foreign ones are refused."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Packed files reach the disk in steps, and hold what was given."""
+"""Packed files are synced in steps and keep their contents."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, 
 
 
 def test_nobody_waits_behind_more_than_a_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is given to the disk between two synchronisations is bounded, whatever the sizes of columns."""
+    """The bytes written between two syncs are bounded for any column sizes."""
     sizes: list[int] = []
     synchronise = os.fsync
 
@@ -42,7 +42,7 @@ def test_a_file_that_finds_no_room_leaves_nothing(tmp_path: Path) -> None:
     most = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, most[1]))
     try:
-        for size_bytes in (99_900, 200_000):  # the end of it, which is in a buffer, or most of it
+        for size_bytes in (99_900, 200_000):  # fail in the buffered tail, or early
             with pytest.raises(OSError) as raised, PackedWriter(tmp_path / "columns", "test") as file:
                 file.add("column", np.zeros(size_bytes, np.uint8))
                 file.finish({})

@@ -1,4 +1,4 @@
-"""A stamp that differs in any field is refused, saying what was expected and what was found."""
+"""A stamp that differs in any field is refused with the expected and the actual value."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The traps of shared memory, each with a process that would fall into it."""
+"""Shared-memory pitfalls, each tested with a real process."""
 
 from __future__ import annotations
 

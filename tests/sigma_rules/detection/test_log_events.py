@@ -1,4 +1,4 @@
-"""Log files as events: how they are packed, how lines are counted, what is refused, what is remembered."""
+"""Log files as events: prefiltering, projection, line numbers, refusals and caching."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_a_line_that_is_no_event_says_why(line: bytes) -> None:
         parse_line(line)
 
 
-# -- the sieve ----------------------------------------------------------------------------------------------
+# -- the prefilter ------------------------------------------------------------------------------------------
 
 
 def sieve(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
@@ -76,7 +76,7 @@ def test_the_sieve_lets_every_holder_pass(
 
 
 class NaiveRules:
-    """The naive matcher as the engine of a run; counts what it is asked."""
+    """The naive matcher as the detector's engine; counts its calls."""
 
     def __init__(self, expressions: Sequence[Expression]) -> None:
         self._naive = NaiveMatcher()
@@ -263,7 +263,7 @@ def test_matches_are_those_of_the_whole_event(events: list[Any], per_block: int)
 
 
 def test_vectors_hold_through_projections() -> None:
-    """Every vector whose subscriptions stay: the detector agrees with what is written in."""
+    """On every vector without removals, the detector gives the expected matches."""
     checked = 0
     for vector in load_vectors():
         steps = vector["steps"]

@@ -1,4 +1,4 @@
-"""Programs as steps: the truth of the postfix code, no literal looked at twice, the decisive ones first."""
+"""Programs as steps: equivalent to the postfix code, each literal tested once, decisive ones first."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def programs(draw: st.DrawFn, depth: int = 4) -> list[int]:
 
 
 def run(steps: list[list[int]], truth: list[int]) -> tuple[bool, list[int]]:
-    """Return what a program says, and the literals it looks at."""
+    """Return a program's result and the literals that it tests."""
     at, seen = 0, []
     while at >= 0:
         literal, if_true, if_false = steps[at]
@@ -42,7 +42,7 @@ def run(steps: list[list[int]], truth: list[int]) -> tuple[bool, list[int]]:
     likely=st.lists(st.floats(0.0, 1.0), min_size=PREDICATES, max_size=PREDICATES),
 )
 def test_steps_say_what_the_code_says(codes: list[list[int]], truth: list[int], likely: list[float]) -> None:
-    """Whatever the order, for several programs one behind the other."""
+    """In any order, for several consecutive programs."""
     start = np.cumsum([0, *map(len, codes)])
     code = np.array([item for one in codes for item in one], np.int32)
     starts, steps = step_programs(code, start, np.array(likely))

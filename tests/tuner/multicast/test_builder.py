@@ -1,4 +1,4 @@
-"""Groups for delivery: the grid is chosen by what it tells apart; whoever is interested is a member."""
+"""Multicast groups: the grid is chosen to distinguish owners, and every interested owner is a member."""
 
 from __future__ import annotations
 

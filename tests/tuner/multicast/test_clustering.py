@@ -1,4 +1,4 @@
-"""Forming groups of cells: against the definitions over sets, and what the paper claims of it."""
+"""Grouping cells, against the definitions over sets and the paper's claims."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def arrays_of(cells: list[PlainCell]) -> tuple[np.ndarray, np.ndarray]:
 
 @given(cells=cell_lists())
 def test_the_corrected_recursion_is_the_expected_waste(cells: list[PlainCell]) -> None:
-    """RIABOV-23; and so is the closed form that groups are judged by."""
+    """RIABOV-23; the closed form that scores groups agrees too."""
     assert waste_by_recursion(cells) == waste_by_definition(cells)
     weight, bits = arrays_of(cells)
     size = np.bitwise_count(bits).sum(axis=1)
@@ -82,7 +82,7 @@ MEASURED = st.sampled_from(group_forming.MEASURES)
 def test_forgy_is_as_defined(
     cells: list[PlainCell], count: int, measure: Measure, renewal: Renewal, start: Start, passes_max: int
 ) -> None:
-    """RIABOV-21: passes until nothing moves, or up to a limit; 0: who joined whom before them."""
+    """RIABOV-21: passes until convergence or a limit; 0 passes gives the initial assignment."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(group_forming, "SEED_CELLS", 7)  # of up to 12: some are founders, some are not
         found = forgy(*arrays_of(cells), count, measure, renewal, start, passes_max)
@@ -156,7 +156,7 @@ def many_cells() -> tuple[np.ndarray, np.ndarray]:
 
 
 def test_passes_are_limited() -> None:
-    """RIABOV-21: and it is told when they were too few."""
+    """RIABOV-21; the result reports whether it converged."""
     cut = forgy(*many_cells(), 8, passes_max=1)
     assert (cut.passes, cut.is_stable) == (1, False)
     whole = forgy(*many_cells(), 8)

@@ -1,4 +1,4 @@
-"""Groups over a grid: who is interested in which cell, which cells are kept, who is in an event's group."""
+"""Groups over a grid: owners' interests by cell, the kept cells, and each event's group."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def groups_of(writer: CatalogueWriter, grid: Grid, cell: np.ndarray, options: Gr
     return form_groups(interests, grid, weight, len(cell), options)
 
 
-# Where events lie
+# Cells of events
 
 
 def test_cells_are_open_below_and_closed_above() -> None:
@@ -120,7 +120,7 @@ def test_a_grid_that_cannot_be_is_refused() -> None:
         make_grid([Dimension("x", cuts)])
 
 
-# Who is interested in which cells
+# Interests by cell
 
 
 @given(

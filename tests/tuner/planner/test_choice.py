@@ -1,4 +1,4 @@
-"""The builder's choice of tables: from the catalogue to the greedy, into the layout and its figures."""
+"""The builder's choice of tables, from the catalogue through the greedy algorithm to the layout."""
 
 from __future__ import annotations
 

@@ -105,7 +105,7 @@ def _statistics(nu: list[float]) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
 
 
 def _is_best(dynamic: DynamicClustering, number: int) -> bool:
-    """Say whether no table that there is, and no slot, promises less."""
+    """Return whether no existing table or slot has a lower expected cost."""
     books, atoms = dynamic.clustering, atoms_of(dynamic.clustering, number)
     best = min((nu_of(books, frozenset((one,))) for one in atoms), default=1.0)
     for table in books.tables:
@@ -157,7 +157,7 @@ def test_of_many_subscriptions_a_sample_has_the_powers_and_leaves_nothing_behind
 
 
 def test_statistics_that_stay_leave_nothing_to_be_done_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """New atoms come behind the others; sums start again with a larger step once they are of too many."""
+    """New atoms are appended; the sums restart with a larger sampling step once they cover too many."""
     monkeypatch.setattr(reparation, "COUNTED_MAX", 1_000)
     dynamic = DynamicClustering(make_books(ATTRIBUTES), thresholds=Thresholds(0.0, 0.0, 1e9))
     value = np.random.default_rng(3).integers(0, DOMAIN, (8_000, ATTRIBUTES))
@@ -183,7 +183,7 @@ def test_statistics_that_stay_leave_nothing_to_be_done_again(monkeypatch: pytest
 
 
 def test_tables_are_asked_again_when_others_have_come(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a table's subscriptions would lose without it is theirs, not that of as many others."""
+    """The loss from dropping a table depends on its current subscriptions, not only on their number."""
     books = make_books(ATTRIBUTES)
     table = books.schema((0, 2))
     books.add_table(table)
@@ -265,7 +265,7 @@ def test_rp_counts_equal_tables_but_nobody_moves_to_one() -> None:
     books = make_books(2, [1 / 3, 1 / 3, 1 / 3, 1.0, 1.0, 1.0])
     dynamic = DynamicClustering(books, thresholds=Thresholds(0.1, 0.0, 1.0))
     insert(dynamic, [(atom(0, 0), atom(1, 0))] * 9)
-    assert dynamic.maintain() == []  # the second equality always holds: (0, 2) promises no less than (0,)
+    assert dynamic.maintain() == []  # the second equality always holds, so (0, 2) is no cheaper than (0,)
     assert dynamic.power(books.schema((0, 2))) == 9
     assert books.tables == []
 

@@ -1,4 +1,4 @@
-"""Frozen tables stay: through change, new labels, new epochs, large catalogues, and with cells."""
+"""Frozen tables survive changes, new labels, new epochs and large catalogues, also with cells."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_frozen_tables_stay_while_everything_changes(monkeypatch: pytest.MonkeyP
     tables = tables_of(build(), changing.catalogue)
     assert tables
     live.frozen = tuple(tables)
-    monkeypatch.setattr(live_module, "CLAUSES_MAX", SIZE // 2)  # as more than two million
+    monkeypatch.setattr(live_module, "CLAUSES_MAX", SIZE // 2)  # as with more than two million
     changing.change(2 * SIZE // 3)
     layout = build()
     assert tables_of(layout, changing.catalogue) == tables
@@ -79,7 +79,7 @@ def test_frozen_tables_outlive_an_epoch_and_rest_while_their_attributes_are_gone
     domains = tuple(Domain(name) for name in ("gone", "b", "a"))
     random = np.random.default_rng(5)
     rows = []
-    for attributes in ((0, 1), (1, 2)):  # first those that go
+    for attributes in ((0, 1), (1, 2)):  # those to be removed come first
         attribute = np.tile(np.array(attributes, np.int32), SIZE)
         value = random.integers(1, 30, 2 * SIZE).astype(np.int32)
         start = np.arange(0, 2 * SIZE + 1, 2, dtype=np.int64)
@@ -88,7 +88,7 @@ def test_frozen_tables_outlive_an_epoch_and_rest_while_their_attributes_are_gone
     frozen = (
         FrozenTable(("a", "b"), (0, 0)),
         FrozenTable(("a", "gone"), (0, 0)),
-    )  # no greedy chooses the second
+    )  # the greedy algorithm would not choose the second
     live = LiveTables()
     live.frozen = frozen
     old = CatalogueReader.of(writer)
@@ -101,7 +101,7 @@ def test_frozen_tables_outlive_an_epoch_and_rest_while_their_attributes_are_gone
     counts, _ = copy_live_rows(old.columns, writer.counts(), 2, store, 0)
     new = CatalogueReader.of_family(store.family)
     assert new.attribute_name(0) != old.attribute_name(0), "the epoch must number attributes anew"
-    live = LiveTables()  # as the tuner begins anew with an epoch
+    live = LiveTables()  # as the tuner restarts with an epoch
     live.frozen = frozen
     layout = build_layout(new, counts, 2, None, 2, configuration=live.configure)
     assert tables_of(layout, new) == {frozen[0]}

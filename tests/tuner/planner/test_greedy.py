@@ -213,7 +213,7 @@ def test_space_bound_is_kept() -> None:
 
 
 def test_few_dear_clauses_are_not_left_to_chance() -> None:
-    """A sample by cost tells the cost of all clauses, also when a hundredth of them make most of it."""
+    """The sample estimates the total cost even if 1% of the clauses cause most of it."""
     predicates = [(0, value, value) for value in range(10_000)] + [(1, 0, 0)]
     clauses = [[2 * (n % 10_000)] for n in range(99_000)] + [[20_000]] * 1_000
     problem = make_problem([10_000, 2], predicates, clauses)

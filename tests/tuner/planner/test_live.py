@@ -1,4 +1,4 @@
-"""Tables kept from generation to generation: layouts of a catalogue that changes answer as brute force."""
+"""Tables maintained across generations: layouts of a changing catalogue agree with brute force."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ WORKLOAD = Drift("small", SIZE, seed=3, fixed=1, drawn_from=16, new_values=35)
 
 
 class Changing:
-    """A catalogue whose oldest subscriptions go as new ones come."""
+    """A catalogue whose oldest subscriptions are removed as new ones are added."""
 
     def __init__(self, inserted_max: int) -> None:
         self.writer = CatalogueWriter.in_memory(2 * (SIZE + inserted_max))
@@ -47,7 +47,7 @@ class Changing:
         self.catalogue = CatalogueReader.of(self.writer)
 
     def change(self, count: int) -> None:
-        """Insert and remove so many."""
+        """Insert and remove the given numbers of subscriptions."""
         self.version += 1
         for row in range(self.inserted, self.inserted + count):
             self.writer.remove(row, self.version)
@@ -77,7 +77,7 @@ def sample_of(*batches: Events) -> EventSample:
 
 
 def check_moved(layout: LayoutArrays, decision: Decision) -> None:
-    """Look for those who moved to a new table in the layout's table of the same attributes."""
+    """Check that subscriptions moved to a new table are in the layout's table of the same attributes."""
     schemas = [
         tuple(layout.attribute_catalogue[layout.part_code[first:stop] >> 1].tolist())
         for first, stop in itertools.pairwise(layout.table_part.tolist())
@@ -87,7 +87,7 @@ def check_moved(layout: LayoutArrays, decision: Decision) -> None:
 
 
 def check_sums(dynamic: DynamicClustering) -> None:
-    """Compare sums that have been kept up for long with new ones: nobody leaves otherwise than he came."""
+    """Compare incrementally maintained sums with fresh ones: a removal must undo its insertion."""
     kept, fresh = dynamic._reparation, Reparation(dynamic.clustering)
     fresh.add(dynamic.clustering.members(dynamic.to_repair))
     size = max(len(kept.power), len(fresh.power))
@@ -136,7 +136,7 @@ def test_tables_follow_what_changes_and_every_layout_answers_right() -> None:
 
 
 def atoms_with(nu: list[float], present: list[float], used: list[bool] | None = None) -> _Atoms:
-    """Return atoms of which those with a probability of 0 are none."""
+    """Return atoms with these probabilities; 0 marks an absent atom."""
     chance = np.array(nu)
     way = np.where(chance > 0.0, np.arange(len(nu)) * 2, -1).astype(np.int32)
     is_used = np.array(used or [True] * len(present))
@@ -184,7 +184,7 @@ def test_the_greedy_chooses_anew_where_most_is_new() -> None:
 
 
 class Builds:
-    """Layouts of a catalogue that changes, one after the other, of live tables."""
+    """Successive layouts of a changing catalogue, built from live tables."""
 
     def __init__(self, live: LiveTables) -> None:
         self.live, self.changing = live, Changing(2 * SIZE)
@@ -237,7 +237,7 @@ def test_a_drift_replans_tables_unless_they_are_frozen():
 
 
 def test_tables_outlive_an_epoch() -> None:
-    """It numbers everything anew; the names of the tables' attributes are the same."""
+    """An epoch renumbers everything, but the tables keep their attribute names."""
     before = Builds(LiveTables())
     before.next()
     before.changing.change(SIZE // 25)
@@ -270,7 +270,7 @@ def test_an_empty_catalogue_has_no_tables() -> None:
 
 
 def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An error in the midst of following change must not come again with every generation."""
+    """An error while applying changes must not recur in every generation."""
     loop = process.TunerLoop("inproc://nobody")
     said: list[Any] = []
     monkeypatch.setattr(loop, "_send", said.append)
@@ -296,7 +296,7 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
 
 
 def test_constants_are_measured_by_no_gentle_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process that such a thread starts has its low priority, and the kernel ends it with the thread."""
+    """A process started by such a thread inherits its priority, and the kernel ends it with the thread."""
     loop = process.TunerLoop("inproc://nobody")
     threads: list[int] = []
 
@@ -333,7 +333,7 @@ def test_constants_are_measured_once_there_are_subscriptions_enough(monkeypatch:
         (1, True),
     ):
         loop._handle(BuildLayout(3, tuple(NO_COUNTS._replace(clauses=clauses)), 1, "catalogue"))
-        for _ in range(2):  # begun and, the next time, done
+        for _ in range(2):  # started on one call and finished on the next
             loop._measure()
         assert (loop._constants is not None) == is_measured
     loop._context.destroy(linger=0)

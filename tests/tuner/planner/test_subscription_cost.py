@@ -1,4 +1,4 @@
-"""Expected costs by subscription: what they add up to, and what makes one dear."""
+"""Expected costs by subscription: their sum, and what makes one expensive."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_many_clauses_share_tables() -> None:
 
 
 def test_a_constant_that_a_small_sample_missed_is_not_next_to_impossible() -> None:
-    """Of 35 values that are alike, 256 events may well miss one: it is rare, no more."""
+    """256 events may well miss one of 35 equally likely values, which is then rare but possible."""
     expressions = [f"a = {value}" for value in range(35)]
     rng = np.random.default_rng(1)
     found = costs(expressions, sample_of([{"a": int(rng.integers(0, 34))} for _ in range(256)]))

@@ -1,4 +1,4 @@
-"""Frequencies: one definition, whoever counts, in whatever parts."""
+"""Frequencies are the same however the events are split and counted."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def counted(
 
 
 def plain(found: Frequencies) -> Any:
-    """Everything that frequencies say, in a form that can be compared."""
+    """Return the contents of frequencies in a comparable form."""
     attributes = {
         name: (
             mine.totals,
@@ -235,7 +235,7 @@ def test_values_that_only_a_sample_knows_are_scaled_to_their_number() -> None:
 
 @given(st.lists(st.sampled_from([*INTEGERS, *FLOATS]), max_size=30), st.integers(0, 3))
 def test_numbers_are_counted_by_their_keys(numbers: list[float], shift: int) -> None:
-    """The ways (near integers, far ones, doubles, anything) count alike."""
+    """All counting methods agree: near integers, far integers, doubles and mixed values."""
     some = [number for number in numbers if shift != 1 or isinstance(number, int)]
     some = [number for number in some if shift != 2 or abs(number) < 2**53]
     keys = [number_key(number) for number in some]

@@ -1,4 +1,4 @@
-"""What a sample of events says of labels."""
+"""Label statistics from a sample of events."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def spaces_of(expressions: list[str]) -> tuple[CodeSpaces, list[str]]:
 
 
 def test_batches_of_one_event_say_what_one_batch_says(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And each attribute's constants are gone through once, not once a batch."""
+    """Each attribute's constants are also scanned once, not once per batch."""
     spaces, names = spaces_of(EXPRESSIONS)
     together, one_by_one = EventSample(16 * len(EVENTS)), EventSample(16 * len(EVENTS))
     for sample, size in ((together, len(EVENTS)), (one_by_one, 1)):
@@ -63,7 +63,7 @@ def test_batches_of_one_event_say_what_one_batch_says(monkeypatch: pytest.Monkey
 
 
 def test_a_sample_fills_with_what_there_is_and_forgets_evenly() -> None:
-    """Half of the room that is left by one batch, until a sixteenth of all is more."""
+    """One batch takes half of the remaining room, but at least a sixteenth of the total."""
     payload = payload_from_dicts([{"a": number} for number in range(1_000)])
     raw = decode_payload(payload.header, payload.buffers)
     sample = EventSample(1_600)
@@ -74,11 +74,11 @@ def test_a_sample_fills_with_what_there_is_and_forgets_evenly() -> None:
     assert taken.min() == 0 and taken.max() >= 990 and np.diff(taken).max() <= 2
     held = [sample.add(raw) and sample.event_count for _ in range(200)]
     assert max(held) <= 1_600
-    assert min(held[-20:]) >= 1_400  # as batches of a hundred leave, such come in
+    assert min(held[-20:]) >= 1_400  # batches of a hundred replace each other
 
 
 def test_what_is_told_of_a_batch_is_what_was_taken_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else one large batch would seem to have replaced the whole sample: a reason to build a generation."""
+    """Otherwise one large batch would seem to replace the whole sample, and trigger a build."""
     payload = payload_from_dicts([{"a": number} for number in range(4_000)])
     loop = process.TunerLoop("inproc://nobody")
     said: list[Any] = []

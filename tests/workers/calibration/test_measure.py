@@ -1,4 +1,4 @@
-"""The measured constants: positive and complete; the timed kernels do what they say."""
+"""The measured constants are positive and complete, and the timed kernels give correct results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The delta by key: what is held by key, growth, reviews of pairs, removals, older tasks."""
+"""The keyed delta: which rows it holds, growth, choice of pairs, removals and older tasks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def delta_of(engine: MatchEngine) -> DeltaIndex:
 @settings(max_examples=60)
 @given(case=cases(max_expressions=10), draw=st.data())
 def test_churn_agrees_with_the_naive_matcher(case: Any, draw: st.DataObject) -> None:
-    """Additions, removals and batches in any order, at any version from the last one on or before it."""
+    """Additions, removals and batches in any order, at the current or an earlier version."""
     values = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     raw = raw_batch(values)
     base_count = draw.draw(st.integers(0, len(case.expressions)), "rows in the layout")
@@ -149,7 +149,7 @@ def test_what_keys_cannot_hold_is_left_to_bitmaps(expression: dict[str, Any]) ->
 
 
 def test_output_grows_and_events_have_many_values() -> None:
-    """More pairs than there is room for, from events of one value and of many."""
+    """The pairs overflow the output, from single-valued and multi-valued events."""
     catalogue = Case([equals(a=1), equals(a=2)])
     engine = engine_with(catalogue)
     catalogue.add([equals(a=1)] * 60 + [{"or": [equals(a=1), equals(a=2)]}] * 10)
@@ -160,7 +160,7 @@ def test_output_grows_and_events_have_many_values() -> None:
 
 
 def test_removed_rows_are_dropped_once_they_are_many(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One id that is updated all day; and a task from before that still sees what it saw."""
+    """One id is updated repeatedly, and an older task still sees its own version."""
     monkeypatch.setattr(delta, "PRUNE_CLAUSES_MIN", 8)
     monkeypatch.setattr(delta, "PRUNE_INTERVAL", 2)
     catalogue = Case([equals(a=1)])
@@ -182,7 +182,7 @@ def test_removed_rows_are_dropped_once_they_are_many(monkeypatch: pytest.MonkeyP
 
 
 def test_predicates_that_only_removed_rows_had_go(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each row has another constant, and stays for a moment."""
+    """Each row has a new constant and is soon removed."""
     monkeypatch.setattr(delta, "PRUNE_CLAUSES_MIN", 8)
     monkeypatch.setattr(delta, "PRUNE_INTERVAL", 2)
     monkeypatch.setattr(delta_keyed, "PREDICATES_FIRST", 64)
@@ -203,7 +203,7 @@ def test_predicates_that_only_removed_rows_had_go(monkeypatch: pytest.MonkeyPatc
 
 
 def test_too_many_matches_by_key() -> None:
-    """The limit of a batch counts for rows by key."""
+    """The batch's match limit includes keyed rows."""
     from pubsub_cluster.base.errors import LimitError
 
     catalogue = Case([equals(a=1)])
@@ -218,7 +218,7 @@ def test_too_many_matches_by_key() -> None:
 
 
 def test_choose_pairs() -> None:
-    """A pair that most clauses have is worth a look; one that few have is not."""
+    """A pair that most clauses have is chosen; a rare one is not."""
     clause = np.repeat(np.arange(300, dtype=np.int32), 3)
     attribute = np.array([(0, 1, 2 + n % 30) for n in range(300)], np.int32).reshape(-1)
     share = np.full(900, 1 / 35)

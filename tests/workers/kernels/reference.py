@@ -2,7 +2,7 @@
 
 Change the reference first. The tests in this folder compare each kernel with its namesake here, bit for
 bit, in every mode: compiled, not compiled (``NUMBA_DISABLE_JIT=1``) and with bounds checks
-(``NUMBA_BOUNDSCHECK=1``). What the arguments are is said at the kernels. Only functions that Python calls
+(``NUMBA_BOUNDSCHECK=1``). The kernels document the arguments. Only functions that Python calls
 are here, and the leaves that carry rules.
 """
 
@@ -55,7 +55,9 @@ def match_rows(programs: Any, bounds: Any, bitmap: Any, stack: Any, out: Any) ->
     start, code, catalogue_row = programs
     first, row_stop, event_count, first_event, count = bounds
     words = [sum(int(word) << 64 * at for at, word in enumerate(row)) for row in bitmap]
-    every = (1 << 64 * bitmap.shape[1]) - 1  # bits beyond the events too: room is judged by words
+    every = (
+        1 << 64 * bitmap.shape[1]
+    ) - 1  # including bits beyond the events, since capacity is checked by word
     for row in range(first, len(catalogue_row)):
         if catalogue_row[row] >= row_stop:
             break

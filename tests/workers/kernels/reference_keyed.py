@@ -1,4 +1,4 @@
-"""Plain versions of the kernels of the keyed delta: readable, slow, without order or memory to care for."""
+"""Plain, slow versions of the keyed delta's kernels, without regard to order or memory."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ from tests.support.strategies import cases
 
 
 def compiled(case: Case) -> tuple[Encoder, Encoder, LabelTests]:
-    """Return the encoder that may use everything, the one that takes no comparison for granted, the tests."""
+    """Return the optimised encoder, one that assumes nothing about comparisons, and the tests."""
     count = case.writer.counts().predicates
     predicates = gather_predicates(case.reader.columns, np.arange(count, dtype=np.int32))
     spaces, tests = build_code_spaces(predicates)
@@ -52,7 +52,7 @@ def lists_of(encoded: EncodedBatch) -> list[Any]:
 
 
 def truths(encoded: EncodedBatch, tests: LabelTests) -> list[tuple[int, int, bool]]:
-    """What every test says of every entry."""
+    """Return the result of every test on every entry."""
     found = []
     sets = [
         set(tests.set_label[a:b].tolist()) for a, b in zip(tests.set_start, tests.set_start[1:], strict=False)
@@ -69,7 +69,7 @@ def truths(encoded: EncodedBatch, tests: LabelTests) -> list[tuple[int, int, boo
 
 
 def has_several(encoded: EncodedBatch) -> bool:
-    """Say whether an event has several values of an attribute; encoders order their labels differently."""
+    """Return whether an event has a multi-valued attribute; encoders order those labels differently."""
     events = np.repeat(np.arange(encoded.event_count), np.diff(encoded.entry_start))
     pairs = set(zip(events.tolist(), encoded.entry_attribute.tolist(), strict=True))
     return len(pairs) < len(encoded.entry_attribute)
@@ -97,7 +97,7 @@ def test_rows_encode_as_their_decoded_values(case: Any) -> None:
             assert lists_of(encoder.encode_batch(batch)) == lists_of(encoder.encode(raw))
         assert batch.refused.keys() == raw.refused.keys()
         if not (has_several(fast.encode(raw)) or has_several(exact.encode(raw))):
-            # One value per attribute: entries stand at the same places.
+            # With one value per attribute, entries have the same positions.
             assert truths(fast.encode(raw), tests) == truths(exact.encode(raw), tests)
 
 
@@ -148,7 +148,7 @@ SUBSCRIPTIONS = [
 def test_columns_encode_as_their_decoded_values(
     event_count: int, schema: Schema, size_max: int, draw: st.DataObject
 ) -> None:
-    """Dense columns, masked or not, whatever the schema says of them."""
+    """Dense columns, masked or not, under any schema."""
 
     columns: dict[str, Any] = {}
     for name in draw.draw(st.sets(st.sampled_from([*VALUES, "u", "unknown"]))):
@@ -195,7 +195,7 @@ def test_columns_are_read_where_they_lie(kind: str) -> None:
 def test_columns_are_brought_together_for_batch_after_batch(
     monkeypatch: pytest.MonkeyPatch, joined_max: int
 ) -> None:
-    """In memory that is kept or not, for larger and smaller batches in turn, with gaps and without."""
+    """With and without a kept buffer, for alternating batch sizes, with and without gaps."""
     monkeypatch.setattr(dense, "_JOINED_MAX_BYTES", joined_max)
     fast, _, _ = compiled(Case([parse_text(text) for text in SUBSCRIPTIONS]))
     column_reader, names = ColumnReader(EMPTY_SCHEMA, DEFAULT_LIMITS), NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
@@ -217,7 +217,7 @@ def test_columns_are_brought_together_for_batch_after_batch(
 
 @pytest.mark.parametrize("picked", [[], [1]])
 def test_places_of_columns_are_forgotten(monkeypatch: pytest.MonkeyPatch, picked: list[int]) -> None:
-    """Texts lie elsewhere in each batch: what is remembered of that is bounded, whatever is picked."""
+    """Text offsets differ in each batch, so the cache must be bounded for any selection of columns."""
     monkeypatch.setattr(dense, "_KNOWN_NUMBERS_MAX", 100)
     plan = ColumnPlan([{"name": name, "type": "utf8"} for name in "abcdefgh"])
     columns = PickedColumns(plan, picked, picked)
@@ -231,7 +231,7 @@ def test_places_of_columns_are_forgotten(monkeypatch: pytest.MonkeyPatch, picked
 
 
 def test_plain_columns_are_used_as_they_are() -> None:
-    """No decoding for common columns; a NaN, a list or a foreign type sends the batch the long way."""
+    """A NaN, a list or a foreign type sends the batch through the general path."""
     columns = {
         "i": np.arange(3),
         "f": np.array([1.5, 2, 3]),
@@ -245,7 +245,7 @@ def test_plain_columns_are_used_as_they_are() -> None:
 
 
 def test_numbers_of_names_survive_new_names() -> None:
-    """An encoder follows a table that grows, and one that starts anew."""
+    """The table first grows and is then reset."""
     names = NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
     names.numbers_of([f"n{at}" for at in range(5_000)])
     assert names.numbers_of(["n4999", "new", "n0"]).tolist() == [4_999, 5_000, 0]

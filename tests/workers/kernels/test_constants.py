@@ -1,4 +1,4 @@
-"""The timed kernels find what plain NumPy finds: a step that is not done cannot be timed."""
+"""The timed kernels agree with plain NumPy, so no step is optimised away."""
 
 from __future__ import annotations
 

@@ -76,7 +76,7 @@ def programs(draw: st.DrawFn) -> list[int]:
     row_stop=st.integers(0, 14),
 )
 def test_rows(rows: list[list[int]], words: list[int], event_count: int, row_stop: int) -> None:
-    """Programs over bitmaps, overflow and the way on included."""
+    """Programs over bitmaps, including overflow and resumption."""
     start = np.cumsum([0, *map(len, rows)])
     table = (
         frozen(start),

@@ -43,7 +43,7 @@ def check_written(out: tuple[np.ndarray, np.ndarray], event: np.ndarray, labels:
 
 
 def spaces_of(constants: list) -> CodeSpaces:
-    """Return the code spaces of two attributes: one with a few constants of its own, then `constants`."""
+    """Return the code spaces of two attributes: one with a few fixed constants, one with `constants`."""
     keys = sorted({number_key(c) for c in constants if not isinstance(c, str)})
     known = sorted({c.encode() for c in constants if isinstance(c, str)})
     whole, part = [0, 1 << 40, *(k[0] for k in keys)], [0.0, 0.0, *(k[1] for k in keys)]
@@ -60,7 +60,7 @@ def spaces_of(constants: list) -> CodeSpaces:
     )
 
 
-# Without tests every comparison may be by order; with none of them all gaps of a kind are one.
+# Without tests any comparison may be by order; with no ordered test all gaps of a kind share a label.
 orders = pytest.mark.parametrize("test", [None, np.zeros(0, np.int32)], ids=["ordered", "equality"])
 dense = st.integers(-40, 40)
 
@@ -144,7 +144,7 @@ def test_the_way_of_lookup_follows_the_constants() -> None:
 
 
 def test_a_table_has_all_integers_of_one_byte_where_it_is_near_them() -> None:
-    """Then columns of those need no look at its bounds; elsewhere it is not made larger."""
+    """Byte columns then need no bounds check; other tables are not enlarged."""
     for constants, low, size in (
         ([1, 35], -128, 256),
         ([-200, 3], -201, 329),
@@ -227,7 +227,7 @@ def test_entries_in_any_order_around_the_mask_width() -> None:
 def payload_of(
     kinds: list[int], event_count: int, draw: st.DataObject
 ) -> tuple[np.ndarray, np.ndarray, list[list[float]]]:
-    """Return bytes with a column of each kind at odd places, what the kernel is told of it, the floats."""
+    """Return bytes with a column of each kind at odd offsets, the kernel's column table, and the floats."""
     content, rows, doubles = b"?", [], []
     for kind in kinds:
         valid = columns.NO_BUFFER
@@ -263,7 +263,7 @@ def payload_of(
 @orders
 @settings(max_examples=80)
 @given(
-    # Of close integers alone there is a table.
+    # Only close integers get a direct table.
     constants=st.lists(dense | texts | st.just(2**63 - 1) | st.floats(-3, 3), max_size=30)
     | st.lists(dense, min_size=1, max_size=9),
     kinds=st.lists(st.integers(0, 3), max_size=4),

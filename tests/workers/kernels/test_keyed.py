@@ -48,7 +48,7 @@ def made_of(catalogue: Case, predicate_count: int) -> tuple[KeyedRows, Encoder, 
 @settings(max_examples=60)
 @given(case=cases(max_expressions=12), draw=st.data())
 def test_tests_keys_and_pairs(case: Any, draw: st.DataObject) -> None:
-    """Tests are those of the labels, no clause is lost or changed, every pair is found once."""
+    """Tests match the labels, no clause is lost or changed, and every pair is found once."""
     cut = draw.draw(st.integers(0, len(case.expressions)), "known")
     catalogue = Case(case.expressions[:cut], case.schema)
     predicate_count = catalogue.writer.counts().predicates
@@ -58,7 +58,7 @@ def test_tests_keys_and_pairs(case: Any, draw: st.DataObject) -> None:
     shifts = draw.draw(
         st.lists(st.integers(0, 3), min_size=attribute_count, max_size=attribute_count), "shifts"
     )
-    keyed._code_shift = frozen(np.array(shifts, np.uint8))  # as for so many labels that codes are coarse
+    keyed._code_shift = frozen(np.array(shifts, np.uint8))  # coarse codes, as with very many labels
     keyed.clear()
     if attribute_count > 1:
         keyed._pairs = draw.draw(
@@ -93,7 +93,7 @@ def test_tests_keys_and_pairs(case: Any, draw: st.DataObject) -> None:
 
 
 def check_pruned(keyed: KeyedRows, removed: Any, version: int, label_start: Any) -> None:
-    """Have removed rows forgotten, however few; the clauses of the others are as before."""
+    """Prune the removed rows, however few; the other rows' clauses must be unchanged."""
     before = reference.clauses_of(keyed._tables, label_start)
     gone = [row for _, _, row in before if 0 < removed[row] <= version]
     with pytest.MonkeyPatch.context() as patched:
@@ -170,7 +170,7 @@ def check_clauses(catalogue: Case, keyed: KeyedRows, left: list[int], label_star
 def test_an_attribute_whose_number_does_not_fit_lets_all_events_pass(
     attribute: int, expected: tuple[int, int, int]
 ) -> None:
-    """Cut to 16 bits it would be another one, whose value would be compared."""
+    """Truncated to 16 bits, it would name another attribute, whose value would be compared."""
     shift = np.zeros(ATTRIBUTES_MAX + 5, np.uint8)
     shift[3] = 2
     test = np.array([0, 0, 0, 0, attribute, 40, 90, 0], np.int32)

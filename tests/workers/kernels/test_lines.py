@@ -1,4 +1,4 @@
-"""Projections of lines: what a decoder makes of them is what it makes of the line, cut to the fields."""
+"""A decoded projection equals the decoded line restricted to the read fields."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ values = scalars | st.lists(scalars, max_size=3) | st.dictionaries(texts, scalar
 
 @st.composite
 def written(draw: st.DrawFn) -> bytes:
-    """A line, perhaps with something wrong with it."""
+    """A line that may be malformed."""
     members = draw(st.lists(st.tuples(st.sampled_from(NAMES) | texts, values), max_size=6))
     space = draw(st.sampled_from(["", " ", "\r", "\t "]))
     is_ascii = draw(st.booleans())

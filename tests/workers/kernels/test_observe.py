@@ -1,4 +1,4 @@
-"""Counting what matching takes, against the places that the plain reference finds."""
+"""The observed work of matching, against the clusters that the plain reference visits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sieve of lines: what holds a literal passes, what holds none does not, wherever it lies."""
+"""The line prefilter passes exactly the lines that contain a literal, at any position."""
 
 from __future__ import annotations
 

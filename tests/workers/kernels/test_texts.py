@@ -95,7 +95,7 @@ def fresh_table() -> bits.TextTable:
 
 
 def kept_of(table: bits.TextTable) -> list[Any]:
-    """Return what a table holds, but where a text is looked for."""
+    """Return a table's contents without its lookup slots."""
     kept = [table.group, table.start, table.stop, table.heap, table.bit_start, table.bit, table.state]
     return [column.tolist() for column in kept]
 
@@ -129,7 +129,7 @@ predicates = st.builds(
     room=st.integers(0, 6),
 )
 def test_find_bits(held: list[Predicate], found: list[tuple[int, int, str]], room: int) -> None:
-    """The same bits in the same order, rows for the slow way, texts kept, and places to go on from."""
+    """The same bits in the same order, fallback rows, cached texts and resume positions."""
     search = TextSearch(list(enumerate(held)))
     encoded = [text.encode() for _, _, text in found]
     stop = np.cumsum([len(text) for text in encoded]).astype(np.int64)
@@ -143,7 +143,7 @@ def test_find_bits(held: list[Predicate], found: list[tuple[int, int, str]], roo
 
 
 def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -> list[Any]:
-    """Return all that a run over rows leaves behind, with more room each time that it is short of it."""
+    """Return all outputs of a run over rows, enlarging the buffers on each overflow."""
     table, row_count = fresh_table(), len(rows.event)
     told = needle_stamps(search._automata)
     slow = (told, *(np.full(times * row_count, -1, np.int32) for times in (2, 2)))
@@ -177,7 +177,7 @@ def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -
     )
 )
 def test_keep_texts(entered: list[tuple[int, str, list[int]]]) -> None:
-    """Repeats are left out; a full table says so."""
+    """Duplicates are skipped, and a full table is reported."""
     encoded = [text.encode() for _, text, _ in entered]
     found = [
         frozen(np.frombuffer(b"".join(encoded), np.uint8)),
@@ -196,7 +196,7 @@ def test_keep_texts(entered: list[tuple[int, str, list[int]]]) -> None:
 
 @given(pairs=st.lists(st.tuples(st.integers(0, 4), st.integers(-3, 6)), max_size=30))
 def test_arrange_bits(pairs: list[tuple[int, int]]) -> None:
-    """In the order in which they came, event by event, without repeats."""
+    """In order of arrival, event by event, without duplicates."""
     event, value = (np.array([pair[at] for pair in pairs], np.int32) for at in (0, 1))
     results = []
     for run in (reference_text, bits):
@@ -207,5 +207,5 @@ def test_arrange_bits(pairs: list[tuple[int, int]]) -> None:
 
 
 def test_machines_of_no_needles() -> None:
-    """There are none to search."""
+    """There is nothing to search."""
     assert len(build_automata([]).edge) == 0

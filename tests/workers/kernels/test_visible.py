@@ -1,4 +1,4 @@
-"""What a batch may see of its matches: the kernel against `reference`."""
+"""The visibility filter on a batch's matches, against `reference`."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def kept(
 
 @st.composite
 def matches(draw: st.DrawFn) -> Any:
-    """Rows with their lives and windows, what was found, the moment and the refused events."""
+    """Rows with lifetimes and windows, matches, the batch's version and time, and refused events."""
     handles = draw(st.permutations(range(1, ROWS + 1)))
     lives = [(handle, draw(st.integers(0, 4))) for handle in handles]
     windowed = sorted(draw(st.sets(st.integers(0, ROWS - 1), max_size=10)))

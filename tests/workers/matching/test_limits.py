@@ -1,4 +1,4 @@
-"""The edges of the engine: output that grows, the limit of matches, generations, blocks of events."""
+"""Engine edge cases: growing output, the match limit, generations and blocks of events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine against the naive matcher: layout, delta, both, on any deal of partitions and shards."""
+"""The engine against the naive matcher: layout, delta and both, for any partitions and shards."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ every_way = pytest.mark.parametrize(
 
 
 def turn_down(monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any]) -> None:
-    """Set thresholds so that runs, inline intervals and the given ways are used in small cases."""
+    """Lower the thresholds so that small cases use runs, inline intervals and the given table modes."""
     modules = {
         "is_direct": packing,
         "INTERVALS_MIN": fronts,
@@ -66,7 +66,7 @@ def build(catalogue: Case, configuration: Configuration | None) -> LayoutArrays:
 
 @every_way
 def test_any_configuration(ways: dict[str, Any]) -> None:
-    """Whatever the tables, the shards tell every matching row, and each tells a row once."""
+    """With any tables, the shards return every matching row, each shard at most once."""
 
     @settings(max_examples=60)
     @given(case=cases(), draw=st.data())
@@ -157,7 +157,7 @@ def compile_expression_of(expression: dict[str, Any]) -> Any:
 def test_more_keys_than_pending_probes(
     monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], value_count: int
 ) -> None:
-    """An event with many values everywhere: its keys are probed piece by piece, or the table gone through."""
+    """An event with many values everywhere: its keys are probed in pieces, or the table is scanned."""
     turn_down(monkeypatch, ways)
     rng = random.Random(3)
     expressions = [

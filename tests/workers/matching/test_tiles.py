@@ -1,4 +1,4 @@
-"""Columns that are encoded and matched some events at a time, against their decoded values all at once."""
+"""Columns encoded and matched in tiles, against their decoded values matched at once."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def columns(with_gaps: bool, with_texts: bool) -> dict[str, Any]:
 @pytest.mark.parametrize("with_gaps", [False, True])
 @pytest.mark.parametrize("with_texts", [False, True])
 def test_tiles_are_one_batch(tile_labels: int, with_gaps: bool, with_texts: bool) -> None:
-    """Also where rows newer than the layout are matched, and where the output grows on the way."""
+    """Also with rows newer than the layout, and with output that grows midway."""
     catalogue = catalogue_of(SUBSCRIPTIONS)
     engine, older = engine_of(catalogue), catalogue.writer.counts()
     catalogue.add([parse_text("x = 3"), parse_text("t contains 'b' and y < 4")])
@@ -76,7 +76,7 @@ def test_tiles_are_one_batch(tile_labels: int, with_gaps: bool, with_texts: bool
 
 
 def test_too_many_matches_in_a_later_tile(tile_labels: int) -> None:
-    """Matches of all tiles count; the next batch is not the worse for it."""
+    """The next batch is not affected by the error."""
     catalogue = catalogue_of(["x >= 1"] * 4)
     payload = payload_from_columns({"x": np.arange(EVENTS) % 2, "y": np.zeros(EVENTS, np.int64)})
     exact, counts = 4 * EVENTS // 2, catalogue.writer.counts()
@@ -95,7 +95,7 @@ def test_too_many_matches_in_a_later_tile(tile_labels: int) -> None:
 
 @pytest.mark.parametrize("with_gaps", [False, True])
 def test_the_widest_event_has_room(with_gaps: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing but the bounds checks of kernels would notice if it had not."""
+    """Otherwise only the kernels' bounds checks would notice an overflow."""
     monkeypatch.setattr(layout_index, "ENTRIES_MIN", 1)
     catalogue = catalogue_of(SUBSCRIPTIONS)
     engine = engine_of(catalogue)

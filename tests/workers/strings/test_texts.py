@@ -1,4 +1,4 @@
-"""Bits of texts: whatever is searched together, kept or forgotten, they are what each predicate says."""
+"""String bits equal their predicates, however they are searched, cached or evicted."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_bits_are_those_of_the_predicates(
     bounds: tuple[int, int, int],
     needle_max: int,
 ) -> None:
-    """Several batches through one search, whatever it keeps by then."""
+    """Several batches through one search, whatever it has cached."""
     for predicate in list(held):
         try:
             compile_text(predicate)
@@ -162,7 +162,7 @@ def test_bits_are_those_of_the_predicates(
     256,
 )
 def test_no_text_holds_without_a_needle(predicate: Predicate, text: str, needle_max: int) -> None:
-    """Needles may be found in vain, but never be missed; those that decide are never found in vain."""
+    """Needles may give false positives but no misses; deciding needles give neither."""
     try:
         holds = compile_text(predicate)(text)
     except ExpressionError:
@@ -191,7 +191,7 @@ def test_no_text_holds_without_a_needle(predicate: Predicate, text: str, needle_
     ],
 )
 def test_literal_of_a_regular_expression(pattern: str, needle: bytes) -> None:
-    """What is certain is found; what is not gives nothing."""
+    """Only literals that every match must contain are extracted."""
     predicate = Predicate(
         PredicateKind.TEXT, "a", constants=((ValueKind.TEXT, pattern.encode()),), text_operator="matches"
     )
@@ -199,7 +199,7 @@ def test_literal_of_a_regular_expression(pattern: str, needle: bytes) -> None:
 
 
 def test_every_character_folds_as_in_the_language() -> None:
-    """The tables of the kernels say what `fold` says, for all of Unicode."""
+    """The kernels' tables agree with `fold` for all of Unicode."""
     tables = folding()
     for code in range(sys.maxunicode + 1):
         if 0xD800 <= code < 0xE000:
@@ -237,7 +237,7 @@ def test_a_text_is_tested_once() -> None:
 
 
 def test_overlapping_needles_and_a_large_text() -> None:
-    """A text of a megabyte in which every needle is found at every place: each is told once."""
+    """Every needle occurs at every position of a 1 MB text, and is reported once."""
     held = [
         Predicate(
             PredicateKind.TEXT,

@@ -1,4 +1,4 @@
-"""What is kept for durable receivers: a stateful test against a plain model, and its corners."""
+"""The outbox of durable receivers: a stateful test against a plain model, and edge cases."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Key = tuple[str, int]  # batch id and event index
 
 
 class Disk:
-    """What is stored, and what waits to be: in order, as the thread would carry it out."""
+    """The stored records, and the pending writes in the order in which the writer thread would run them."""
 
     def __init__(self) -> None:
         self.receivers: dict[int, StoredQueue] = {}
@@ -54,7 +54,7 @@ class Disk:
 
 
 class OutboxMachine(RuleBasedStateMachine):
-    """An outbox, its disk, and what each receiver must still be told: a list of keys by sequence."""
+    """An outbox, its disk, and each receiver's undelivered keys by sequence."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -71,7 +71,7 @@ class OutboxMachine(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        """Most examples have no receiver otherwise: rules are left out at random."""
+        """Create a receiver first, because Hypothesis disables rules at random."""
         self.make("ann", "a")
         self.connect("ann", "a", 3)
         self.publish({"ann": 2})
@@ -202,7 +202,7 @@ class OutboxMachine(RuleBasedStateMachine):
             assert [s for s in sequences if s >= receiver.head] == list(range(receiver.head, receiver.next))
             assert receiver.waiting_count <= BOUNDS.notifications_max
             assert receiver.acked < receiver.head
-            # All that was told is acknowledged, given up, or kept.
+            # Every notification is acknowledged, dropped or still stored.
             assert receiver.dropped <= receiver.head - 1
             assert receiver.size_bytes == sum(s.size_bytes for s in receiver.shares if s.record.is_committed)
             stored = {share.first for header in self.disk.records.values() for share in header.shares}

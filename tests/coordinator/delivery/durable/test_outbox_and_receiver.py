@@ -1,4 +1,4 @@
-"""A durable receiver and the outbox together: either may die, and nothing is lost or told twice."""
+"""A durable receiver and the outbox together: either may die, and nothing is lost or delivered twice."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ DEATHS = st.sampled_from([None, "receiver", None, "coordinator"])
 
 
 class PairMachine(RuleBasedStateMachine):
-    """One receiver, its cluster, a publisher that publishes again what was not answered, and two wires."""
+    """One receiver, its cluster, a publisher that retries unanswered batches, and a queue each way."""
 
     def __init__(self) -> None:
         super().__init__()
         self.disk = Disk()
         self.disk.receivers[1] = StoredQueue(1, "ann", "a", 0, 1, 0)
         self.disk.last_receiver = 1
-        self.on_their_way: list[tuple[RecordHeader, str, int]] = []  # to the disk
+        self.on_their_way: list[tuple[RecordHeader, str, int]] = []  # not yet on disk
         self.unanswered: list[tuple[str, int]] = []
         self.batches = 0
         self.answered: set[Key] = set()
@@ -52,7 +52,7 @@ class PairMachine(RuleBasedStateMachine):
 
     @initialize(counts=st.lists(st.integers(1, 3), min_size=1, max_size=4))
     def begin(self, counts: list[int]) -> None:
-        """Most examples never publish otherwise: rules are left out at random."""
+        """Publish first, because Hypothesis disables rules at random."""
         for count in counts:
             self.publish(count, "answered")
 
@@ -81,7 +81,7 @@ class PairMachine(RuleBasedStateMachine):
 
     @rule(is_answered=st.booleans())
     def commit(self, is_answered: bool) -> None:
-        """The disk has a record; its publisher may not learn of it, because the coordinator dies then."""
+        """Store a record; the coordinator may die before the publisher is answered."""
         if not self.on_their_way:
             return
         staged, batch_id, count = self.on_their_way.pop(0)
@@ -109,7 +109,7 @@ class PairMachine(RuleBasedStateMachine):
 
     @rule(heard_count=st.integers(0, WINDOW), death=DEATHS)
     def tell(self, heard_count: int, death: str | None) -> None:
-        """Send as much as the window allows; what is not heard yet is lost with a death."""
+        """Send as much as the window allows; a crash loses what is still in transit."""
         while self.push():
             pass
         for _ in range(heard_count):
@@ -184,14 +184,14 @@ class PairMachine(RuleBasedStateMachine):
         self.to_cluster.clear()
         self.start_receiver()
 
-    # ---- what holds ----------------------------------------------------------------------------
+    # -- invariants ------------------------------------------------------------------------------
 
     @invariant()
     def nobody_is_told_twice_without_a_death(self) -> None:
         assert self.deaths or max(self.taken.values(), default=0) <= 1
 
     def teardown(self) -> None:
-        """In the end everything that was answered has been taken, and nothing is kept."""
+        """In the end every answered batch has been received, and nothing is stored."""
         for _ in range(2 * (self.batches + 1)):
             self.publish_again()
             while self.on_their_way:

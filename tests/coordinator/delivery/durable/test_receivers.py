@@ -1,4 +1,4 @@
-"""Durable receivers with a disk and without sockets: what waits, what is sent, what comes back."""
+"""Durable receivers with a real outbox file and no sockets: storage, delivery and recovery."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ BIG = b"x" * 3_000
 
 
 class Bench:
-    """A service over a directory, and all that it says."""
+    """A service over a directory, with everything that it sends."""
 
     def __init__(self, data_dir: Path, bounds: OutboxQuotas = OutboxQuotas()) -> None:  # noqa: B008
         self.pushes: dict[bytes, list[dict[str, Any]]] = defaultdict(list)
@@ -70,7 +70,7 @@ class Bench:
         return room
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Let the disk and time go on until something is so."""
+        """Run the service and advance time until a condition holds."""
         for _ in range(1_000):
             self.now_s += 0.06
             self.service.tick(self.now_s)
@@ -152,7 +152,7 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
     before.until(lambda: len(before.kept) == 2)
     before.receivers.acknowledge(number, 1)
     before.until(lambda: before.service.outbox.settled() is None)
-    before.store.close()  # and nothing else: as if it were killed
+    before.store.close()  # no clean shutdown, as if killed
     after = Bench(tmp_path).start()
     assert not after.delivery.active, "durable receivers cost live delivery nothing"
     assert after.publish("b1", 10, 11, owners=("ann", "bob")) == 0, "published again: it is kept already"
@@ -285,7 +285,7 @@ def test_a_file_that_cannot_shrink_can_when_it_is_opened_with_nothing_in_it(tmp_
 
 
 def small_disk(bench: Bench, more_pages: int) -> Callable[[], None]:
-    """Let the file grow by so many pages; return what gives the disk back."""
+    """Limit the file's growth to some pages; return a function that lifts the limit."""
     connect = bench.store._connect
     with closing(connect()) as connection:
         pages = connection.execute("PRAGMA page_count").fetchone()[0]
@@ -335,7 +335,7 @@ def test_what_is_behind_a_refused_record_is_refused_too_and_sequences_have_no_ga
     bench.listen(b"c")
     bench.publish("good", 1)
     bench.until(lambda: len(bench.kept) == 1)
-    bench.store._file._inode = -2  # as if the file had been exchanged
+    bench.store._file._inode = -2  # as if the file had been replaced
     bad = [bench.publish(f"bad{idx}", 2) for idx in range(3)]
     bench.until(lambda: len(bench.kept) == 4)
     assert [record for record, error in bench.kept[1:] if error is not None] == bad
@@ -404,7 +404,7 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_waiting() -> None:
-    """Live listeners are told after the record went to the disk; what goes wrong there answers the batch."""
+    """Live listeners are notified after the record is written; a failure there answers the batch."""
     resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
     handler = with_only(PublishHandler, resources=resources, batches=SimpleNamespace(clock=None))
     handler.kept(7, None)

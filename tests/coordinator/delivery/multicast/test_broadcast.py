@@ -1,4 +1,4 @@
-"""The publishing socket: who does not read holds back no more than is said, and nobody waits for it."""
+"""The multicast socket: a stalled subscriber's backlog is bounded and blocks nobody."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LIFE = b"l" * LIFE_SIZE_BYTES
 
 @pytest.fixture
 def made(tmp_data_dir: Path) -> Iterator[tuple[Broadcast, zmq.Socket[bytes]]]:
-    """A broadcast, and somebody who has subscribed to the records of everybody."""
+    """A broadcast, and a subscriber to the group of all owners."""
     endpoint = f"ipc://{tmp_data_dir}/r"
     ring = BroadcastRing.create(current_owner(uuid.uuid4().hex[:8]), 8 * MESSAGE_SIZE_BYTES_MAX)
     broadcast, context = Broadcast([endpoint], ring, LIFE), zmq.Context()
@@ -59,7 +59,7 @@ def test_a_record_too_large_for_a_message_is_not_sent_at_all(
     made: tuple[Broadcast, zmq.Socket[bytes]],
 ) -> None:
     broadcast, _ = made
-    for group, is_sent in ((0, False), (1, True)):  # nobody gets those of group 1 by message
+    for group, is_sent in ((0, False), (1, True)):  # group 1 has no subscriber by message
         before = broadcast.ring.position
         try:
             broadcast.send([bytes(MESSAGE_SIZE_BYTES_MAX + 1)], 0, group)

@@ -1,4 +1,4 @@
-"""The distribution method against its words, event by event (RIABOV section 4; RIABOV-12)."""
+"""The distribution method against its definition, event by event (RIABOV section 4; RIABOV-12)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NUMBERS = 7
 
 
 def told_of(interested: dict[int, set[int]]) -> NotificationBatch:
-    """Return what tells numbers of events; of matches there is none."""
+    """Return notifications with event and owner numbers but no matches."""
     pairs = [(event, number) for event in sorted(interested) for number in sorted(interested[event])]
     event, number = np.array(pairs, np.int64).reshape(-1, 2).T
     none = np.zeros(0, np.int64)
@@ -43,7 +43,7 @@ def members_of(members: dict[int, set[int]]) -> Members:
 
 
 def plain_way(interested: set[int], members: dict[int, set[int]], group: int, rule: MulticastRule) -> int:
-    """The method for one event, in the order of its words."""
+    """The method for one event, step by step as the paper states it."""
     everybody = members[EVERYBODY]
     if (
         everybody

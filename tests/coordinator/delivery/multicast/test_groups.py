@@ -43,19 +43,19 @@ QUARTERS = [f"x > {4 * quarter - 1} AND x <= {4 * quarter + 3}" for quarter in r
 
 
 class Cluster:
-    """A desk with what is around it, and a clock."""
+    """A group manager with its collaborators and a clock."""
 
     def __init__(self) -> None:
         self.owner = current_owner(CLUSTER)
         self.listeners, self.membership = Listeners(), Membership()
         self.desk = GroupManager(self.owner, self.listeners, self.membership, EMPTY_SCHEMA, DEFAULT_LIMITS)
-        # Numbers are given in the order of listening, catalogue owners in the order of subscribing.
+        # Listeners are numbered in the order of listening, catalogue owners in the order of subscribing.
         self.catalogue = owned_catalogue([(f"o{at}", QUARTERS[at % 4]) for at in reversed(range(8))])
         self.layout, self.sampled_events = 1, len(EVENTS)
         self.now_s = 1_000.0
 
     def listen(self, *names: str) -> None:
-        """Let a connection for each of these listen, and join."""
+        """Connect a listener for each of these owners, and let it join."""
         for name in names:
             number = self.listeners.add(name.encode(), name).number
             self.membership.listens(name.encode(), number, self.now_s)
@@ -69,7 +69,7 @@ class Cluster:
             self.membership.leaves(name.encode(), number)
 
     def join(self, pause_s: float = 0.0) -> None:
-        """Let everybody answer invitations, and time pass."""
+        """Answer all invitations and advance the clock."""
         self.now_s += pause_s
         for invitation in (*self.membership.tick(self.now_s), *self.desk.offer(self.now_s)):
             self.membership.token_seen(invitation.token)
@@ -85,7 +85,7 @@ class Cluster:
         return self.wanted(SETTLE_S)
 
     def form(self, request: FormGroups | None) -> None:
-        """Do what the tuner does, and let the groups take over."""
+        """Form groups as the tuner does, and activate them."""
         assert request is not None
         rows: list[dict[str, Any]] = [{name: (value,) for name, value in one.items()} for one in EVENTS]
         reader = CatalogueReader.of(self.catalogue)
@@ -94,7 +94,7 @@ class Cluster:
         self.join()
 
     def groups(self) -> list[set[str]]:
-        """Return the names of the members of each event's group; nobody where it goes by unicast."""
+        """Return the member names of each event's group; empty for unicast."""
         payload = payload_from_dicts(EVENTS)
         picked = list(range(len(EVENTS)))
         found = self.desk.of_events(payload.header, payload.buffers, picked)

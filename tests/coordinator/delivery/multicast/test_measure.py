@@ -1,4 +1,4 @@
-"""What the ways of delivery cost here: complete, positive, and known to whoever starts the measurement."""
+"""Measured delivery costs are complete, positive and reported to the parent process."""
 
 from __future__ import annotations
 

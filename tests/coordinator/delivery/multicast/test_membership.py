@@ -1,7 +1,7 @@
-"""Joining, leaving and changing groups, in any order: who is told by a record has subscribed to its topic.
+"""Joining, leaving and changing groups in any order: a member reached by multicast is really subscribed.
 
-The model keeps what is really subscribed on the other side, message by message, where subscriptions and their
-losses arrive late and in order; the membership must never count on more than that.
+The model tracks the real subscriptions message by message. Subscriptions and their losses arrive late but in
+order, and the membership must never assume more.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def generation_of(number: int, groups: dict[int, set[int]]) -> GroupGeneration:
 
 
 class Joining(RuleBasedStateMachine):
-    """Connections that answer invitations late, lose their subscriptions, and come and go."""
+    """Connections that answer invitations late, lose their subscriptions, connect and disconnect."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -74,7 +74,7 @@ class Joining(RuleBasedStateMachine):
 
     @rule(identity=st.sampled_from(CONNECTIONS))
     def take_an_invitation(self, identity: bytes) -> None:
-        """As a client does: subscribe, then the token, then let go of what is not needed any more."""
+        """As a client does: subscribe to the topics, then the token, then drop unneeded topics."""
         if not self.unread[identity]:
             return
         _, generation, groups, token = self.unread[identity].popleft()
@@ -89,7 +89,7 @@ class Joining(RuleBasedStateMachine):
 
     @rule(identity=st.sampled_from(CONNECTIONS))
     def lose_the_connection(self, identity: bytes) -> None:
-        """That of the topics; invitations come by another."""
+        """Only the multicast connection; invitations use another."""
         if identity not in self.away:
             self.away.add(identity)
             for token in self.tokens[identity].values():
@@ -145,7 +145,7 @@ def test_a_record_reaches_who_has_joined_and_nobody_else() -> None:
     assert invitation.groups == (EVERYBODY,) and not membership.has_joined(b"a", 1)
     membership.token_seen(invitation.token)
     assert membership.members(EVERYBODY).tolist() == [1]
-    membership.listens(b"a", 2, 1.0)  # until it is invited again, only what was joined is counted on
+    membership.listens(b"a", 2, 1.0)  # until the next invitation, only joined groups count
     assert membership.members(EVERYBODY).tolist() == [1]
 
 
@@ -167,7 +167,7 @@ def test_a_generation_takes_over_when_all_have_joined_or_have_had_their_time() -
 
 
 def test_a_token_of_another_life_says_nothing() -> None:
-    """ZeroMQ subscribes again by itself, also at a coordinator that was started anew."""
+    """ZeroMQ resubscribes automatically, even to a restarted coordinator."""
     tokens = []
     lives = [Membership(b"one life"), Membership(b"another ")]
     for membership in lives:
@@ -181,7 +181,7 @@ def test_a_token_of_another_life_says_nothing() -> None:
 
 
 def test_tokens_sort_behind_all_other_topics() -> None:
-    """A subscriber that connects again tells its topics in their order, whatever theirs was at first."""
+    """A reconnecting subscriber sends its topics in sorted order, not in the original one."""
     pairs = [(0, EVERYBODY), (2**32 - 1, 2**31 - 1)]
     topics = [make(b"\xff" * 8, *pair) for make in (wake_topic, whole_topic) for pair in pairs]
     assert max(topics) < token_topic(b"")

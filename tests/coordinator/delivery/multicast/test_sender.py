@@ -1,9 +1,9 @@
-"""Whatever joins, leaves, regroups and breaks: each listener hears each thing once, or what it missed.
+"""Under joins, regrouping and broken connections, each notification arrives once or is counted as lost.
 
-The coordinator's side is the real one but for its sockets: pushes wait in a queue for each connection,
-records in another, and either is read late and in any order. A connection's subscriptions may break, which
-the coordinator notices later; what is sent meanwhile is gone, and is to be counted by who should have heard.
-A record may reach a listener that was told by a push because it had not joined: it tells by the sequence.
+The coordinator's side is real except for its sockets: pushes and records wait in separate queues per
+connection, which are read late and in any order. A connection's subscriptions may break before the
+coordinator notices; the listener must count what was sent meanwhile. A listener that had not joined may get
+both a push and a record, and recognises the duplicate by its sequence.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ Told = tuple[str, int]  # batch, event
 
 
 class Ring:
-    """Nobody maps it."""
+    """A ring that no reader maps."""
 
     def __init__(self) -> None:
         self.facts: dict[str, Any] = {}
 
 
 class Wire:
-    """Stands for the socket and the ring: records go to whoever has subscribed at that moment."""
+    """Replaces the socket and the ring: records go to the current subscribers."""
 
     endpoint = "ipc://none"
     record_count = message_count = 0
@@ -74,11 +74,11 @@ class Wire:
                 ear.records.append(b"".join(pieces))
 
     def wake(self) -> None:
-        """Readers look by themselves."""
+        """Do nothing; readers poll."""
 
 
 class Ear:
-    """A connection: what is on its way to it, its subscriptions, and what its listeners have heard."""
+    """A connection: its queued messages, its subscriptions and what its listeners have received."""
 
     def __init__(self, number: int) -> None:
         self.identity = b"c%d" % number
@@ -87,7 +87,7 @@ class Ear:
         self.topics: dict[int, set[tuple[int, int]]] = {}
         self.tokens: dict[int, bytes] = {}
         self.broken = self.noticed = self.is_full = False
-        self.may_lose = False  # from the first time that it was broken, or full
+        self.may_lose = False  # once it has been broken or full
         self.orderings: dict[str, ReorderBuffer] = {}
         self.numbers: dict[int, str] = {}
         self.begun: dict[str, int] = {}
@@ -99,7 +99,7 @@ class Ear:
 
 
 class Delivering(RuleBasedStateMachine):
-    """Publications while everything changes."""
+    """Publishes while listeners, groups and connections change."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -113,7 +113,7 @@ class Delivering(RuleBasedStateMachine):
 
     @initialize(groups=st.lists(st.sets(st.integers(0, OWNERS), min_size=1), min_size=1, max_size=GROUPS))
     def begin(self, groups: list[set[int]]) -> None:
-        """Some listen and have joined, so that there is something to change."""
+        """Start with some joined listeners."""
         for connection, owner in ((0, 0), (1, 0), (1, 1), (2, 1), (2, 2)):
             self.listen(connection, owner)
         self.settle()
@@ -122,7 +122,7 @@ class Delivering(RuleBasedStateMachine):
 
     @rule()
     def settle(self) -> None:
-        """Let everybody who can join what there is."""
+        """Let every connection join its current groups."""
         self.time_passes(INVITE_AFTER_S)
         for ear in self.ears:
             self.read_pushes(self.ears.index(ear), len(ear.pushes))
@@ -232,7 +232,7 @@ class Delivering(RuleBasedStateMachine):
             for told in notifications_from_record(names, head_of(record), entries):
                 ordering = ear.orderings[told.owner]
                 if told.sequence < ear.begun[told.owner]:
-                    continue  # it was on its way before this listener was there
+                    continue  # sent before this listener registered
                 passes = ordering.passes(told.sequence)
                 ear.take(told.owner, [told] if passes else ordering.take(told))
 
@@ -268,7 +268,7 @@ class Delivering(RuleBasedStateMachine):
             ear.take(name, ordering.settle())
 
     def check(self, ear: Ear, name: str) -> None:
-        """All that was heard was expected, in that order, and what lies between is counted."""
+        """Everything received was expected and in order, and the gaps are counted."""
         place = 0
         for told, dropped in ear.heard[name]:
             place += dropped
