@@ -69,7 +69,7 @@ class Scan:
 
 
 @given(case=cases(), data=st.data())
-def test_any_case(case: Any, data: st.DataObject) -> None:
+def test_supported_expressions_match_like_the_naive_matcher(case: Any, data: st.DataObject) -> None:
     """Supported expressions match like the naive matcher, also on events that do not fit a row."""
     matcher, naive = ConjunctionMatcher("scan", Scan, case.schema), Naive(case.schema)
     catalogue = [
@@ -89,7 +89,9 @@ TRIPLES = st.lists(st.tuples(st.just(0), st.sampled_from(Comparison), INTEGERS),
 
 @settings(max_examples=300)
 @given(triples=TRIPLES, values=st.lists(NUMBERS, min_size=1, max_size=8))
-def test_shortest_forms(triples: list[Any], values: list[float]) -> None:
+def test_shortest_form_is_equivalent_and_has_one_bound_per_side(
+    triples: list[Any], values: list[float]
+) -> None:
     """The form is equivalent to its predicates, and has one ``=`` or at most one bound per side."""
     column = np.array([*values, ABSENT])
     expected = np.ones(len(column), np.bool_)
@@ -117,11 +119,11 @@ def test_shortest_forms(triples: list[Any], values: list[float]) -> None:
         ([], ()),
     ],
 )
-def test_examples_of_shortest_forms(triples: Any, short: Any) -> None:
+def test_shortest_form_of_known_examples(triples: Any, short: Any) -> None:
     assert shortened(triples) == short
 
 
-def test_columns() -> None:
+def test_columns_have_one_dimension_per_attribute_and_value_kind() -> None:
     """One dimension per attribute and value kind; texts are numbered; a set is a disjunction."""
     expression = expression_from_json(
         {
@@ -143,12 +145,12 @@ def test_columns() -> None:
 
 
 @given(catalogue=catalogues(), values=rows(), data=st.data())
-def test_the_comparison_of_cores(catalogue: Any, values: Any, data: st.DataObject) -> None:
+def test_core_check_accepts_a_brute_force_core(catalogue: Any, values: Any, data: st.DataObject) -> None:
     """The brute-force core passes the check; one that forgets a deletion fails it."""
     check_core(Scan, catalogue, values, data)
 
 
-def test_a_wrong_core_is_noticed() -> None:
+def test_core_check_rejects_a_faulty_core() -> None:
     class Forgetful(Scan):
         def match(self, values: Any) -> tuple[Any, Any]:
             event, owner = super().match(values)

@@ -81,7 +81,7 @@ class Live:
 
 
 @pytest.mark.parametrize("shards", [1, 2])
-def test_live_changes(shards: int) -> None:
+def test_plugin_engine_follows_live_changes(shards: int) -> None:
     live = Live("naive", shards)
     live.change("subscribe", {"id": "low", "expr": "x < 5"})
     live.change("subscribe", {"id": "under", "expr": 'kind UNDER "a"'})
@@ -99,7 +99,7 @@ def test_live_changes(shards: int) -> None:
     assert live.match() == [["under"], ["low"], ["instant"], []]
 
 
-def test_many_at_once_and_a_narrow_language() -> None:
+def test_plugin_engine_takes_bulk_changes_and_refuses_unsupported_expressions() -> None:
     live = Live("s-tree", 1)
     for number in range(1_200):
         live.change("subscribe", {"id": f"{number:04d}", "expr": f"x BETWEEN {number} AND {number + 1}"})
@@ -110,7 +110,7 @@ def test_many_at_once_and_a_narrow_language() -> None:
     assert live.match()[0] == []
 
 
-def test_too_many_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plugin_engine_refuses_too_many_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.engine_support.ENGINE_SUBSCRIPTIONS_MAX", 2)
     live = Live("naive", 1)
     for number in range(2):
@@ -119,7 +119,9 @@ def test_too_many_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
         live.change("subscribe", {"id": "2", "expr": "x < 5"})
 
 
-def test_a_start_with_what_the_engine_cannot_hold(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_fails_if_the_engine_cannot_hold_the_stored_subscriptions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     registry = Registry(CatalogueWriter.in_memory(1 << 10), SCHEMA, DEFAULT_LIMITS)
     for name, expression in (("good", "x BETWEEN 1 AND 2"), ("bad", 'y MATCHES "a+"')):
         registry.stage_subscribe({"id": name, "expr": expression})
@@ -138,7 +140,7 @@ def test_a_start_with_what_the_engine_cannot_hold(monkeypatch: pytest.MonkeyPatc
         check_stored(narrow, registry)
 
 
-def test_engines_are_named() -> None:
+def test_unknown_engine_or_engine_with_layout_folder_is_refused() -> None:
     with pytest.raises(StartError, match="unknown engine") as refused:
         ClusterConfig(Path("unused"), engine="s_tree")
     assert refused.value.remedy == "Did you mean 's-tree'?"
@@ -147,7 +149,7 @@ def test_engines_are_named() -> None:
 
 
 @given(any_expressions(), st.lists(any_events(), max_size=5))
-def test_a_normal_form_as_an_expression_says_the_same(
+def test_expression_rebuilt_from_a_normal_form_is_equivalent(
     expression: Expression, events: list[dict[str, Any]]
 ) -> None:
     form = normalise(expression, Schema(), DEFAULT_LIMITS)
@@ -159,7 +161,7 @@ def test_a_normal_form_as_an_expression_says_the_same(
         assert compile_expression(expression_of(form))(values) == form_holds(form, values)
 
 
-def test_raw_batches_are_what_matchers_take() -> None:
+def test_matchers_receive_raw_batches() -> None:
     payload = payload_from_dicts(EVENTS)
     raw = decode_payload(payload.header, payload.buffers, SCHEMA)
     assert raw.attributes["kind"].numbers is not None

@@ -88,7 +88,7 @@ def make_core(kind: str, plan: Plan) -> RangeCore:
 @pytest.mark.parametrize("kind", ["planned", "h-tree", "tama", "tama, domain", "simple"])
 @settings(max_examples=60)
 @given(rows=st.lists(ROW, max_size=14), events=EVENTS, plan=plans(), data=st.data())
-def test_cores_find_what_a_scan_finds(
+def test_cores_agree_with_a_linear_scan(
     kind: str, rows: list[Any], events: list[Any], plan: Plan, data: st.DataObject
 ) -> None:
     """Build with some rows, insert others, delete some and insert some again."""
@@ -131,7 +131,9 @@ def test_cores_find_what_a_scan_finds(
     value=st.floats(0, 1),
     inside=st.floats(0, 1),
 )
-def test_cells(low: float, high: float, cells: int, value: float, inside: float) -> None:
+def test_cells_of_a_range_cover_all_its_values(
+    low: float, high: float, cells: int, value: float, inside: float
+) -> None:
     """HTREE-03: a range's cells cover it; a value is looked up in all its cells."""
     low, high = min(low, high), max(low, high)
     first, last = placed(low, high, cells)
@@ -154,7 +156,7 @@ def placed(low: float, high: float, cells: int) -> tuple[int, int]:
 
 
 @given(numerator=st.integers(0, 64), width=st.integers(0, 64), cells=st.sampled_from([4, 8]))
-def test_cells_are_those_of_the_definition(numerator: int, width: int, cells: int) -> None:
+def test_cells_follow_the_papers_definition(numerator: int, width: int, cells: int) -> None:
     """The paper's definitions, without rounding: on a lattice of 64ths, and c a power of two."""
     low, high = numerator / 64, min(1.0, (numerator + width) / 64)
     found = placed(low, high, cells)
@@ -166,7 +168,7 @@ def test_cells_are_those_of_the_definition(numerator: int, width: int, cells: in
 
 
 @given(at=st.lists(st.integers(-1, 64), min_size=3, max_size=3), cells=st.sampled_from([4, 5, 8]))
-def test_an_event_looks_at_the_buckets_of_its_cells(at: list[int], cells: int) -> None:
+def test_event_visits_the_buckets_of_its_cells(at: list[int], cells: int) -> None:
     """Against the definition: one row for each bucket, all of which are compared."""
     plan = Plan(tuple(Axis(number, 0.0, 64.0) for number in range(3)), cells)
     core = HTreeCore(plan)
@@ -202,7 +204,7 @@ TABLE_1 = [
 ]
 
 
-def test_the_example_of_figure_2() -> None:
+def test_figure_2_example_gives_the_papers_buckets() -> None:
     """HTREE-01 and -02: buckets of the ten subscriptions, and what the event is compared with."""
     core = HTreeCore(Plan((Axis(0), Axis(1)), 4))
     order = core.build(columns([dict(enumerate(row)) for row in TABLE_1]))
@@ -220,7 +222,7 @@ def test_the_example_of_figure_2() -> None:
 
 @settings(max_examples=50)
 @given(data=st.data(), count=st.integers(1, 5))
-def test_lists(data: st.DataObject, count: int) -> None:
+def test_pooled_lists_behave_like_python_lists(data: st.DataObject, count: int) -> None:
     """Push and remove in any order, so that pool pieces are reused."""
     lists, plain = Lists(count), [set[int]() for _ in range(count)]
     laid_out = data.draw(st.lists(st.integers(0, 3), min_size=count, max_size=count))
@@ -252,7 +254,7 @@ def test_a_full_pool_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @given(low=st.integers(0, 8191), high=st.integers(0, 8191))
-def test_pieces(low: int, high: int) -> None:
+def test_range_is_split_into_the_fewest_cells(low: int, high: int) -> None:
     """A range takes the fewest cells on 13 levels, and its row is stored in exactly those."""
     low, high = min(low, high), max(low, high)
     heads, work = np.zeros((tama_kernels.NODES, 2), np.int32), np.zeros(28, np.int64)
@@ -263,7 +265,7 @@ def test_pieces(low: int, high: int) -> None:
 
 
 @given(ends=st.lists(ENDS.filter(math.isfinite), min_size=2, max_size=2), values=st.lists(ENDS, min_size=2))
-def test_positions_never_fall(ends: list[float], values: list[float]) -> None:
+def test_positions_are_monotonic_in_the_value(ends: list[float], values: list[float]) -> None:
     """In any domain, monotonic positions guarantee that no match is missed."""
     low, high = min(ends), max(ends)
     for knots in (np.zeros(0), np.sort(np.array(ends))):
@@ -278,7 +280,7 @@ def test_positions_never_fall(ends: list[float], values: list[float]) -> None:
             assert np.allclose(out[:, 0], spread(Axis(0, low, high, knots), column[:, 0]))
 
 
-def test_a_scan_goes_on_where_there_was_no_room() -> None:
+def test_scan_resumes_after_output_overflow() -> None:
     """Every kernel returns the event at which the output overflowed."""
     anything = columns([{} for _ in range(10)])
     values = np.zeros((3, 1))
@@ -307,7 +309,9 @@ def test_rows_are_copied_in_any_order(rows: list[Any], data: st.DataObject) -> N
     ("levels", "least", "greatest", "weight", "cells"),
     [(8, 4, 10, 0.5, 6.325), (3, 5, 10, 0.5, 7.071), (8, 4, 10, 0.7, 6.669)],
 )
-def test_formula_8(levels: int, least: float, greatest: float, weight: float, cells: float) -> None:
+def test_formula_8_gives_the_optimal_cell_count(
+    levels: int, least: float, greatest: float, weight: float, cells: float
+) -> None:
     """HTREE-09: the grid minimum of (6), and the short form of (8)."""
     found = best_cells(levels, least, greatest, weight)
     assert found == pytest.approx(cells, abs=5e-4)
@@ -341,7 +345,7 @@ def test_popular_and_narrow_attributes_are_chosen() -> None:
     assert expected_share(0.4, 8) == pytest.approx(0.7)
 
 
-def test_a_matcher_is_built_anew_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_matcher_is_rebuilt_after_many_insertions_or_deletions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Doubling the rows makes a new plan; deleting half of them frees their memory."""
     monkeypatch.setattr(range_core, "SLACK_ROWS", 8)
     numbers = np.arange(0, 100, 7)
@@ -366,7 +370,7 @@ def test_a_matcher_is_built_anew_in_time(monkeypatch: pytest.MonkeyPatch) -> Non
         assert name != "h-tree" or len(core.plan.axes) == 1
 
 
-def test_a_wide_row_is_compared_once_though_it_is_in_many_buckets() -> None:
+def test_row_in_many_buckets_is_compared_once() -> None:
     core = HTreeCore(Plan((Axis(0), Axis(1)), 8))
     core.build(columns([{0: (0.05, 0.95), 1: (0.05, 0.95)}] * 40))
     found = core.match(np.array([[0.45, 0.55], [0.3, 0.7]]))

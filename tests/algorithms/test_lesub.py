@@ -30,7 +30,7 @@ CORES = [FairPredicate, EqualityPreferred, Quarantining]
 @pytest.mark.parametrize("make", CORES)
 @settings(max_examples=60)
 @given(catalogue=catalogues(), values=rows(), data=st.data())
-def test_cores(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
+def test_cores_agree_with_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     check_core(make, catalogue, values, data)
 
 
@@ -39,7 +39,7 @@ def test_cores(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> N
     [(FairPredicate, "count_all"), (EqualityPreferred, "count_rest"), (Quarantining, "check_rest")],
 )
 @given(catalogue=catalogues(), values=rows())
-def test_kernels_do_as_their_references(make: Any, kernel: str, catalogue: Any, values: Any) -> None:
+def test_kernels_agree_with_their_references(make: Any, kernel: str, catalogue: Any, values: Any) -> None:
     """The same matches in the same order, and the same work except for probes."""
     core = make()
     core.build(conjunctions_of([(owner, one) for owner, mine in enumerate(catalogue) for one in mine]))
@@ -67,7 +67,7 @@ def holding(catalogue: Any, events: Any) -> tuple[Any, Any]:
     return holds, false_equalities == 0
 
 
-def test_work() -> None:
+def test_work_counters_follow_each_algorithms_definition() -> None:
     """LESUB-03, -16, -17, -19: what each algorithm adds, compares, looks up and checks."""
     made = LeSubscribe(500)
     catalogue, events = made.conjunctions(), made.events(10)
@@ -102,7 +102,7 @@ def test_work() -> None:
     keys=st.lists(st.lists(st.integers(0, 3), max_size=3), max_size=40),
     more=st.lists(st.integers(0, 90), max_size=40),
 )
-def test_sequences_have_numbers(keys: list[list[int]], more: list[int]) -> None:
+def test_equal_sequences_share_one_number(keys: list[list[int]], more: list[int]) -> None:
     """Sequences are numbered in order of appearance; the kernel agrees with its reference."""
     table = SequenceTable()
     expected: dict[tuple[int, ...], int] = {}
@@ -120,7 +120,7 @@ def test_sequences_have_numbers(keys: list[list[int]], more: list[int]) -> None:
 
 
 @given(steps=st.lists(st.tuples(st.booleans(), st.integers(0, 5), st.integers(1, 3)), max_size=20))
-def test_freed_numbers_are_given_again_first(steps: Any) -> None:
+def test_freed_numbers_are_reused_first(steps: Any) -> None:
     """TOPSS-12, for conjunctions: a new number only when none is free."""
     store, live = ConjunctionStore(), {}
     for is_added, owner, count in steps:

@@ -51,7 +51,7 @@ def columns(catalogue: Any, first: int = 0) -> Conjunctions:
 @pytest.mark.parametrize("make", CORES)
 @settings(max_examples=150)
 @given(catalogue=CATALOGUES, values=rows(), data=st.data())
-def test_against_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
+def test_trees_agree_with_brute_force(make: Any, catalogue: Any, values: Any, data: st.DataObject) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(store, "WASTE_LEAST", 1)  # so that deletions trigger a rebuild
         patch.setattr(gather, "FOUND_LEAST", data.draw(st.sampled_from([1, 16]), "room"))
@@ -60,7 +60,7 @@ def test_against_brute_force(make: Any, catalogue: Any, values: Any, data: st.Da
 
 @settings(max_examples=60)
 @given(catalogue=CATALOGUES, values=rows(), data=st.data())
-def test_kernels_beside_their_references(catalogue: Any, values: Any, data: st.DataObject) -> None:
+def test_kernels_agree_with_their_references(catalogue: Any, values: Any, data: st.DataObject) -> None:
     places = [
         (Gough(), gough, "descend", slice(0)),
         (Aguilera(), aguilera, "walk", slice(3)),
@@ -83,7 +83,7 @@ def test_kernels_beside_their_references(catalogue: Any, values: Any, data: st.D
 
 @settings(max_examples=60)
 @given(catalogue=CATALOGUES, values=rows())
-def test_gough_has_one_path_and_the_nodes_it_should(catalogue: Any, values: Any) -> None:
+def test_gough_tree_visits_one_path_and_has_the_expected_node_count(catalogue: Any, values: Any) -> None:
     """LESUB-07: a node is visited per level; and no more nodes than the ranges between constants need."""
     core, everything = Gough(), columns(catalogue)
     core.build(everything)
@@ -97,7 +97,7 @@ def test_gough_has_one_path_and_the_nodes_it_should(catalogue: Any, values: Any)
         assert core.tree.node_count == tree_reference.gough_nodes(intervals, len(everything.owner))
 
 
-def test_gough_refuses_what_explodes() -> None:
+def test_gough_tree_refuses_growth_beyond_its_limit() -> None:
     """The error names the limit, and the existing subscriptions remain."""
     make = ConjunctionMatcher("gough", lambda: Gough(nodes_max=200))
     catalogue = [(at, Atom(f"a{at % 4}", Operator.EQ, at)) for at in range(6)]
@@ -124,7 +124,7 @@ def test_gough_refuses_what_explodes() -> None:
 
 @settings(max_examples=60)
 @given(catalogue=CATALOGUES, data=st.data())
-def test_the_nodes_of_aguileras_tree(catalogue: Any, data: st.DataObject) -> None:
+def test_aguilera_tree_has_the_expected_node_count_in_any_order(catalogue: Any, data: st.DataObject) -> None:
     """LESUB-09: one node per distinct path to a test and one leaf per distinct path, in any order."""
     core = Aguilera()
     core.build(columns(catalogue))
@@ -211,7 +211,7 @@ def test_hansons_trees_stay_balanced(catalogue: Any, data: st.DataObject) -> Non
             check_forest(core, intervals)
 
 
-def test_marks_run_out_within_a_rotation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rotation_resumes_when_mark_storage_runs_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """A rotation that must copy a long list requests more space, and its path is balanced afterwards."""
     stops = []
 
@@ -234,7 +234,7 @@ def test_marks_run_out_within_a_rotation(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.parametrize("order", ["ascending", "descending", "random"])
-def test_many_keys_in_any_order(order: str) -> None:
+def test_hanson_tree_stays_valid_with_many_keys_in_any_order(order: str) -> None:
     """Deep trees, in which rotations move many marks."""
     lows = np.arange(300.0)
     lows = {
@@ -249,7 +249,7 @@ def test_many_keys_in_any_order(order: str) -> None:
     check_forest(core, dict(enumerate(zip(hulls.lo.tolist(), hulls.hi.tolist(), strict=True))))
 
 
-def test_operations_of_the_events_type_are_read_alone() -> None:
+def test_only_operations_of_the_events_type_are_read() -> None:
     """LESUB-15: one row per predicate, separated by type; an attribute may be compared with another."""
     core = Neon()
     less_than_second = (0, WITH_ATTRIBUTE + LT, 1.0)
@@ -273,7 +273,7 @@ def test_operations_of_the_events_type_are_read_alone() -> None:
     ),
     values=rows(3),
 )
-def test_attribute_against_attribute(triples: Any, values: Any) -> None:
+def test_two_attributes_can_be_compared(triples: Any, values: Any) -> None:
     """LESUB-15: any comparison of two attributes; none holds where one is absent."""
     core = Neon()
     core.build(columns([[((left, WITH_ATTRIBUTE + op, float(right)),)] for left, op, right in triples]))

@@ -104,7 +104,7 @@ class MatcherAdapter:
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if "duckdb" not in name])
-def test_vectors_within_the_language(name: str) -> None:
+def test_matchers_pass_the_vectors_that_they_support(name: str) -> None:
     """Runs every vector that `supports` accepts, which must be many. All databases get the same SQL."""
     passed = 0
     for vector in load_vectors():
@@ -187,14 +187,14 @@ def run_all(names: list[str], trial: Trial) -> None:
 
 
 @given(case=cases(), data=st.data())
-def test_any_case(case: Any, data: st.DataObject) -> None:
+def test_matchers_agree_with_the_naive_matcher(case: Any, data: st.DataObject) -> None:
     """Supported expressions match correctly after the build and after changes; the others are refused."""
     run_all(OTHERS, Trial(case.expressions, case.events, data, case.schema))
 
 
 @settings(max_examples=20)
 @given(case=cases(), data=st.data())
-def test_any_case_in_sql(case: Any, data: st.DataObject) -> None:
+def test_sql_matchers_agree_with_the_naive_matcher(case: Any, data: st.DataObject) -> None:
     run_all(DATABASES, Trial(case.expressions, case.events, data, case.schema))
 
 
@@ -274,7 +274,9 @@ def test_warm_up_compiles_everything(
 
 @settings(max_examples=150)
 @given(expressions=st.lists(box_expressions(), max_size=14), events=BOX_EVENTS, data=st.data())
-def test_boxes(expressions: list[Expression], events: list[Any], data: st.DataObject) -> None:
+def test_box_matchers_agree_with_the_naive_matcher(
+    expressions: list[Expression], events: list[Any], data: st.DataObject
+) -> None:
     """RIABOV-01, -10: ranges, sets and disjunctions, on events with many values, none, and odd ones."""
     for name in SPATIAL:
         matcher = make_matcher(name)
@@ -283,7 +285,7 @@ def test_boxes(expressions: list[Expression], events: list[Any], data: st.DataOb
 
 
 @pytest.mark.parametrize("name", SPATIAL)
-def test_all_pairs_of_comparisons(name: str) -> None:
+def test_two_predicates_on_one_attribute_match_like_the_naive_matcher(name: str) -> None:
     """Events have missing, boundary, unusual and mistyped values."""
     operators = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.EQ)
     atoms = [Atom("a", operator, value) for operator in operators for value in (0, 1, 2**53)]
@@ -298,7 +300,7 @@ def test_all_pairs_of_comparisons(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_handles_are_kept_apart(name: str) -> None:
+def test_duplicate_and_unknown_handles_are_refused(name: str) -> None:
     matcher = make_matcher(name)
     everything = And(())
     matcher.build([(3, everything)])
@@ -333,11 +335,11 @@ def test_handles_are_kept_apart(name: str) -> None:
     ],
 )
 @pytest.mark.parametrize("name", SPATIAL)
-def test_reasons(name: str, expression: Any, reason: str) -> None:
+def test_unsupported_expression_gets_a_reason(name: str, expression: Any, reason: str) -> None:
     assert reason in str(make_matcher(name).supports(expression_from_json(expression)))
 
 
-def test_the_schema_is_heeded() -> None:
+def test_matchers_respect_the_schema() -> None:
     """Ranges of a unique attribute are intersected, and timestamps are numbers."""
     schema = Schema.from_json({"attributes": [{"name": "at", "domain": "timestamp", "unique": True}]})
     matcher = make_matcher("s-tree", schema)

@@ -34,7 +34,9 @@ def holding(predicates: dict[int, Any], row: Any) -> list[int]:
     steps=st.lists(st.tuples(st.booleans(), PREDICATES, st.integers(0, 99)), max_size=25),
     row=ROWS,
 )
-def test_index(built: list[Any], steps: list[Any], row: Any) -> None:
+def test_index_shares_equal_predicates_and_finds_the_satisfied_ones(
+    built: list[Any], steps: list[Any], row: Any
+) -> None:
     """Equal predicates share a number, and freed numbers are reused first."""
     index = PredicateIndex()
     numbers = index.build(conjunctions_of([(0, tuple(built))])).tolist()
@@ -62,7 +64,7 @@ def test_index(built: list[Any], steps: list[Any], row: Any) -> None:
 
 
 @given(first=st.lists(PREDICATES, max_size=10), more=st.lists(PREDICATES, max_size=20))
-def test_many_are_added_as_one_by_one(first: list[Any], more: list[Any]) -> None:
+def test_bulk_add_equals_single_adds(first: list[Any], more: list[Any]) -> None:
     many, single = PredicateIndex(), PredicateIndex()
     for index in (many, single):
         index.build(conjunctions_of([(0, tuple(first))]))
@@ -74,7 +76,7 @@ def test_many_are_added_as_one_by_one(first: list[Any], more: list[Any]) -> None
 
 
 @given(steps=st.lists(st.tuples(st.booleans(), PREDICATES), max_size=30), row=ROWS)
-def test_kernels_do_as_their_references(steps: list[Any], row: Any) -> None:
+def test_kernels_agree_with_their_references(steps: list[Any], row: Any) -> None:
     mine = (np.zeros((24, 3), np.int64), np.zeros(40), np.zeros(40, np.int32), np.zeros(1, np.int64))
     plain = copy.deepcopy(mine)
     there: set[Any] = set()

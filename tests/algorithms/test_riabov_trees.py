@@ -56,7 +56,7 @@ def searched(tree: packed_tree.Tree, points: Any) -> list[list[int]]:
     dimensions=st.integers(1, 5),
     branch=st.sampled_from([2, 3, 8, 40]),
 )
-def test_a_tree_finds_what_a_scan_finds(
+def test_tree_agrees_with_a_linear_scan(
     name: str, seed: int, count: int, dimensions: int, branch: int
 ) -> None:
     """RIABOV-01, points on faces included."""
@@ -77,7 +77,7 @@ def finite(tree: packed_tree.Tree) -> list[Any]:
 
 @settings(max_examples=30)
 @given(seed=st.integers(0, 1 << 20), room=st.integers(0, 40), begin=st.integers(0, 5))
-def test_search_and_its_twin(seed: int, room: int, begin: int) -> None:
+def test_search_kernel_agrees_with_its_reference(seed: int, room: int, begin: int) -> None:
     """The same boxes, visits and offsets; both stop when the output is full."""
     lo, hi = random_boxes(seed, 60, 3)
     points = random_points(seed, 8, 3)
@@ -101,7 +101,9 @@ def test_search_and_its_twin(seed: int, room: int, begin: int) -> None:
     branch=st.integers(2, 9),
     skew=st.sampled_from([0.1, 0.25, 0.3, 0.5]),
 )
-def test_sweep_and_its_twin(seed: int, count: int, dimensions: int, branch: int, skew: float) -> None:
+def test_sweep_kernel_agrees_with_its_reference(
+    seed: int, count: int, dimensions: int, branch: int, skew: float
+) -> None:
     lo, hi = bounded(*random_boxes(seed, count, dimensions))
     order = np.random.default_rng(seed).permutation(count)
     places = packing.candidate_places(count, branch, skew)
@@ -117,7 +119,7 @@ def is_none_between(skew: float, count: int) -> bool:
 
 
 @pytest.mark.parametrize(("branch", "skew"), list(itertools.product((2, 3, 10, 40), (0.1, 0.3, 0.45, 0.5))))
-def test_the_promises_of_the_packing(branch: int, skew: float) -> None:
+def test_packed_tree_keeps_the_papers_invariants(branch: int, skew: float) -> None:
     """RIABOV-02, -03, -04, -05, -08."""
     lo, hi = bounded(*random_boxes(branch, 3_001, 3))
     binary = packing.binarise(lo, hi, branch, skew)
@@ -141,7 +143,7 @@ def test_the_promises_of_the_packing(branch: int, skew: float) -> None:
         assert len(mine) == branch or all(child in leaves for child in mine)
 
 
-def test_the_child_with_most_boxes_is_taken() -> None:
+def test_child_with_most_boxes_is_collapsed_first() -> None:
     """RIABOV-08: no remaining inner child has more boxes than a collapsed one."""
     lo, hi = bounded(*random_boxes(5, 2_000, 3))
     binary = packing.binarise(lo, hi, 8, 0.2)
@@ -157,7 +159,7 @@ def test_the_child_with_most_boxes_is_taken() -> None:
         assert min((binary.size[c] for c in collapsed), default=1 << 30) >= max(left, default=0)
 
 
-def test_the_bottom_up_step_breaks_a_promise() -> None:
+def test_bottom_up_step_leaves_underfull_inner_nodes() -> None:
     """RIABOV-04, erratum: with the first step some inner node that is not penultimate has fewer than M."""
     lo, hi = bounded(*random_boxes(7, 3_000, 3))
     children = packing.compress(packing.binarise(lo, hi, 10, 0.3), 10, bottom_up=True)
@@ -168,7 +170,7 @@ def test_the_bottom_up_step_breaks_a_promise() -> None:
     assert searched(s_tree.pack(boxes, ends, 10, 0.3, bottom_up=True), points) == brute(boxes, ends, points)
 
 
-def test_the_example_of_the_sweep() -> None:
+def test_sweep_splits_the_papers_example_as_published() -> None:
     """RIABOV-06: p = 1/4, M = 2, longest side x, eight boxes: 2, 4 or 6 of them come first."""
     lo = np.array([[0, 1, 2, 3, 10, 11, 12, 13], [0, 1, 0, 1, 0, 1, 0, 1]], np.float64)
     hi = lo + 1
@@ -177,7 +179,7 @@ def test_the_example_of_the_sweep() -> None:
     assert binary.size[[binary.left[0], binary.right[0]]].tolist() == [4, 4]
 
 
-def test_the_least_volume_wins() -> None:
+def test_split_with_the_least_volume_is_chosen() -> None:
     """RIABOV-05: among all splits of the root, even if another has shorter sides; sides break ties."""
     differs = 0
     for seed in range(20):
@@ -194,7 +196,7 @@ def test_the_least_volume_wins() -> None:
     assert differs
 
 
-def test_ties_have_the_least_perimeter() -> None:
+def test_volume_ties_are_broken_by_perimeter() -> None:
     """Boxes without volume in one dimension: sums of sides decide."""
     lo = np.array([[0, 1, 2, 3, 4, 20, 21, 22], [0] * 8], np.float64)
     binary = packing.binarise(lo, lo.copy(), 2, 0.25)
@@ -202,7 +204,7 @@ def test_ties_have_the_least_perimeter() -> None:
     assert binary.size[binary.left[0]] == 2
 
 
-def test_what_cannot_be_packed_is_refused() -> None:
+def test_invalid_tree_parameters_are_refused() -> None:
     lo, hi = random_boxes(1, 10, 2)
     for branch, skew in ((1, 0.3), (40, 0.0), (40, 0.6)):
         with pytest.raises(CallerError, match="invalid S-tree parameters"):
@@ -210,7 +212,7 @@ def test_what_cannot_be_packed_is_refused() -> None:
 
 
 @pytest.mark.parametrize(("dimensions", "bits"), [(1, 5), (2, 4), (3, 3), (4, 2), (5, 1)])
-def test_the_curve_is_a_walk_over_all_cells(dimensions: int, bits: int) -> None:
+def test_curve_visits_every_cell_once_through_neighbours(dimensions: int, bits: int) -> None:
     """Each number once; neighbours on the curve are neighbours in space."""
     cells = np.array(list(itertools.product(range(1 << bits), repeat=dimensions))).T
     number = hilbert_r_tree.hilbert_number(cells, bits)
@@ -228,7 +230,7 @@ def test_nodes_of_the_packed_r_tree_are_full() -> None:
 
 @settings(max_examples=30, deadline=None)
 @given(data=st.data(), name=st.sampled_from(sorted(PACKERS)))
-def test_a_forest_has_what_was_inserted_and_not_deleted(data: st.DataObject, name: str) -> None:
+def test_forest_follows_insertions_and_deletions(data: st.DataObject, name: str) -> None:
     """Any mix of changes, through several repackings and with dimensions added later."""
     forest = Forest(lambda lo, hi: PACKERS[name](lo, hi, 4))
     seed = data.draw(st.integers(0, 1 << 16))
@@ -268,7 +270,7 @@ def test_a_forest_has_what_was_inserted_and_not_deleted(data: st.DataObject, nam
 
 
 @pytest.mark.parametrize("name", sorted(PACKERS))
-def test_a_tree_whose_boxes_are_gone_is_packed_anew(name: str) -> None:
+def test_tree_is_repacked_after_many_deletions(name: str) -> None:
     """Memory stays within a factor of two of what the live boxes need."""
     lo, hi = random_boxes(9, 1_000, 3)
     forest = Forest(lambda below, above: PACKERS[name](below, above, 8))
@@ -283,7 +285,7 @@ def test_a_tree_whose_boxes_are_gone_is_packed_anew(name: str) -> None:
     assert [sorted(handle[event == at].tolist()) for at in range(20)] == expected
 
 
-def test_there_are_few_trees(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forest_has_logarithmically_many_trees(monkeypatch: pytest.MonkeyPatch) -> None:
     """The count is about the logarithm of the number of buffer flushes."""
     monkeypatch.setattr(packed_tree, "BUFFER_BOXES", 8)
     forest = Forest(s_tree.pack)
@@ -295,7 +297,7 @@ def test_there_are_few_trees(monkeypatch: pytest.MonkeyPatch) -> None:
         assert sizes == sorted(sizes, reverse=True)
 
 
-def test_a_scan_is_one_leaf() -> None:
+def test_scan_is_packed_as_a_single_leaf() -> None:
     lo, hi = random_boxes(2, 77, 3)
     points = random_points(2, 9, 3)
     assert searched(one_leaf(lo, hi), points) == brute(lo, hi, points)

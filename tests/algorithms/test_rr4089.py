@@ -41,7 +41,7 @@ CORES = {
 @pytest.mark.parametrize("name", CORES)
 @settings(max_examples=100)
 @given(catalogue=catalogues(), values=rows(), data=st.data())
-def test_cores(name: str, catalogue: Any, values: Any, data: st.DataObject) -> None:
+def test_cores_agree_with_brute_force(name: str, catalogue: Any, values: Any, data: st.DataObject) -> None:
     check_core(CORES[name], catalogue, values, data)
 
 
@@ -68,7 +68,9 @@ def clusterings(draw: st.DrawFn) -> Clusters:
 
 @settings(max_examples=200)
 @given(clusters=clusterings(), event=rows(5, st.integers(0, 2).map(float)), data=st.data())
-def test_all_lie_once_where_they_are_best_off(clusters: Clusters, event: Any, data: st.DataObject) -> None:
+def test_each_subscription_is_in_its_cheapest_cluster_once(
+    clusters: Clusters, event: Any, data: st.DataObject
+) -> None:
     """Equalities come first (RR-15) and candidates are marked (RR-36), also after removals."""
     bound = clusters.store.bound
     parts = [equalities_and_others(clusters, number) for number in range(bound)]
@@ -106,7 +108,7 @@ def equalities_and_others(clusters: Clusters, number: int) -> tuple[list[int], l
 
 @settings(max_examples=200)
 @given(clusters=clusterings())
-def test_schemas_are_weighed(clusters: Clusters) -> None:
+def test_schema_sums_agree_with_the_reference(clusters: Clusters) -> None:
     """The sums return to zero after removal, and count as movers the subscriptions that gain."""
     everybody = np.arange(clusters.store.bound, dtype=np.int32)
     schemas = Schemas(clusters)
@@ -132,7 +134,9 @@ def test_schemas_are_weighed(clusters: Clusters) -> None:
     share=st.sampled_from([0.1, 0.5, 0.95, 1.0]),
     seed=st.integers(0, 99),
 )
-def test_all_loops_find_the_same(rest: int, size: int, columns: int, share: float, seed: int) -> None:
+def test_all_check_kernels_find_the_same_rows(
+    rest: int, size: int, columns: int, share: float, seed: int
+) -> None:
     """Specialised and generic kernels, columns and rows, blocks and remainder; also the reads per column."""
     random = np.random.default_rng(seed)
     stride, start = size + int(random.integers(0, 5)), int(random.integers(0, 9))
@@ -175,7 +179,7 @@ def test_counting_adds_a_hit_per_satisfied_predicate(catalogue: Any, values: Any
 
 
 @pytest.mark.parametrize("name", ["propagation-prefetch", "dynamic"])
-def test_room_runs_out(name: str) -> None:
+def test_buffers_grow_during_matching(name: str) -> None:
     """The buffers of matches, satisfied predicates and clusters all grow while in use."""
     core = CORES[name]()
     made = choice.w0_like(1)
@@ -187,7 +191,7 @@ def test_room_runs_out(name: str) -> None:
     assert len(event) == loads.brute_force_count(made, 1_500, events) > 100
 
 
-def test_static_takes_what_pays_and_fits() -> None:
+def test_static_clustering_creates_tables_that_pay_off_and_fit() -> None:
     """No table is too expensive or exceeds the space; the best is created first."""
     made = loads.part_of(w0(20_000), 0, 20_000)
     cores = [Static(), Static(Costs(hashing=1e9)), Static(space_max=0.0)]
@@ -200,7 +204,7 @@ def test_static_takes_what_pays_and_fits() -> None:
     )
 
 
-def test_dynamic_makes_and_removes_tables() -> None:
+def test_dynamic_clustering_creates_and_removes_tables() -> None:
     """A table is created when its power suffices, and removed when its benefit falls too low."""
     made = w0(3_000)
     core = Dynamic(Thresholds(0.01, 500.0, 2_000.0))
@@ -244,7 +248,7 @@ def test_table_removals_are_spread_over_rounds_and_lose_no_match(monkeypatch: py
 
 @settings(max_examples=15)
 @given(seed=st.integers(0, 999))
-def test_powers_are_those_of_the_candidates(seed: int) -> None:
+def test_candidate_table_powers_agree_with_the_reference(seed: int) -> None:
     """After any changes, the sums by schema cover exactly the members of candidate clusters."""
     core = Dynamic(Thresholds(0.05, 2.0, 6.0))
     random = np.random.default_rng(seed)

@@ -68,7 +68,7 @@ TWINS = {
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
 @settings(max_examples=50)
 @given(catalogue=catalogues(), values=rows(), data=st.data())
-def test_counting(
+def test_counting_agrees_with_brute_force(
     make_predicates: Any, make_association: Any, catalogue: Any, values: Any, data: Any
 ) -> None:
     """After the build and after changes, on events between and beyond the integers."""
@@ -77,7 +77,7 @@ def test_counting(
 
 @settings(max_examples=50)
 @given(catalogue=catalogues(constants=NUMBERS), values=rows(), data=st.data())
-def test_ordered_lists_take_any_number(catalogue: Any, values: Any, data: Any) -> None:
+def test_ordered_lists_accept_any_number(catalogue: Any, values: Any, data: Any) -> None:
     check_core(lambda: Counting(OrderedLists(), BitMatrix()), catalogue, values, data)
 
 
@@ -85,7 +85,7 @@ def test_ordered_lists_take_any_number(catalogue: Any, values: Any, data: Any) -
 @pytest.mark.parametrize("query", [Sequential, Grouping])
 @settings(max_examples=15)
 @given(catalogue=catalogues(constants=NUMBERS), values=rows(), data=st.data())
-def test_queries(
+def test_sql_queries_agree_with_brute_force(
     query: Callable[[Any], Sql], make_database: Any, catalogue: Any, values: Any, data: Any
 ) -> None:
     """TOPSS-32: exactly the matching ones, whatever the operators and numbers."""
@@ -128,7 +128,7 @@ CONJUNCTION = st.lists(
     steps=st.lists(st.tuples(st.booleans(), CONJUNCTION, st.integers(0, 99)), max_size=12),
     values=rows(3),
 )
-def test_kernels_do_as_their_references(
+def test_kernels_agree_with_their_references(
     make_predicates: Any, make_association: Any, built: Any, steps: Any, values: Any
 ) -> None:
     """The same arrays after each step, the same answers and the same work counters."""
@@ -165,7 +165,7 @@ def test_kernels_do_as_their_references(
 
 @pytest.mark.parametrize("make", PREDICATES)
 @pytest.mark.parametrize("low", [0, 1, -3])
-def test_slices_of_every_value(make: Any, low: int) -> None:
+def test_slices_give_the_truth_of_every_operator_and_value(make: Any, low: int) -> None:
     """TOPSS-10: all six operators with all constants of a domain, for every value, its ends, and between."""
     high = low + 5
     every = [(0, op, float(c)) for op in Comparison for c in range(low, high + 1)]
@@ -181,7 +181,7 @@ def test_slices_of_every_value(make: Any, low: int) -> None:
 
 
 @pytest.mark.parametrize("make", PREDICATES)
-def test_numbers_are_given_again(make: Any) -> None:
+def test_freed_predicate_numbers_are_reused(make: Any) -> None:
     """TOPSS-11, -12, -13: a number per distinct predicate, freed ones first, eight to a byte."""
     draw, predicates = random.Random(1), make()
     held: list[tuple[int, Any]] = []
@@ -204,7 +204,7 @@ def test_numbers_are_given_again(make: Any) -> None:
 
 
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
-def test_subscription_ids_are_given_again(make_predicates: Any, make_association: Any) -> None:
+def test_freed_subscription_ids_are_reused(make_predicates: Any, make_association: Any) -> None:
     """TOPSS-12, -19: a deleted subscription also leaves nothing in its column."""
     draw, core, live = random.Random(2), Counting(make_predicates(), make_association()), set()
     everything = {}
@@ -236,7 +236,9 @@ def test_subscription_ids_are_given_again(make_predicates: Any, make_association
 
 @pytest.mark.parametrize(("make_predicates", "make_association"), COUNTING)
 @pytest.mark.parametrize("size", [254, 255, 256, 257])
-def test_a_byte_counts_to_255(make_predicates: Any, make_association: Any, size: int) -> None:
+def test_one_byte_counter_allows_255_predicates(
+    make_predicates: Any, make_association: Any, size: int
+) -> None:
     """TOPSS-14: 256 predicates would wrap the counter to zero, so they are refused."""
     mine = tuple((attribute, EQ, 1.0) for attribute in range(size))
     core = Counting(make_predicates(), make_association())
@@ -253,7 +255,7 @@ def test_a_byte_counts_to_255(make_predicates: Any, make_association: Any, size:
 
 
 @pytest.mark.parametrize("name", ["byte-matrix", "bit-matrix-ordered", "list"])
-def test_the_limit_is_said_beforehand(name: str) -> None:
+def test_supports_reports_the_counter_limit(name: str) -> None:
     matcher = make_matcher(name)
     expression = And(tuple(Atom(f"a{number}", Operator.EQ, 1) for number in range(256)))
     assert "counter allows 255" in str(matcher.supports(expression))
@@ -275,7 +277,7 @@ def test_tables_hold_integers_within_bounds(value: Any, is_held: bool) -> None:
             PredicateTable().add(conjunctions_of([(0, ((0, EQ, value),))]))
 
 
-def test_what_is_too_large_is_refused_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_subscription_is_refused_without_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(association, "BYTES_MAX", 4_096)
     monkeypatch.setattr(predicate_table, "BYTES_MAX", 4_096)
     matcher = make_matcher("byte-matrix")
@@ -310,7 +312,7 @@ def test_tables_grow_by_rebuilding() -> None:
     assert declared.bytes == 2 * 32 + 4 * 4 * (10 + 1)
 
 
-def test_ordered_lists_are_the_same_by_sorting_and_one_by_one() -> None:
+def test_ordered_lists_are_equal_after_bulk_and_single_insertion() -> None:
     draw = random.Random(3)
     every = [
         (draw.randrange(3), draw.choice(list(Comparison)), float(draw.randrange(20))) for _ in range(200)
@@ -325,7 +327,7 @@ def test_ordered_lists_are_the_same_by_sorting_and_one_by_one() -> None:
     assert sorted_._following[:count].tolist() == added._following[:count].tolist()
 
 
-def test_without_duckdb_the_error_says_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_duckdb_error_names_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     def missing(name: str) -> Any:
         raise ModuleNotFoundError(f"No module named {name!r}")
 
@@ -335,7 +337,7 @@ def test_without_duckdb_the_error_says_what_to_do(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("make_database", DATABASES)
-def test_rows_of_the_queries(make_database: Any) -> None:
+def test_sql_tables_have_the_expected_row_counts(make_database: Any) -> None:
     """TOPSS-30, -31: a row per predicate of each subscription; predicates once, and as many associations."""
     catalogue = conjunctions_of([(0, ((0, EQ, 1.0), (1, LT, 2.0))), (1, ((0, EQ, 1.0),)), (2, ())])
     sequential, grouping = Sequential(make_database), Grouping(make_database)

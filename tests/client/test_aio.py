@@ -58,13 +58,13 @@ def surface(kind: type) -> dict[str, Any]:
     return public | {name: getattr(kind, name) for name in entered if hasattr(kind, name)}
 
 
-def test_no_call_of_the_client_is_missing_and_none_is_added() -> None:
+def test_async_client_has_the_same_methods_as_the_blocking_one() -> None:
     asynchronous = surface(AsyncClient)
     assert {OTHER_NAMES.get(name, name) for name in surface(Client)} == set(asynchronous)
 
 
 @pytest.mark.parametrize("name", sorted(surface(Client)))
-def test_a_call_takes_and_gives_the_same(name: str) -> None:
+def test_async_methods_have_the_same_signatures(name: str) -> None:
     blocking, asynchronous = (
         inspect.signature(function)
         for function in (getattr(Client, name), getattr(AsyncClient, OTHER_NAMES.get(name, name)))
@@ -102,7 +102,7 @@ def test_the_blocking_client_refuses_to_be_suspended() -> None:
 # -- calls -----------------------------------------------------------------------------------------
 
 
-def test_many_calls_at_a_time_without_threads(cluster: FakeCluster, tmp_data_dir: Path) -> None:
+def test_concurrent_calls_need_no_threads(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     async def calls() -> None:
         threads = threading.active_count()
         async with AsyncClient(tmp_data_dir) as client:
@@ -118,7 +118,7 @@ def test_many_calls_at_a_time_without_threads(cluster: FakeCluster, tmp_data_dir
     live(calls())
 
 
-def test_streams_and_errors_are_as_those_of_the_blocking_client(
+def test_streams_and_errors_equal_those_of_the_blocking_client(
     cluster: FakeCluster, tmp_data_dir: Path
 ) -> None:
     async def calls() -> None:
@@ -160,7 +160,7 @@ def test_a_cancelled_call_is_forgotten(tmp_data_dir: Path) -> None:
 
 
 @pytest.mark.usefixtures("impatient")
-def test_silence_a_lost_connection_and_another_life(tmp_data_dir: Path) -> None:
+def test_client_survives_silence_a_lost_connection_and_a_restart(tmp_data_dir: Path) -> None:
     async def calls() -> None:
         async with AsyncClient(tmp_data_dir, timeout_s=60.0) as client:
             with FakeCluster(tmp_data_dir, life="first"):
@@ -178,7 +178,7 @@ def test_silence_a_lost_connection_and_another_life(tmp_data_dir: Path) -> None:
     live(calls())
 
 
-def test_closing_ends_what_waits(tmp_data_dir: Path) -> None:
+def test_closing_fails_pending_calls(tmp_data_dir: Path) -> None:
     async def calls() -> None:
         client = AsyncClient(tmp_data_dir, timeout_s=60.0)
         await client.hello()
@@ -201,7 +201,7 @@ def test_closing_ends_what_waits(tmp_data_dir: Path) -> None:
         live(calls())
 
 
-def test_nonsense_at_the_endpoint_is_an_error_of_whoever_waits(tmp_data_dir: Path) -> None:
+def test_invalid_reply_fails_the_waiting_calls(tmp_data_dir: Path) -> None:
     def script(_: FakeCluster, message: Message) -> list[Any] | None:
         return [b"HTTP", b"{}"] if message.op == Op.PING else None
 
@@ -214,7 +214,7 @@ def test_nonsense_at_the_endpoint_is_an_error_of_whoever_waits(tmp_data_dir: Pat
         live(calls())
 
 
-def test_it_belongs_to_one_event_loop(cluster: FakeCluster, tmp_data_dir: Path) -> None:
+def test_client_is_bound_to_one_event_loop(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     client = AsyncClient(tmp_data_dir)
     asyncio.run(client.ping())
     with pytest.raises(CallerError, match="event loop"):
@@ -223,7 +223,9 @@ def test_it_belongs_to_one_event_loop(cluster: FakeCluster, tmp_data_dir: Path) 
 
 
 @pytest.mark.usefixtures("impatient")
-def test_it_does_not_spin(cluster: FakeCluster, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_client_does_not_spin(
+    cluster: FakeCluster, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     turns = [0]
     take_turn = AsyncSession._take_turn
 
@@ -244,7 +246,7 @@ def test_it_does_not_spin(cluster: FakeCluster, tmp_data_dir: Path, monkeypatch:
 # -- listening -------------------------------------------------------------------------------------
 
 
-def test_a_listener_hears_while_others_call(cluster: FakeCluster, tmp_data_dir: Path) -> None:
+def test_listener_receives_during_other_calls(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     async def calls() -> None:
         async with (
             AsyncClient(tmp_data_dir) as client,
@@ -266,7 +268,7 @@ def test_a_listener_hears_while_others_call(cluster: FakeCluster, tmp_data_dir: 
     live(calls())
 
 
-def test_a_function_is_called_and_awaited(cluster: FakeCluster, tmp_data_dir: Path) -> None:
+def test_callback_is_called_and_awaited(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     async def calls() -> None:
         heard: list[int] = []
 
@@ -292,7 +294,7 @@ def test_a_function_is_called_and_awaited(cluster: FakeCluster, tmp_data_dir: Pa
     live(calls())
 
 
-def test_a_durable_receiver_acknowledges_what_was_dealt_with(tmp_data_dir: Path) -> None:
+def test_durable_receiver_acknowledges_handled_notifications(tmp_data_dir: Path) -> None:
     def durable(_: FakeCluster, message: Message) -> list[Any] | None:
         if message.op != Op.LISTEN:
             return None
@@ -322,9 +324,7 @@ def test_a_durable_receiver_acknowledges_what_was_dealt_with(tmp_data_dir: Path)
         live(calls())
 
 
-def test_a_blocking_client_calls_a_function_from_within_its_calls(
-    cluster: FakeCluster, client: Client
-) -> None:
+def test_blocking_client_runs_callbacks_within_its_calls(cluster: FakeCluster, client: Client) -> None:
     heard: list[int] = []
 
     def hear(notification: Notification) -> None:
@@ -346,9 +346,7 @@ def test_a_blocking_client_calls_a_function_from_within_its_calls(
     assert listener.closed
 
 
-def test_a_function_that_raises_ends_the_call_it_is_called_from_alone(
-    cluster: FakeCluster, client: Client
-) -> None:
+def test_raising_callback_fails_only_the_enclosing_call(cluster: FakeCluster, client: Client) -> None:
     heard: list[int] = []
 
     def hear(notification: Notification) -> None:
@@ -364,7 +362,7 @@ def test_a_function_that_raises_ends_the_call_it_is_called_from_alone(
 
 
 @pytest.mark.usefixtures("impatient")
-def test_receiving_notices_a_cluster_that_is_gone_or_came_again(tmp_data_dir: Path, client: Client) -> None:
+def test_receiving_notices_a_stopped_or_restarted_cluster(tmp_data_dir: Path, client: Client) -> None:
     heard: list[int] = []
     with FakeCluster(tmp_data_dir):
         client.hello()
@@ -384,7 +382,7 @@ def test_receiving_notices_a_cluster_that_is_gone_or_came_again(tmp_data_dir: Pa
         assert heard == [0]
 
 
-def test_answers_of_a_kind_that_nobody_asked_for_are_strays(cluster: FakeCluster, tmp_data_dir: Path) -> None:
+def test_unrequested_reply_kinds_count_as_strays(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     async def calls() -> None:
         async with AsyncClient(tmp_data_dir) as client:
             await client.ping()

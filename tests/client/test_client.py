@@ -29,7 +29,7 @@ from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_fram
 # -- the catalogue ---------------------------------------------------------------------------------
 
 
-def test_subscribe_update_unsubscribe(cluster: FakeCluster, client: Client) -> None:
+def test_subscribe_update_and_unsubscribe_succeed(cluster: FakeCluster, client: Client) -> None:
     made = client.subscribe('origin = "JFK"', id="a", owner="me", valid_from=1)
     assert made == Subscription("a", 1, 1, False)
     assert cluster.subscriptions["a"]["owner"] == "me"
@@ -59,7 +59,7 @@ def test_metadata_is_kept_unless_an_update_gives_it(cluster: FakeCluster, client
     assert set(cluster.subscriptions) == {"a"}
 
 
-def test_one_id_is_no_list_of_ids(cluster: FakeCluster, client: Client) -> None:
+def test_single_id_is_refused_where_a_list_is_expected(cluster: FakeCluster, client: Client) -> None:
     client.subscribe("TRUE", id="q1")
     for call in (client.unsubscribe_many, client.describe_many):
         with pytest.raises(CallerError, match=r"not one id; seen \"q1\"; .* Put it in a list"):
@@ -67,12 +67,12 @@ def test_one_id_is_no_list_of_ids(cluster: FakeCluster, client: Client) -> None:
     assert client.unsubscribe_many(iter(["q1"])) == [None]
 
 
-def test_an_id_is_made_for_a_subscription_without_one(cluster: FakeCluster, client: Client) -> None:
+def test_missing_id_is_generated(cluster: FakeCluster, client: Client) -> None:
     first, second = client.subscribe("TRUE"), client.subscribe("TRUE")
     assert first.id != second.id
 
 
-def test_one_bad_item_leaves_the_others_good(cluster: FakeCluster, client: Client) -> None:
+def test_bad_item_does_not_affect_the_others(cluster: FakeCluster, client: Client) -> None:
     client.subscribe("TRUE", id="taken")
     results = client.subscribe_many(
         [
@@ -96,7 +96,7 @@ def test_one_bad_item_leaves_the_others_good(cluster: FakeCluster, client: Clien
     assert set(cluster.subscriptions) == {"taken", "a", "z"}
 
 
-def test_infinity_travels_tagged(cluster: FakeCluster, client: Client) -> None:
+def test_infinity_is_sent_as_a_tagged_value(cluster: FakeCluster, client: Client) -> None:
     client.subscribe({"attr": "x", "op": "=", "value": float("inf")}, id="a")
     assert cluster.subscriptions["a"]["expr"]["value"] == {"$float": "Infinity"}
 
@@ -118,7 +118,7 @@ def test_requests_are_split_by_size_too(cluster: FakeCluster, client: Client) ->
     assert len(cluster.subscriptions) == 8
 
 
-def test_a_reply_with_too_few_results_is_said(cluster: FakeCluster, client: Client) -> None:
+def test_reply_with_too_few_results_is_an_error(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: (
         reply_frames(m.request, {"results": [], "version": 1}) if m.op == Op.SUBSCRIBE else None
     )
@@ -148,7 +148,7 @@ def test_matches_come_as_offsets_and_handles(cluster: FakeCluster, client: Clien
         matches.ids_of(0)
 
 
-def test_ids_come_when_asked_for(cluster: FakeCluster, client: Client) -> None:
+def test_ids_are_returned_on_request(cluster: FakeCluster, client: Client) -> None:
     def script(_: FakeCluster, message: Message) -> Frames | None:
         if message.op != Op.PUBLISH:
             return None
@@ -163,7 +163,7 @@ def test_ids_come_when_asked_for(cluster: FakeCluster, client: Client) -> None:
         client.publish([{}], ids=True, answer="counts")
 
 
-def test_counts_only_and_nothing_at_all(cluster: FakeCluster, client: Client) -> None:
+def test_answer_can_be_counts_only_or_empty(cluster: FakeCluster, client: Client) -> None:
     counted = client.publish([{"x": 1}] * 3, answer="counts")
     assert counted.counts is not None and counted.counts.tolist() == [0, 0, 0]
     with pytest.raises(ValueError, match="without handles"):
@@ -182,12 +182,12 @@ def test_counts_only_and_nothing_at_all(cluster: FakeCluster, client: Client) ->
         '[{"x": 1}, {"x": 2}]',
     ],
 )
-def test_every_form_of_a_batch(cluster: FakeCluster, client: Client, batch: Any) -> None:
+def test_all_batch_formats_are_accepted(cluster: FakeCluster, client: Client, batch: Any) -> None:
     assert len(client.publish(batch)) == 2
     assert cluster.seen[-1].header["batch"]["event_count"] == 2
 
 
-def test_what_is_no_batch_is_refused_here(cluster: FakeCluster, client: Client) -> None:
+def test_invalid_batch_is_refused_locally(cluster: FakeCluster, client: Client) -> None:
     with pytest.raises(CallerError, match="unsupported batch type"):
         client.publish(7)  # type: ignore[arg-type]
     cluster.limits["events_per_batch_max"] = 2
@@ -217,14 +217,14 @@ def test_an_event_that_cannot_be_encoded_is_refused_with_its_index(
         [np.zeros(2, np.int64).tobytes(), b"12345678"],
     ],
 )
-def test_buffers_that_lie_are_refused(cluster: FakeCluster, client: Client, buffers: list[bytes]) -> None:
+def test_inconsistent_buffers_are_refused(cluster: FakeCluster, client: Client, buffers: list[bytes]) -> None:
     fields = {"event_count": 1, "generation": 1, "version": 1, "match_count": 0, "refused": {}}
     cluster.script = lambda _, m: reply_frames(m.request, fields, buffers) if m.op == Op.PUBLISH else None
     with pytest.raises(ProtocolError):
         client.publish([{}])
 
 
-def test_a_stream_keeps_batches_in_flight_and_order(cluster: FakeCluster, client: Client) -> None:
+def test_stream_pipelines_batches_and_keeps_their_order(cluster: FakeCluster, client: Client) -> None:
     """Replies come two by two, the later one first."""
     held: list[Message] = []
 
@@ -267,9 +267,7 @@ def test_a_list_of_batches_is_sent_in_order(cluster: FakeCluster, client: Client
     ]
 
 
-def test_what_was_taken_from_a_list_is_sent_before_a_batch_that_cannot_be(
-    cluster: FakeCluster, client: Client
-) -> None:
+def test_batches_before_an_invalid_one_are_still_sent(cluster: FakeCluster, client: Client) -> None:
     batches: list[Any] = [[{"x": 1}], [{"x": 2}], 7, [{"x": 3}]]
     with pytest.raises(EventError, match="unsupported batch type"):
         list(client.publish_stream(batches, in_flight=32))
@@ -280,7 +278,7 @@ def test_what_was_taken_from_a_list_is_sent_before_a_batch_that_cannot_be(
 # -- the rest --------------------------------------------------------------------------------------
 
 
-def test_the_small_calls(cluster: FakeCluster, client: Client) -> None:
+def test_simple_calls_return_the_clusters_reply(cluster: FakeCluster, client: Client) -> None:
     client.ping()
     assert client.hello()["cluster_id"] == "c1"
     assert client.status() == {}
@@ -290,7 +288,7 @@ def test_the_small_calls(cluster: FakeCluster, client: Client) -> None:
     assert cluster.ops() == ["ping", "status", "tune", "tune", "stop"]
 
 
-def test_expressions_of_every_form_are_carried(cluster: FakeCluster, client: Client) -> None:
+def test_all_expression_forms_are_sent(cluster: FakeCluster, client: Client) -> None:
     from pubsub_cluster.language.syntax.json_form import expression_from_json
     from pubsub_cluster.language.syntax.python_form import attr
 
@@ -302,7 +300,7 @@ def test_expressions_of_every_form_are_carried(cluster: FakeCluster, client: Cli
         client.subscribe(None)
 
 
-def test_a_listener_may_wait_out_a_silence_and_closes_without_the_cluster(
+def test_listener_outlasts_a_silence_and_closes_without_the_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pubsub_cluster.client.session.HEARTBEAT_S", 0.1)
@@ -322,7 +320,7 @@ def test_a_listener_may_wait_out_a_silence_and_closes_without_the_cluster(
         assert listener.closed
 
 
-def test_the_client_is_imported_without_the_machinery() -> None:
+def test_client_imports_no_heavy_modules() -> None:
     """Neither numba nor pyspark nor shared memory: the client must be cheap to import."""
     code = "import sys, pubsub_cluster.client; print(*sorted(sys.modules))"
     done = subprocess.run(
@@ -355,7 +353,7 @@ HALF = "\ud800"
         lambda client: client.tune_set("bm_max", 2**64),
     ],
 )
-def test_what_cannot_be_sent_is_an_error_of_ours(
+def test_unencodable_request_raises_a_typed_error(
     client: Client, cluster: FakeCluster, call: Callable[[Client], Any]
 ) -> None:
     with pytest.raises(CallerError):
@@ -365,7 +363,7 @@ def test_what_cannot_be_sent_is_an_error_of_ours(
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
-def test_a_setting_is_finite_or_its_default(client: Client, cluster: FakeCluster, value: float) -> None:
+def test_setting_must_be_finite_or_default(client: Client, cluster: FakeCluster, value: float) -> None:
     """JSON would send it as null, which sets the default."""
     with pytest.raises(ProtocolError, match="not a finite number"):
         client.tune_set("bm_max", value)

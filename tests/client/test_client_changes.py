@@ -31,14 +31,14 @@ UNUSUAL: list[Any] = [
 ]
 
 
-def test_items_together_are_the_items() -> None:
+def test_bulk_encoding_equals_encoding_one_by_one() -> None:
     together = encode_items(USUAL, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX)
     each = [encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) for item in USUAL]
     assert together == b"[" + b",".join(each) + b"]"
 
 
 @pytest.mark.parametrize("item", UNUSUAL)
-def test_an_unusual_item_has_them_all_taken_one_by_one(item: Any) -> None:
+def test_unusual_item_disables_bulk_encoding(item: Any) -> None:
     assert encode_items([*USUAL, item], SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) is None
     try:
         encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX)

@@ -53,7 +53,7 @@ def test_another_event_under_a_used_key_is_no_duplicate() -> None:
     assert [tracker.hear(note) for note in notes] == [notes[0], None, notes[2]]
 
 
-def test_one_is_acknowledged_when_the_next_is_asked_for() -> None:
+def test_notification_is_acknowledged_when_the_next_is_requested() -> None:
     talk = Talk()
     talk.coming = [notification(1)]
     assert next(talk.listener).sequence == 1
@@ -78,7 +78,7 @@ def test_after_an_exception_the_last_one_is_not_acknowledged() -> None:
     assert talk.said == [(5, 1)]
 
 
-def test_by_hand_nothing_is_acknowledged_by_itself() -> None:
+def test_manual_mode_never_acknowledges_automatically() -> None:
     talk = Talk(by_hand=True)
     talk.coming = [notification(sequence) for sequence in (1, 2, 3)]
     first, second = next(talk.listener), next(talk.listener)
@@ -92,7 +92,7 @@ def test_by_hand_nothing_is_acknowledged_by_itself() -> None:
     assert talk.said == [(5, 1), (5, 2)]
 
 
-def test_what_came_before_is_discarded_whether_sent_or_published_again() -> None:
+def test_resent_and_republished_duplicates_are_discarded() -> None:
     talk = Talk()
     talk.coming = [notification(1, "x"), notification(2, "y")]
     assert [next(talk.listener).batch_id for _ in range(2)] == ["x", "y"]
@@ -104,7 +104,7 @@ def test_what_came_before_is_discarded_whether_sent_or_published_again() -> None
     assert talk.said[-1] == (5, 4)
 
 
-def test_a_repeat_alone_is_acknowledged_too() -> None:
+def test_lone_duplicate_is_acknowledged() -> None:
     talk = Talk()
     talk.coming = [notification(1, "x")]
     next(talk.listener)
@@ -114,7 +114,7 @@ def test_a_repeat_alone_is_acknowledged_too() -> None:
     assert talk.said[-1] == (5, 2)
 
 
-def test_keys_are_remembered_within_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_remembered_keys_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(durable, "KEYS_MAX", 2)
     receipts = AckTracker(10)
     receipts.begin(1, 1)
@@ -122,7 +122,7 @@ def test_keys_are_remembered_within_a_bound(monkeypatch: pytest.MonkeyPatch) -> 
     assert all(one is not None for one in heard), "the oldest key was forgotten"
 
 
-def test_a_gap_is_a_loss_and_is_told() -> None:
+def test_gap_is_reported_as_a_loss() -> None:
     talk = Talk()
     talk.coming = [notification(3)]
     assert next(talk.listener).dropped == 2
@@ -132,7 +132,7 @@ def test_a_gap_is_a_loss_and_is_told() -> None:
     assert (found.sequence, found.dropped) == (7, 2), "with what was lost before a repeat"
 
 
-def test_what_was_on_its_way_to_a_listener_before_is_no_gap() -> None:
+def test_pushes_for_an_earlier_listener_are_no_gap() -> None:
     receipts = AckTracker(4)
     assert receipts.hear(notification(7)) is None
     receipts.begin(5, 7)
@@ -140,7 +140,7 @@ def test_what_was_on_its_way_to_a_listener_before_is_no_gap() -> None:
     assert first is not None and first.dropped == 0
 
 
-def test_a_receiver_that_was_made_anew_counts_anew() -> None:
+def test_recreated_receiver_restarts_its_sequence() -> None:
     talk = Talk()
     talk.coming = [notification(1, "x"), notification(2, "y")]
     next(talk.listener)
@@ -153,7 +153,7 @@ def test_a_receiver_that_was_made_anew_counts_anew() -> None:
 
 
 @pytest.mark.parametrize("why", ["taken_over", "forgotten"])
-def test_one_that_is_told_no_longer_says_so(why: str) -> None:
+def test_listener_ended_by_the_cluster_reports_it(why: str) -> None:
     talk = Talk()
     talk.coming = [notification(1), notification(2)]
     next(talk.listener)
@@ -165,7 +165,7 @@ def test_one_that_is_told_no_longer_says_so(why: str) -> None:
     assert talk.said == []
 
 
-def test_a_function_acknowledges_by_returning_and_what_it_raises_at_comes_again() -> None:
+def test_callback_acknowledges_by_returning_and_is_redelivered_on_error() -> None:
     talk = Talk()
     for sequence in (1, 2, 3):
         talk.listener.hear(notification(sequence), 0.0)
@@ -189,7 +189,7 @@ def test_a_function_acknowledges_by_returning_and_what_it_raises_at_comes_again(
     steps=st.lists(st.sampled_from(["hear", "deal", "due", "rest", "again"]), max_size=60),
     window=st.integers(1, 5),
 )
-def test_nothing_is_acknowledged_that_was_not_dealt_with(steps: list[str], window: int) -> None:
+def test_unhandled_notifications_are_not_acknowledged(steps: list[str], window: int) -> None:
     receipts = AckTracker(window)
     receipts.begin(1, 1)
     sent = dealt = said = 0
@@ -216,7 +216,7 @@ def test_nothing_is_acknowledged_that_was_not_dealt_with(steps: list[str], windo
 
 
 @given(pushes=st.lists(st.tuples(st.integers(-2, 2), st.sampled_from("abc"), st.integers(1, 3)), max_size=8))
-def test_a_push_is_taken_like_its_single_notifications(pushes: list[tuple[int, str, int]]) -> None:
+def test_bulk_push_equals_its_single_notifications(pushes: list[tuple[int, str, int]]) -> None:
     singly, in_bulk, sequence = AckTracker(100), AckTracker(100), 1
     singly.begin(1, 1)
     in_bulk.begin(1, 1)

@@ -27,7 +27,7 @@ from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 
 
 @pytest.mark.usefixtures("impatient")
-def test_no_socket_file_is_said_at_once_and_what_to_do(tmp_data_dir: Path) -> None:
+def test_missing_socket_file_fails_at_once_with_a_remedy(tmp_data_dir: Path) -> None:
     start_s = time.monotonic()
     with Client(tmp_data_dir, timeout_s=90.0) as client, pytest.raises(ReplyTimeoutError) as caught:
         client.ping()
@@ -36,7 +36,7 @@ def test_no_socket_file_is_said_at_once_and_what_to_do(tmp_data_dir: Path) -> No
     assert str(tmp_data_dir) in caught.value.fields["endpoint"] == caught.value.seen
 
 
-def test_silence_ends_with_the_time_limit(cluster: FakeCluster, client: Client) -> None:
+def test_silent_cluster_times_out(cluster: FakeCluster, client: Client) -> None:
     client.hello()
     cluster.script = lambda _, m: SILENT if m.op != Op.HELLO else None
     patience_s, client._session.timeout_s = client._session.timeout_s, 0.3
@@ -82,7 +82,7 @@ def test_only_the_first_call_of_an_outage_waits_for_a_new_connection(
     client.publish_soon([{"x": 1}])
 
 
-def test_busy_is_waited_for(cluster: FakeCluster, client: Client) -> None:
+def test_busy_reply_is_retried(cluster: FakeCluster, client: Client) -> None:
     def script(_: FakeCluster, message: Message) -> Frames | None:
         if message.op == Op.PUBLISH and cluster.ops().count(Op.PUBLISH) < 3:
             return error_frames(message.request, BusyError("no free chunk", retry_after_s=0.01))
@@ -119,7 +119,9 @@ def test_a_restarted_cluster_gets_the_pending_request(tmp_data_dir: Path, client
 
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("given", [True, False])
-def test_a_change_that_a_restart_has_already_seen(tmp_data_dir: Path, client: Client, given: bool) -> None:
+def test_change_stored_before_a_restart_succeeds_on_retry(
+    tmp_data_dir: Path, client: Client, given: bool
+) -> None:
     """The coordinator stores the subscription and dies before it replies."""
     durable: dict[str, Any] = {}
 
@@ -181,7 +183,7 @@ def test_notifications_come_one_event_at_a_time(cluster: FakeCluster, client: Cl
     assert cluster.ops() == ["listen", "ping", "unlisten"], "the ping reports the loss"
 
 
-def test_a_listener_ends_when_its_time_is_up(cluster: FakeCluster, client: Client) -> None:
+def test_listener_ends_at_its_timeout(cluster: FakeCluster, client: Client) -> None:
     assert list(client.listen("me", timeout_s=0.2)) == []
 
 
@@ -194,7 +196,7 @@ def test_notifications_that_arrive_during_other_calls_are_kept(cluster: FakeClus
 
 
 @pytest.mark.parametrize("owner", ["", "\ud800", None])
-def test_who_has_no_name_cannot_be_listened_for(
+def test_invalid_owner_name_is_refused(
     cluster: FakeCluster, client: Client, tmp_data_dir: Path, owner: Any
 ) -> None:
     with pytest.raises(CallerError, match="the owner is"):
@@ -209,7 +211,7 @@ def test_who_has_no_name_cannot_be_listened_for(
     assert cluster.ops() == []
 
 
-def test_infinities_in_events_come_back(cluster: FakeCluster, client: Client) -> None:
+def test_infinities_in_events_round_trip(cluster: FakeCluster, client: Client) -> None:
     listener = client.listen("me", timeout_s=60.0)
     events = [
         {
@@ -224,7 +226,7 @@ def test_infinities_in_events_come_back(cluster: FakeCluster, client: Client) ->
     assert next(listener).event == {"x": [float("-inf")], "y": {"z": 1}}
 
 
-def test_what_finds_no_room_is_counted(cluster: FakeCluster, client: Client) -> None:
+def test_notifications_over_the_queue_limit_are_counted(cluster: FakeCluster, client: Client) -> None:
     listener = client.listen("me", timeout_s=60.0)
     listener._queue.queued_max = 2
     push(cluster, 0, 0, 1, 2, 3, 4)
@@ -271,7 +273,7 @@ def test_closing_the_client_ends_its_listeners(cluster: FakeCluster, client: Cli
         client.ping()
 
 
-def test_another_version_of_the_protocol_is_said(cluster: FakeCluster, client: Client) -> None:
+def test_protocol_version_mismatch_is_reported(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: reply_frames(m.request, {"version": 2}) if m.op == Op.HELLO else None
     for _ in range(2):
         with pytest.raises(ProtocolError, match="different protocol version"):

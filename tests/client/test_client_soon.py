@@ -18,7 +18,7 @@ from pubsub_cluster.protocol.messages import Message, Op, error_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
 
 
-def test_answers_come_as_they_come(cluster: FakeCluster, client: Client) -> None:
+def test_answers_resolve_in_order_of_arrival(cluster: FakeCluster, client: Client) -> None:
     """The later publication is answered first, and each gets its own answer."""
     held: list[Message] = []
 
@@ -47,7 +47,7 @@ def test_answers_come_as_they_come(cluster: FakeCluster, client: Client) -> None
     assert client.receive() == 0
 
 
-def test_other_calls_take_answers_in_too(cluster: FakeCluster, client: Client) -> None:
+def test_other_calls_also_collect_answers(cluster: FakeCluster, client: Client) -> None:
     told: list[Pending] = []
     sent = [client.publish_soon([{"x": i}], on_answer=told.append) for i in range(20)]
     client.ping()  # its answer is the last
@@ -68,7 +68,7 @@ def test_an_answer_that_waits_in_the_socket_is_not_late(cluster: FakeCluster, cl
     assert len(pending.result()) == 1
 
 
-def test_one_refusal_is_one_publications_own(cluster: FakeCluster, client: Client) -> None:
+def test_refusal_affects_only_its_publication(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: (
         error_frames(m.request, LimitError("too many matches"))
         if m.op == Op.PUBLISH and m.header["batch_id"] == "bad"
@@ -83,7 +83,7 @@ def test_one_refusal_is_one_publications_own(cluster: FakeCluster, client: Clien
         client.publish_soon(7)  # type: ignore[arg-type]
 
 
-def test_a_publication_without_an_answer_runs_out_of_time(cluster: FakeCluster, client: Client) -> None:
+def test_unanswered_publication_times_out(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
     told: list[Pending] = []
     client.hello()
@@ -97,7 +97,7 @@ def test_a_publication_without_an_answer_runs_out_of_time(cluster: FakeCluster, 
         pending.result()
 
 
-def test_closing_ends_what_is_unanswered(cluster: FakeCluster, client: Client) -> None:
+def test_closing_fails_pending_publications(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
     told: list[Pending] = []
     sent = [client.publish_soon([{"x": i}], on_answer=told.append) for i in range(3)]
@@ -137,7 +137,7 @@ def test_too_many_unanswered_publications_wait(
     assert [len(pending.result()) for pending in sent] == [1] * 20
 
 
-def test_whoever_is_told_may_publish_and_may_fail(cluster: FakeCluster, client: Client) -> None:
+def test_done_callback_may_publish_or_raise(cluster: FakeCluster, client: Client) -> None:
     answers: list[int] = []
 
     def next_one(pending: Pending) -> None:

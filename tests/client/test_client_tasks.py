@@ -11,7 +11,7 @@ from tests.support.fake_cluster import SILENT, FakeCluster, Frames
 
 
 @pytest.mark.parametrize("call", ["backup", "restore", "verify"])
-def test_a_task_of_a_cluster_that_was_restarted_may_have_been_done(
+def test_restart_during_a_task_reports_an_unknown_outcome(
     cluster: FakeCluster, client: Client, call: str
 ) -> None:
     def script(_: FakeCluster, message: Message) -> Frames | None:
@@ -25,7 +25,7 @@ def test_a_task_of_a_cluster_that_was_restarted_may_have_been_done(
 
 
 @pytest.mark.parametrize(("call", "is_patient"), [("backup", False), ("restore", True)])
-def test_a_cluster_that_is_gone_during_a_task_is_not_waited_for_long(
+def test_task_fails_soon_after_the_cluster_is_gone(
     cluster: FakeCluster, call: str, is_patient: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cluster does not answer for some seconds while it loads a restored catalogue."""

@@ -36,7 +36,7 @@ class Scene:
         return self.resolver.tick(self.reader, now_s)
 
 
-def test_time_alone_settles_nothing():
+def test_elapsed_time_alone_does_not_settle_a_gap():
     scene = Scene(takes_messages=False)
     assert scene.tick(1e6) == [] and [one.with_mark for one in scene.asked] == [False]
     scene.answer()
@@ -51,7 +51,7 @@ def test_a_request_that_fails_is_repeated():
 
 
 @pytest.mark.parametrize("arrives", [True, False])
-def test_a_reader_of_messages_also_needs_the_mark_or_a_new_connection(arrives):
+def test_message_reader_settles_a_gap_only_after_a_mark_or_reconnect(arrives):
     scene = Scene(takes_messages=True)
     scene.answer(position=80)
     assert scene.tick(1.0) == scene.tick(2.0) == [] and [one.with_mark for one in scene.asked] == [True] * 2

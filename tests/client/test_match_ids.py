@@ -19,7 +19,7 @@ def test_ids_are_decoded_exactly(alphabet: str, count: int) -> None:
     assert decode_ids(*encode_texts(ids)) == ids
 
 
-def test_ids_of_is_indexed_like_a_list() -> None:
+def test_ids_of_accepts_list_style_indices() -> None:
     offsets = np.array([0, 2, 2, 3])
     matches = Matches(3, 3, offsets, np.arange(3, dtype=np.uint64), np.diff(offsets), {}, 0, 0, list("abc"))
     assert [matches.ids_of(index) for index in range(-3, 3)] == [["a", "b"], [], ["c"]] * 2

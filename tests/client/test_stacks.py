@@ -53,7 +53,7 @@ def publication(batches: Sequence[Batch]) -> Publication:
 
 @pytest.mark.parametrize("is_stacked", [True, False])
 @pytest.mark.parametrize(("in_flight", "count"), [(8, 5), (16, 40), (64, 200), (65, 9)])
-def test_no_more_are_on_their_way_than_may_be(in_flight: int, count: int, is_stacked: bool) -> None:
+def test_batches_in_flight_stay_within_the_limit(in_flight: int, count: int, is_stacked: bool) -> None:
     async def alone(batch: Batch) -> Publication:
         return publication([batch])
 

@@ -31,11 +31,11 @@ def folder(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return tmp_path / str(request.param)
 
 
-def test_only_a_tree_needs_a_new_index(folder: Path) -> None:
+def test_only_a_layout_with_a_tree_needs_a_new_index(folder: Path) -> None:
     assert (map_part(open_folder(folder).paths[0]).layout is None) == (folder.name == "tree")
 
 
-def test_the_pipeline_matches(folder: Path) -> None:
+def test_pipeline_matches_with_a_released_layout(folder: Path) -> None:
     pytest.importorskip("pyarrow", reason="the extra `spark` is not installed")
     from pubsub_cluster.pipeline.matching.engine import PartsEngine
 
@@ -44,6 +44,6 @@ def test_the_pipeline_matches(folder: Path) -> None:
 
 
 @pytest.mark.cluster
-def test_a_cluster_matches(folder: Path) -> None:
+def test_cluster_matches_with_a_released_layout(folder: Path) -> None:
     with Cluster(layout=folder, pin=False) as cluster, cluster.client() as client:
         assert [handles.tolist() for handles in client.publish(EVENTS)] == EXPECTED

@@ -35,7 +35,7 @@ def assert_whole(client: Client, stored: Path, name: str) -> None:
     assert [sorted(matches.ids_of(index)) for index in range(len(EVENTS))] == ANSWERS
 
 
-def test_the_api_only_grows(version: str) -> None:
+def test_released_api_is_still_available(version: str) -> None:
     pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     released = set((RELEASES / f"{version}.api.txt").read_text().splitlines())
     current = public_api.describe()
@@ -46,7 +46,7 @@ def test_the_api_only_grows(version: str) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("with_snapshot", [True, False])
-def test_the_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
+def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
     if not with_snapshot:
         shutil.rmtree(stored / "data" / "snapshots")
     with Cluster(stored / "data", pin=False) as cluster, cluster.client() as client:
@@ -56,7 +56,7 @@ def test_the_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
 
 
 @pytest.mark.cluster
-def test_layout_statistics_and_backup_open(stored: Path) -> None:
+def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
     with Cluster(stored / "new", layout=stored / "layout", pin=False) as cluster, cluster.client() as client:
         assert_whole(client, stored, "layout")
         client.tune_import_statistics(stored / "statistics")
@@ -66,6 +66,6 @@ def test_layout_statistics_and_backup_open(stored: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["layout", "statistics", "matches"])
-def test_outputs_count_as_earlier_results(stored: Path, name: str) -> None:
+def test_released_outputs_are_recognised_as_earlier_results(stored: Path, name: str) -> None:
     assert any((stored / name).iterdir())
     check_output(stored / name, getattr(output_kinds, name.upper()), [])

@@ -71,7 +71,7 @@ NUMBERS = st.sets(st.integers(0, 69), max_size=8)
         max_size=40,
     )
 )
-def test_what_is_sent_is_counted_by_owner_and_group(
+def test_deliveries_are_counted_by_owner_and_group(
     steps: list[tuple[str, int | set[int], int | set[int]]],
 ) -> None:
     counters = DeliveryCounters()
@@ -115,7 +115,7 @@ def summed(one: list[int], other: list[int]) -> list[int]:
     return [a + b for a, b in zip(one, other, strict=True)]
 
 
-def test_owners_that_are_not_listened_to_any_more_are_kept_up_to_a_number(
+def test_counters_of_former_listeners_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "OWNERS_KEPT_MAX", 2)

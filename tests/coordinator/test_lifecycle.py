@@ -57,7 +57,9 @@ class Lives:
         monkeypatch.setattr(lifecycle, "set_time_slice", lambda _: True)
 
 
-def test_no_life_is_kept_when_the_next_begins(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_old_coordinator_is_freed_before_the_next_starts(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     lives = Lives(monkeypatch, {}, again=3)
     assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
     assert len(lives.living) == 4 and not lives.overlaps
@@ -85,7 +87,7 @@ def test_a_signal_ends_the_process_at_any_moment(
         (LimitError("too many"), "Start with limits"),
     ],
 )
-def test_a_start_that_does_not_fit_says_what_is_too_small(
+def test_start_without_enough_space_names_the_limit(
     error: PubSubError, remedy: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def take_over(*_: object) -> None:

@@ -55,7 +55,7 @@ def data_dir(tmp_path: Path) -> Path:
     return folder
 
 
-def test_a_copy_is_what_was_given(tmp_path: Path, data_dir: Path) -> None:
+def test_imported_statistics_are_copied_unchanged(tmp_path: Path, data_dir: Path) -> None:
     given = counted(tmp_path / "given")
     for path in (given, given / STATISTICS_FILE):
         facts = copy_statistics(path, data_dir, NO_SCHEMA)
@@ -64,7 +64,7 @@ def test_a_copy_is_what_was_given(tmp_path: Path, data_dir: Path) -> None:
     assert len(copies(data_dir)) == 2  # neither is active
 
 
-def test_what_cannot_be_used_is_refused_and_leaves_nothing(
+def test_unusable_statistics_are_refused_and_leave_no_file(
     tmp_path: Path, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     given = counted(tmp_path / "given", schema=SIDES)
@@ -84,7 +84,7 @@ def test_what_cannot_be_used_is_refused_and_leaves_nothing(
     assert copies(data_dir) == []
 
 
-def test_they_are_in_force_until_they_are_cleared(
+def test_imported_statistics_apply_until_cleared(
     tmp_path: Path, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = Parts(data_dir)
@@ -112,7 +112,7 @@ def test_they_are_in_force_until_they_are_cleared(
 
 @pytest.mark.cluster
 @pytest.mark.long
-def test_a_cluster_chooses_tables_by_them(tmp_path: Path, tmp_data_dir: Path) -> None:
+def test_cluster_chooses_tables_by_imported_statistics(tmp_path: Path, tmp_data_dir: Path) -> None:
     """Also after a restart; a failed import changes nothing."""
     with Cluster(data_dir=tmp_data_dir) as cluster, cluster.client() as client:
         for number in range(20):

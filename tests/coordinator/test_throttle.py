@@ -64,7 +64,7 @@ def test_work_gets_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> Non
     assert third.rest_s(clock.now_s) == pytest.approx(REST_S_MAX)
 
 
-def test_a_burst_gets_less_than_what_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_burst_gets_a_smaller_share_than_sustained_work(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, changes = Clock(monkeypatch), Throttle(0.25, 0.5, always)
 
     def share_of_the_next(seconds: float) -> float:
@@ -102,7 +102,7 @@ class SlowStore:
         return reports
 
 
-def test_changes_rest_after_they_are_staged_and_after_they_are_applied(
+def test_changes_pause_after_staging_and_after_applying(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock, published_s = Clock(monkeypatch), [100.0]
@@ -129,7 +129,7 @@ def test_changes_rest_after_they_are_staged_and_after_they_are_applied(
     assert desk.is_due(clock.now_s, True) and desk.wait_s(clock.now_s) == 0, "there is nobody to rest for"
 
 
-def test_an_epoch_is_tidied_up_in_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, is_in_use = Clock(monkeypatch), [True]
 
     class Pool(list[int]):

@@ -64,7 +64,7 @@ def tell(
     ),
     per_s=st.sampled_from([1, 3, 1_000]),
 )
-def test_each_unmatched_event_is_told_or_counted_as_lost(
+def test_each_unmatched_event_is_sent_or_counted_as_lost(
     batches: list[tuple[list[int], bool, float, set[int]]], per_s: int
 ) -> None:
     with pytest.MonkeyPatch.context() as patched:
@@ -93,7 +93,7 @@ def test_each_unmatched_event_is_told_or_counted_as_lost(
         assert desk.sent <= per_s * (now_s + 1)
 
 
-def test_what_is_told_is_bounded_by_time_and_bytes() -> None:
+def test_unmatched_pushes_are_bounded_by_time_and_bytes() -> None:
     wire = Wire()
     desk = UnmatchedNotifier(wire.send)
     desk.listen(b"c")
@@ -107,7 +107,7 @@ def test_what_is_told_is_bounded_by_time_and_bytes() -> None:
     assert [(push["dropped"], len(push["events"])) for _, push in wire.pushes[2:]] == [(2, 1), (2, 1)]
 
 
-def test_connections_come_and_go() -> None:
+def test_listeners_are_limited_and_closed_connections_are_removed() -> None:
     wire = Wire()
     desk = UnmatchedNotifier(wire.send)
     for number in range(UNMATCHED_LISTENERS_MAX):

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.language.schema import DomainKind, Schema
 
 
-def test_the_page_is_what_the_settings_are() -> None:
+def test_configuration_page_is_current() -> None:
     assert configuration.main(["--check"]) == 0
 
 
@@ -28,7 +28,7 @@ def test_every_setting_is_explained(settings: type) -> None:
     assert all(f"| `{name}` |" in page for name in names)
 
 
-def test_the_configuration_of_the_page_is_read(tmp_path: Path) -> None:
+def test_example_configuration_parses(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(configuration.EXAMPLE_TOML)
     config = cluster_config(read_settings(path), tmp_path)
@@ -37,7 +37,7 @@ def test_the_configuration_of_the_page_is_read(tmp_path: Path) -> None:
     assert config.schema.names == ("price", "cabin")
 
 
-def test_there_is_an_example_of_each_domain_and_it_matches() -> None:
+def test_each_domain_has_an_example_that_matches() -> None:
     from pubsub_cluster import Engine
 
     schema = Schema.from_json(configuration.schema_example())

@@ -17,7 +17,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "guides" / "embedding.md"
     [PAGE, pytest.param(PAGE.with_name("shared-index.md"), marks=pytest.mark.cluster)],
     ids=lambda page: page.stem,
 )
-def test_the_examples(
+def test_guide_examples_print_the_documented_output(
     page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code = "".join(re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL))

@@ -23,7 +23,7 @@ def output_of(*command: str) -> str:
     return done.stdout
 
 
-def test_two_subscribers_and_a_publisher() -> None:
+def test_subscribers_and_publisher_example_runs() -> None:
     text = output_of(sys.executable, str(EXAMPLES / "stock.py"))
     published = [int(found) for found in re.findall(r"published, (\d+) match", text)]
     ann, bob = (re.findall(rf"^{owner} hears of (.+)$", text, re.MULTILINE) for owner in ("ann", "bob"))
@@ -45,7 +45,7 @@ def test_the_saved_search_site_sends_one_digest_per_user() -> None:
     assert bob.startswith("bob@example.com") and bob.count("(Family homes)") == 2
 
 
-def test_a_client_in_another_language() -> None:
+def test_client_example_in_another_language_runs() -> None:
     node = shutil.which("node")
     if node is None:
         pytest.skip("Node is not installed")
@@ -58,7 +58,7 @@ def test_a_client_in_another_language() -> None:
             assert [one.expression for one in client.subscriptions()] == ["name = 'ACME' AND price < 90"]
 
 
-def test_an_event_router() -> None:
+def test_event_router_example_runs() -> None:
     lines = output_of(sys.executable, str(EXAMPLES / "event_router.py")).splitlines()
     assert sorted(lines[:-3]) == [
         "billing answers order-2 with 204",

@@ -57,6 +57,6 @@ def test_the_tags_are_read_as_the_page_says() -> None:
     assert to_expression(pieces) == parse_text('a = "ababab"')
 
 
-def test_what_comes_from_sql_is_said_as_the_page_says() -> None:
+def test_sql_habits_get_the_documented_hints() -> None:
     assert parse_text(r"a = 'it\'s'") == parse_text('a = "it\'s"')
     assert parse_text("NOT EXISTS gate") == parse_text("gate NOT EXISTS")

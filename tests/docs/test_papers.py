@@ -20,7 +20,7 @@ CLAIMS = {"RR-4089": ("RR", 54), "TOPSS": ("TOPSS", 34), "RIABOV": ("RIABOV", 27
 CLAIMS |= {"LESUB": ("LESUB", 33)}
 
 
-def test_all_190_claims_are_there() -> None:
+def test_all_190_claims_are_listed() -> None:
     assert sum(count for _, count in CLAIMS.values()) == 190
     for paper, (prefix, count) in CLAIMS.items():
         assert list(PAPERS[paper]) == [f"{prefix}-{number:02d}" for number in range(1, count + 1)]
@@ -28,7 +28,7 @@ def test_all_190_claims_are_there() -> None:
             assert claim.where and claim.says and claim.holds_when.partition(":")[0][0] in "ECRSN"
 
 
-def test_what_was_kept_is_of_claims_and_experiments_that_are_there() -> None:
+def test_recorded_verdicts_refer_to_existing_claims_and_experiments() -> None:
     with (RESULTS / "claims.csv").open() as file:
         rows = list(csv.DictReader(file))
     assert len({row["claim"] for row in rows}) == len(rows)

@@ -52,7 +52,7 @@ def all_errors(kind: type[errors.PubSubError] = errors.PubSubError) -> dict[str,
     return found
 
 
-def test_ops_and_their_fields_are_those_of_the_code() -> None:
+def test_ops_and_their_fields_match_the_code() -> None:
     rows = {row[0].strip("`"): row for row in table(section("## Ops"))}
     assert list(rows) == [op.value for op in protocol.Op]
     for op in protocol.Op:
@@ -63,7 +63,7 @@ def test_ops_and_their_fields_are_those_of_the_code() -> None:
         assert names(reply) == protocol.REPLY_FIELDS[op], op
 
 
-def test_item_fields_are_those_of_the_code() -> None:
+def test_item_fields_match_the_code() -> None:
     rows = table(section("### subscribe, update, unsubscribe"))
     listed = {name for row in rows for name in names(row[0])}
     subscribe, update = protocol.SUBSCRIBE_ITEM_FIELDS, protocol.UPDATE_ITEM_FIELDS
@@ -72,22 +72,22 @@ def test_item_fields_are_those_of_the_code() -> None:
     assert allowed == update.required | update.optional
 
 
-def test_push_fields_are_those_of_the_code() -> None:
+def test_push_fields_match_the_code() -> None:
     rows = table(section("### listen, unlisten"))
     assert {name for row in rows for name in names(row[0])} == protocol.NOTIFY_FIELDS | {"op"}
 
 
-def test_bulk_push_fields_are_those_of_the_code() -> None:
+def test_bulk_push_fields_match_the_code() -> None:
     rows = table(section("### Bulk pushes"))
     assert {name for row in rows for name in names(row[0])} == protocol.BULK_FIELDS | {"op"}
 
 
-def test_fields_of_an_invitation_are_those_of_the_code() -> None:
+def test_invitation_fields_match_the_code() -> None:
     rows = table(section("### records"))
     assert {name for row in rows for name in names(row[0])} == protocol.INVITE_FIELDS | {"op"}
 
 
-def test_error_codes_are_those_of_the_code() -> None:
+def test_error_codes_match_the_code() -> None:
     rows = table((Path(__file__).parents[2] / "docs" / "reference" / "errors.md").read_text())
     listed = {row[0].strip("`"): row[1] for row in rows}
     known = all_errors()
@@ -98,7 +98,7 @@ def test_error_codes_are_those_of_the_code() -> None:
     }
 
 
-def test_formats_and_answers_are_those_of_the_code() -> None:
+def test_formats_and_answers_match_the_code() -> None:
     text = section("### publish")
     assert set(re.findall(r'"format": "([a-z]+)"', text)) == set(FORMATS)
     types_row = next(row for row in table(text.split("A column is")[1]) if row[0] == "values")
@@ -123,7 +123,7 @@ def test_formats_and_answers_are_those_of_the_code() -> None:
         (reply_cache.REPLY_KEPT_SIZE_BYTES_MAX >> 20, "## Retries"),
     ],
 )
-def test_numbers_are_those_of_the_code(number: int, where: str) -> None:
+def test_numeric_constants_match_the_code(number: int, where: str) -> None:
     assert re.search(rf"\b{number:,}\b", section(where))
 
 

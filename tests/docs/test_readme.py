@@ -34,7 +34,7 @@ def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFi
 
 
 @pytest.mark.cluster
-def test_the_tutorial(tmp_data_dir: Path) -> None:
+def test_tutorial_prints_the_documented_output(tmp_data_dir: Path) -> None:
     lines = blocks("docs/tutorial.md", "console").splitlines(keepends=True)
     commands = "".join(line[2:] for line in lines if line.startswith(("$ ", "> ")))
     expected = "".join(line for line in lines if not line.startswith(("$ ", "> ")))

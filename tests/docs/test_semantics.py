@@ -14,7 +14,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 PAGE = Path(__file__).parents[2] / "docs" / "semantics.md"
 
 
-def test_the_truth_table_is_true() -> None:
+def test_truth_table_agrees_with_the_matchers() -> None:
     lines = [line for line in PAGE.read_text().splitlines() if line.startswith("|")]
     start = next(i for i, line in enumerate(lines) if line.startswith("| expression |"))
     header = [cell.strip() for cell in lines[start].strip("|").split("|")]

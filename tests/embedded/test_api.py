@@ -79,7 +79,7 @@ def test_subscriptions_outside_their_window_do_not_count_as_matches() -> None:
         engine.publish([{"a": 1}] * 3)
 
 
-def test_validity_windows() -> None:
+def test_subscription_matches_only_within_its_window() -> None:
     engine = Engine(injected_clock=True)
     engine.subscribe("a = 1", id="s", valid_from=10, valid_until=20)
     assert "outside its validity window" in str(engine.explain("s", {"a": 1}, at=20))
@@ -131,7 +131,7 @@ def test_the_iterator_and_the_callback_may_use_the_engine() -> None:
     assert progress == [(2_000, 2_000), (2_001, 2_001)]
 
 
-def test_listing_and_metadata() -> None:
+def test_listing_returns_subscriptions_with_metadata() -> None:
     engine = Engine()
     assert engine and len(engine) == 0
     made = engine.subscribe("a  =  1", id="x", owner="ann", valid_from=5, metadata={"level": 3})
@@ -150,7 +150,7 @@ def test_listing_and_metadata() -> None:
     assert engine.describe("x")["metadata"] is None
 
 
-def test_explain_names_what_is_missed() -> None:
+def test_explain_names_the_failed_condition() -> None:
     engine = Engine()
     engine.subscribe("a = 1 AND b > 5 AND c = 2", id="s")
     why = engine.explain("s", b'{"a": 1, "b": 3}')
@@ -169,7 +169,7 @@ def test_explain_names_what_is_missed() -> None:
         np.str_("k = 1"),
     ],
 )
-def test_whatever_is_accepted_can_be_matched_and_saved(expression: Any, tmp_path: Path) -> None:
+def test_accepted_subscriptions_can_be_matched_and_saved(expression: Any, tmp_path: Path) -> None:
     engine = Engine()
     engine.subscribe(expression, id=np.str_("new"), owner=np.str_("ops"))
     engine.subscribe("k = 2", id="updated")

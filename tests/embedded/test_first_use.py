@@ -52,7 +52,7 @@ def test_a_short_script_does_not_import_the_compiler(tmp_path: Path) -> None:
 
 @needs_jit
 @pytest.mark.long
-def test_a_child_compiles_what_is_missing(tmp_path: Path) -> None:
+def test_child_process_compiles_missing_kernels(tmp_path: Path) -> None:
     run_matching_kernels()
     left_out = shutil.ignore_patterns("keep_visible-*", "*.tmp")
     for folder in _cache.STORE.folders:
@@ -69,7 +69,7 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("interpreted")
 @pytest.mark.parametrize("bound", ["SUBSCRIPTIONS_MAX", "BATCH_SIZE_BYTES_MAX", "CALL_S_MAX"])
-def test_too_much_work_goes_to_the_kernels(bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expensive_matching_switches_to_the_kernels(bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
     engine = Engine()
     engine.subscribe("a = 1", id="s")
     assert (engine.match({"a": 1}), engine.generation) == (["s"], 0)
@@ -86,7 +86,9 @@ def outcome(engine: Engine, batch: Any) -> tuple[object, ...]:
 @pytest.mark.usefixtures("interpreted")
 @settings(max_examples=60, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
 @given(case=strategies.cases(), data=st.data())
-def test_answers_and_refusals_are_those_of_the_kernels(case: strategies.Case, data: st.DataObject) -> None:
+def test_interpreter_and_kernels_give_the_same_answers_and_refusals(
+    case: strategies.Case, data: st.DataObject
+) -> None:
     engine = Engine(case.schema)
     for expression in case.expressions:
         engine.subscribe(expression)

@@ -123,7 +123,7 @@ def test_an_interrupted_save_leaves_no_other_file(tmp_path: Path) -> None:
     assert line > 50 and list(Engine.load(path)) == ["x", "y"]
 
 
-def test_wanting_names_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_name_registration_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(names, "_NODES_MIN", 4)
     for line in itertools.count():
         table = names.NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)

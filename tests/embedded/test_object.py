@@ -84,7 +84,7 @@ def test_a_fork_waits_for_the_call_of_another_thread() -> None:
     assert engine.match({"a": 1}) == ["s"]
 
 
-def test_a_child_refuses_an_engine_that_stayed_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forked_child_refuses_an_engine_that_was_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(locks, "FORK_WAIT_S_MAX", 0.01)
     busy, idle = Engine(), Engine()
     with paused_in(lambda: busy.subscribe("a = 1", id="s"), busy._table, "_record", 60):

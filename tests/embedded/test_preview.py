@@ -55,7 +55,7 @@ def test_sound_expressions_have_no_warnings(text: str) -> None:
     assert (preview.examples, preview.warnings) == ([EVENT], ())
 
 
-def test_the_report() -> None:
+def test_report_summarises_the_preview() -> None:
     engine, events = Engine(), [*({"a": n, "b": n % 2} for n in range(9)), {"a": "9"}, {"a": np.nan}]
     report = json.loads(json.dumps(engine.preview("a > 2 AND b = 1", events, examples=1).to_json()))
     assert (report["match_rate"], report["refused_count"], report["examples"]) == (0.3, 1, [events[3]])

@@ -100,7 +100,9 @@ def test_values_equal_their_constants(values: list[Any]) -> None:
         (None, None, ["2026-03-05 12:00:00+02", "2026-03-05 12:00"]),
     ],
 )
-def test_timestamp_unit_and_zone(unit: str | None, zone: str | None, values: list[Any]) -> None:
+def test_timestamps_use_the_declared_unit_and_zone(
+    unit: str | None, zone: str | None, values: list[Any]
+) -> None:
     schema = Schema((Attribute("v", "timestamp", unit=unit, zone=zone),))
     engine = Engine(Schema.from_json(schema.to_json()))
     engine.subscribe("v = '2026-03-05T10:00:00Z'")
@@ -189,7 +191,7 @@ def test_refused_events_warn_or_raise() -> None:
 @pytest.mark.parametrize(
     "end", [datetime(2100, 1, 1, tzinfo=UTC), date(2100, 1, 1), "2100-01-01T01:00+01:00"]
 )
-def test_validity_takes_times(end: Any) -> None:
+def test_validity_window_accepts_time_objects(end: Any) -> None:
     engine = Engine()
     engine.subscribe("v = 1", id="a", valid_until=end)
     engine.subscribe_many([{"id": "b", "expr": "v = 1", "valid_until": end}, {"id": "c", "expr": "v = 1"}])

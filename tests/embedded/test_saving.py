@@ -38,7 +38,7 @@ def contents(engine: Engine) -> list[object]:
     return list(engine.describe_many(engine, expressions=True))
 
 
-def test_everything_comes_back(engine: Engine, path: Path) -> None:
+def test_load_restores_everything_that_was_saved(engine: Engine, path: Path) -> None:
     loaded = Engine.load(str(path))
     assert contents(loaded) == contents(engine)
     assert loaded.match({"a": 1, "b": 1}) == ["é", "tree"]
@@ -49,7 +49,7 @@ def test_everything_comes_back(engine: Engine, path: Path) -> None:
         loaded.subscribe("a = 1", id="x" * 51)
 
 
-def test_after_compaction_and_when_empty(engine: Engine, path: Path) -> None:
+def test_compacted_and_empty_engines_can_be_saved(engine: Engine, path: Path) -> None:
     engine.subscribe_many({"id": f"r{n}", "expr": "a = 5"} for n in range(1_100))
     engine.update_many({"id": f"r{n * 7 % 1_100}", "expr": f"a = {n}"} for n in range(4_100))
     engine.save(path)

@@ -99,7 +99,7 @@ class ReaderAdapter(ClusterAdapter):
 
 
 @pytest.mark.filterwarnings("ignore::pubsub_cluster.PubSubWarning")
-def test_vectors(cluster: Cluster, client: Client) -> None:
+def test_shared_index_passes_the_vectors(cluster: Cluster, client: Client) -> None:
     for vector in load_vectors():
         with SharedIndex(cluster.data_dir) as index:  # each vector has its own clock
             adapter = ReaderAdapter(client, index)
@@ -144,7 +144,7 @@ class Order:
     x: int
 
 
-def test_input_forms_and_refusals_are_those_of_an_engine(client: Client, index: SharedIndex) -> None:
+def test_input_forms_and_refusals_equal_those_of_engine(client: Client, index: SharedIndex) -> None:
     engine = Engine()
     names = ["plain", "späť ✓", "zero\0byte", *(f"{number:0200}" for number in range(400))]
     for target in (engine, client):
@@ -269,7 +269,9 @@ def test_a_forked_reader_follows_changes_and_may_be_frozen_or_killed(
     assert index.match({"x": 2}) == pickle.loads(pickle.dumps(index)).match({"x": 2}) == ["a"]
 
 
-def test_maps_are_read_only_and_an_idle_reader_lets_go_of_old_ones(cluster: Cluster, client: Client) -> None:
+def test_mappings_are_read_only_and_an_idle_reader_releases_old_ones(
+    cluster: Cluster, client: Client
+) -> None:
     client.subscribe("x = 1", id="a")
     generation = next_generation(client)
     index = SharedIndex(cluster.data_dir)
@@ -327,7 +329,7 @@ def test_a_drift_in_a_readers_events_is_noticed(
     assert policy.drift.needs_samples
 
 
-def test_bad_arguments(cluster: Cluster, tmp_path: Path) -> None:
+def test_bad_arguments_are_refused(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="no coordinator is running"):
         SharedIndex(tmp_path)
     with pytest.raises(ClusterError, match="No such file") as raised:
@@ -352,7 +354,7 @@ def test_an_injected_clock_is_the_later_of_the_clusters_and_the_readers(
     assert client.publish([{"x": 1}], ids=True).ids == ["a"]
 
 
-def test_sampling_schema_extensions_restores_and_restarts(tmp_data_dir: Path) -> None:
+def test_reader_follows_sampling_schema_extensions_restores_and_restarts(tmp_data_dir: Path) -> None:
     """One test, because each start of a cluster takes seconds."""
     schema = Schema.from_json(
         {

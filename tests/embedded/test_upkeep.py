@@ -56,7 +56,7 @@ def test_churn_gives_the_answers_of_the_naive_matcher(
     assert engine.generation >= 8 if kernels else engine.generation == 0
 
 
-def test_a_full_engine_takes_endless_changes() -> None:
+def test_full_engine_accepts_unlimited_replacements() -> None:
     engine = Engine(rows_max=500)
     engine.subscribe_many({"id": f"r{n}", "expr": "a = -1", "metadata": {"n": n}} for n in range(500))
     made = engine.update_many({"id": f"r{n % 500}", "expr": f"a = {n}"} for n in range(12_000))
@@ -172,7 +172,9 @@ def calls_until_build(rule: policy.RebuildPolicy, version: int, total_s: float, 
         pytest.param(25_001, 0.01, 0, 0, id="many changes"),
     ],
 )
-def test_a_build_has_to_pay(version: int, total_s: float, delta_s: float, calls: int | None) -> None:
+def test_index_is_rebuilt_only_when_it_pays_off(
+    version: int, total_s: float, delta_s: float, calls: int | None
+) -> None:
     assert calls_until_build(policy.RebuildPolicy(), version, total_s, delta_s) == pytest.approx(
         calls, abs=10
     )

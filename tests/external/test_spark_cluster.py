@@ -131,7 +131,7 @@ def test_kafka_to_kafka_resumes_from_a_checkpoint_on_s3(driver, kafka):
     assert not (driver.folder / "s3a:").exists()
 
 
-def test_the_examples_of_the_guide(driver, s3, kafka, tmp_path):
+def test_guide_examples_run(driver, s3, kafka, tmp_path):
     """Runs every Python block and pipeline command in order, on every 400th flight."""
     extract = write_extract(tmp_path / "flights")
     driver.python(

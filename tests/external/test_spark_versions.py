@@ -27,7 +27,7 @@ def matched(folder):
     return sorted(pq.read_table(folder)["event_id"].to_pylist())
 
 
-def test_spark_3_5(tmp_path):
+def test_pipeline_runs_on_spark_3_5(tmp_path):
     write_inputs(tmp_path)
     mount, at = (
         {"spark.hadoop.fs.viewfs.mounttable.store.link./mount": tmp_path.as_uri()},
@@ -51,7 +51,7 @@ def test_spark_3_5(tmp_path):
             driver.python("from pubsub_cluster.pipeline.source import register; register(spark)")
 
 
-def test_spark_4_0_with_delta(tmp_path):
+def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):
     write_inputs(tmp_path)
     lib = jars("io.delta:delta-spark_4.0_2.13:4.4.1")
     with spark_driver(tmp_path, DELTA, [*lib.glob("delta*"), *lib.glob("unity*")], "4.0.5") as driver:

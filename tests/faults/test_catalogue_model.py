@@ -46,14 +46,14 @@ def model() -> CatalogueModel:
         (3, {"b": "01"}, False),
     ],
 )
-def test_what_is_certain_is_judged(
+def test_answer_at_a_known_version_is_checked_exactly(
     model: CatalogueModel, version: int, rows: dict[str, str], right: bool
 ) -> None:
     model.judge(answer(version, rows))
     assert (not model.breaches) is right
 
 
-def test_doubt_is_excused_once_and_then_narrowed(model: CatalogueModel) -> None:
+def test_pending_change_allows_either_state_until_one_is_observed(model: CatalogueModel) -> None:
     model.saw(10)
     model.begin("c", 2)
     model.judge(answer(15, {}))
@@ -80,7 +80,7 @@ def test_an_acknowledgement_comes_with_a_new_version(model: CatalogueModel) -> N
     assert len(model.breaches) == 1
 
 
-def test_handles_name_one_subscription(model: CatalogueModel) -> None:
+def test_reused_handle_is_a_violation(model: CatalogueModel) -> None:
     model.handle_given("a", 1)
     model.handle_given("c", 1)
     assert len(model.breaches) == 1
@@ -90,7 +90,7 @@ def test_handles_name_one_subscription(model: CatalogueModel) -> None:
     assert len(model.breaches) == 3, "told for each event"
 
 
-def test_answers_wait_while_a_change_is_under_way(model: CatalogueModel) -> None:
+def test_answers_are_not_checked_while_a_change_is_pending(model: CatalogueModel) -> None:
     assert model.settled_version() > 1_000
     change = model.begin("c", 2)
     assert model.settled_version() == 3

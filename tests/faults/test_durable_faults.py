@@ -9,7 +9,7 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest.mark.timeout(120)
-def test_kills_lose_nothing_that_was_answered() -> None:
+def test_kills_lose_no_acknowledged_notification() -> None:
     outcome = run(
         seed=1,
         coordinators=1,

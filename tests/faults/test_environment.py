@@ -72,7 +72,7 @@ def matched(client: Client, count: int) -> set[int]:
 
 @pytest.mark.cluster
 @pytest.mark.timeout(500)
-def test_a_full_disk_refuses_changes_and_nothing_else(small_disk: Path) -> None:
+def test_full_disk_refuses_only_changes(small_disk: Path) -> None:
     with Cluster(small_disk / "data") as cluster, cluster.client(timeout_s=200.0) as client:
         assert not any(isinstance(r, PubSubError) for r in client.subscribe_many(items(0, 100)))
         filler = fill(small_disk)
@@ -132,7 +132,7 @@ def test_a_volume_that_the_outbox_filled_can_be_freed(small_disk: Path, way: str
 
 @pytest.mark.cluster
 @pytest.mark.timeout(300)
-def test_a_full_disk_refuses_batches_for_durable_receivers_and_no_others(small_disk: Path) -> None:
+def test_full_disk_refuses_only_batches_for_durable_receivers(small_disk: Path) -> None:
     event = {"x": 1, "text": "y" * 60_000}
     with Cluster(small_disk / "data") as cluster, cluster.client() as client:
         client.subscribe("x = 1", owner="ann")
@@ -215,7 +215,7 @@ def test_full_shared_memory_refuses_what_does_not_fit(tmp_data_dir: Path) -> Non
     assert done.stdout.split() == ["started", "refused", "matched", "unbuilt", "recovered", "restarted"]
 
 
-def test_a_truncated_store_is_said_or_complete(tmp_path: Path) -> None:
+def test_truncated_store_is_reported_or_complete(tmp_path: Path) -> None:
     """Wherever the file ends, either every change is read or the error reports the loss."""
     store = ChangeLog(tmp_path, "full")
     store.start()
@@ -242,7 +242,7 @@ def test_a_truncated_store_is_said_or_complete(tmp_path: Path) -> None:
         assert found == list(range(1, 301)), f"{keep} of {len(whole)} bytes: {len(found)} changes"
 
 
-def test_a_clock_that_steps_back_is_not_followed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_clock_ignores_a_backward_step(monkeypatch: pytest.MonkeyPatch) -> None:
     now_us = 1_000_000
     monkeypatch.setattr(time, "time_ns", lambda: now_us * 1_000)
     clock = Clock(injected=False)
@@ -253,7 +253,7 @@ def test_a_clock_that_steps_back_is_not_followed(monkeypatch: pytest.MonkeyPatch
     assert clock.at(None) == 2_500_000
 
 
-def test_a_restart_goes_on_from_the_clock_that_was_told(
+def test_restart_continues_from_the_last_reported_time(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     now_us = 5_000_000
@@ -268,7 +268,7 @@ def test_a_restart_goes_on_from_the_clock_that_was_told(
     assert Clock(injected=False, marks=Watermarks(tmp_path)).at(None) == 1_000_000
 
 
-def test_nothing_but_validity_looks_at_the_wall_clock() -> None:
+def test_only_listed_modules_read_the_wall_clock() -> None:
     """All waits and timeouts use the monotonic clock, so a step of the wall clock does not affect them."""
     users = []
     for folder in ("coordinator", "client", "workers", "tuner", "shm", "system", "registry", "api"):

@@ -39,7 +39,7 @@ def run(points_dir: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_without_the_variable_the_mark_adds_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fault_point_is_inert_without_the_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fault_points, "_directory", None)
 
     def step() -> None:
@@ -49,7 +49,7 @@ def test_without_the_variable_the_mark_adds_nothing(monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.parametrize(("point", "said"), [("before.test.step", ""), ("after.test.step", "1\n")])
-def test_who_comes_by_dies_once(tmp_path: Path, point: str, said: str) -> None:
+def test_armed_fault_point_kills_once(tmp_path: Path, point: str, said: str) -> None:
     (tmp_path / point).touch()
     first = run(tmp_path)
     assert first.returncode == -signal.SIGKILL
@@ -58,7 +58,7 @@ def test_who_comes_by_dies_once(tmp_path: Path, point: str, said: str) -> None:
     assert (second.returncode, second.stdout) == (0, "1\n2\n")
 
 
-def test_the_runner_names_points_that_exist_and_all_of_them() -> None:
+def test_runner_lists_exactly_the_existing_fault_points() -> None:
     lists = [names for kinds in POINTS.values() for names in kinds] + list(RESTORE_POINTS.values())
     named = {name for names in lists for name in names.split()}
     folders = ("coordinator", "registry", "shm", "system", "tuner", "workers")

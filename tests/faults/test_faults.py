@@ -14,7 +14,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.mark.timeout(400)
 @pytest.mark.slow
-def test_a_few_kills_break_no_promise() -> None:
+def test_few_kills_violate_no_guarantee() -> None:
     outcome = run(
         seed=1,
         kills={WORKER: 2, TUNER: 1, COORDINATOR: 1},
@@ -44,7 +44,7 @@ def test_mixed_faults_lose_nothing_silently() -> None:
 @pytest.mark.skipif("FAULT_MINUTES" not in os.environ, reason="takes as many minutes as FAULT_MINUTES says")
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize(("shards", "replicas"), [(2, 1), (1, 2)])
-def test_kills_for_minutes(shards: int, replicas: int) -> None:
+def test_minutes_of_kills_violate_no_guarantee(shards: int, replicas: int) -> None:
     minutes = float(os.environ["FAULT_MINUTES"])
     outcome = run(seed=shards, seconds=60.0 * minutes, shards=shards, replicas=replicas)
     assert not outcome.breaches, outcome.line()

@@ -50,7 +50,7 @@ def retainer(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.mark.parametrize("how", ["at once", "at an instant"])
-def test_a_retainers_death_counts_when_its_coordinator_knows_of_it(
+def test_retainer_death_counts_once_the_coordinator_has_reaped_it(
     retainer: subprocess.Popen[bytes], tmp_path: Path, how: str
 ) -> None:
     cluster: Any = SimpleNamespace(_process=SimpleNamespace(pid=os.getpid()))
@@ -74,7 +74,7 @@ def test_a_retainers_death_counts_when_its_coordinator_knows_of_it(
 
 
 @pytest.mark.parametrize("share", [0.0, 1.0])
-def test_a_coordinator_that_dies_in_the_moment_that_it_is_ready_is_counted(
+def test_coordinator_death_at_readiness_is_counted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, share: float
 ) -> None:
     def start() -> None:

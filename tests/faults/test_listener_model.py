@@ -25,7 +25,7 @@ def note(sequence, dropped=0):
         ([], [note(0), note(1, 1)], 0, 0, False, "lost something"),
     ],
 )
-def test_only_unreported_or_avoidable_losses_are_breaches(
+def test_only_unreported_or_avoidable_losses_are_violations(
     live, durable, interruptions, restarts, is_remote, expected
 ):
     breaches = []

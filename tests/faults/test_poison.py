@@ -24,7 +24,7 @@ def points(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_only_deaths_at_a_batch_make_it_poison(tmp_data_dir: Path, points: Path) -> None:
+def test_only_deaths_while_matching_poison_a_batch(tmp_data_dir: Path, points: Path) -> None:
     at_a_task = points / AT_A_TASK
     with Cluster(tmp_data_dir) as cluster, cluster.client(timeout_s=60.0) as client:
         client.subscribe("x = 1", id="one")

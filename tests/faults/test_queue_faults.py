@@ -18,7 +18,7 @@ def test_queues_survive_a_killed_consumer_and_coordinator():
     ("batches", "said"),
     [([1, 1, 2, 1], []), ([2, 1], ["before"]), ([1], ["never got"]), ([1, 2, 3], ["got 0 as"])],
 )
-def test_the_judge_allows_only_repeats(batches, said):
+def test_journal_check_allows_only_duplicates(batches, said):
     sent = {("p", "b1", 0): 0, ("p", "b2", 0): 0}
     *_, breaches = judge([["u0", "p", f"b{number}", 0, 0] for number in batches], sent, set(sent))
     assert len(breaches) == len(said) and all(map(str.__contains__, breaches, said))

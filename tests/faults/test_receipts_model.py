@@ -10,7 +10,7 @@ FIRST, SECOND, THIRD = SENT
 GOOD = [Line("one", 1, FIRST, 10, 0), Line("one", 2, SECOND, 12, 0), Line("two", 2, SECOND, 12, 0)]
 
 
-def test_repeats_after_a_death_are_no_breach() -> None:
+def test_duplicates_after_a_death_are_no_violation() -> None:
     counts, breaches = judge(SENT, {FIRST, SECOND}, GOOD, deaths=1)
     assert not breaches
     assert counts == {"notifications": 3, "repeated": 1, "lost": 0}
@@ -27,6 +27,6 @@ def test_repeats_after_a_death_are_no_breach() -> None:
         ([*GOOD, Line("two", 4, THIRD, 20, 1)], 1, "are said to be lost"),
     ],
 )
-def test_what_must_not_be_is_seen(heard: list[Line], deaths: int, said: str) -> None:
+def test_invalid_deliveries_are_violations(heard: list[Line], deaths: int, said: str) -> None:
     _, breaches = judge(SENT, {FIRST, SECOND}, heard, deaths)
     assert len(breaches) == 1 and said in breaches[0]

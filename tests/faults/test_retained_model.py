@@ -31,25 +31,25 @@ def told(*event_idxs: int) -> dict[str, Any]:
     return {"count": len(events), "events": events}
 
 
-def test_what_is_right_is_no_breach() -> None:
+def test_correct_result_is_no_violation() -> None:
     assert not judged(told(0))
     assert not judged(told(0, 1), expression=1)
 
 
-def test_a_wrong_event_a_missing_one_and_a_needless_loss_are_breaches() -> None:
+def test_wrong_missing_and_needlessly_lost_events_are_violations() -> None:
     assert judged(told(0, 1))
     assert judged(None)
     assert judged(told(0), expression=1)
     assert judged({"error": {"condition": "lost"}})
 
 
-def test_a_death_explains_what_is_missing_and_nothing_else() -> None:
+def test_death_excuses_only_missing_events() -> None:
     assert not judged(None, lives_after=1)
     assert not judged({"error": {"condition": "lost"}}, lives_after=1)
     assert judged(told(1), lives_after=1)
 
 
-def test_a_batch_whose_answer_was_read_after_a_death_need_not_be_told_of() -> None:
+def test_batch_answered_after_a_death_may_be_missing() -> None:
     lives = [0]
     model = RetainedModel(CatalogueModel(TRUTH), lambda *_: None, lambda: lives[0])
     valid_until = int((time.time() + 60.0) * 1e6)

@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.supervisor import PAUSE_S_MAX, PAUSE_S_MIN, Supe
 from tests.support.clusters import wait_until
 
 
-def test_the_pause_grows_and_is_bounded() -> None:
+def test_restart_delay_grows_up_to_a_limit() -> None:
     pauses = [pause_s(count) for count in (*range(1, 20), 5_000)]
     assert pauses[0] == PAUSE_S_MIN and pauses[-1] == PAUSE_S_MAX
     assert pauses == sorted(pauses)

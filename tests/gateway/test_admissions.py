@@ -58,7 +58,9 @@ async def test_a_repeated_post_skips_the_framework(wire: Wire, peer: Peer, token
 
 
 @on_wire
-async def test_admission_lifts_no_check(wire: Wire, peer: Peer, token: str, served: Cluster) -> None:
+async def test_admitted_post_is_still_fully_checked(
+    wire: Wire, peer: Peer, token: str, served: Cluster
+) -> None:
     await peer.ask(post(EVENT, token))
     with tenant_client(served, roles=["subscriber"]) as subscriber, tenant_client(served) as outsider:
         assert (await peer.ask(post(EVENT, header_of(outsider)))).json()["matches"] == [[]]
@@ -127,7 +129,7 @@ async def test_revocation_refuses_every_combined_post(
 
 
 @on_wire
-async def test_pipelined_and_divided_posts(wire: Wire, peer: Peer, token: str) -> None:
+async def test_pipelined_and_split_posts_are_answered(wire: Wire, peer: Peer, token: str) -> None:
     await peer.ask(post(EVENT, token))
     sent = b"".join(post(body, token) for body in (b'{"n": 0}', b"x", b'{"n": 2}', b'{"n": 3}'))
     peer.deliver(sent[:-1])

@@ -47,7 +47,7 @@ def problem(response: httpx.Response) -> tuple[int, str]:
     return response.status_code, response.json()["code"]
 
 
-def test_curl_commands_of_the_guide(served: Cluster, http: httpx.Client) -> None:
+def test_curl_commands_of_the_guide_work(served: Cluster, http: httpx.Client) -> None:
     blocks = re.findall(r"```\w+\n(.*?)```", GUIDE.read_text(), re.DOTALL)
     commands = blocks[1].replace("http://127.0.0.1:8080", served.started["http"]["url"])
     subscribe, listen, send = commands.split("\n\n")
@@ -67,7 +67,7 @@ def test_curl_commands_of_the_guide(served: Cluster, http: httpx.Client) -> None
 
 
 @pytest.mark.parametrize("id", ["plain", "a/b c?#%2F", "thé\n"])
-def test_create_replace_and_delete(http: httpx.Client, id: str) -> None:
+def test_subscription_can_be_created_replaced_and_deleted(http: httpx.Client, id: str) -> None:
     path = f"/v1/subscriptions/{quote(id, safe='')}"
     assert put(http, id, owner="ann", metadata={"a": 1}, valid_until="2999-01-01").status_code == 201
     first = http.get(path).json()
@@ -82,7 +82,7 @@ def test_create_replace_and_delete(http: httpx.Client, id: str) -> None:
     assert problem(http.get(path)) == problem(http.delete(path)) == (404, "unknown_id")
 
 
-def test_urls_that_are_not_utf8(http: httpx.Client) -> None:
+def test_urls_that_are_not_utf8_are_refused(http: httpx.Client) -> None:
     assert problem(http.put("/v1/subscriptions/caf%E9", json={"expr": "n = 1"}))[0] == 400
     assert problem(http.post("/v1/subscriptions?owner=jos%E9", content="n = 1"))[0] == 400
 
@@ -103,13 +103,13 @@ def test_a_form_upload_is_not_read_as_lines(http: httpx.Client) -> None:
     assert problem(http.post("/v1/events", files={"file": b'{"n": 1}'}))[0] == 415
 
 
-def test_a_compressed_body_is_told_the_accepted_encoding(http: httpx.Client) -> None:
+def test_compressed_body_is_refused_with_the_accepted_encoding(http: httpx.Client) -> None:
     refused = http.post("/v1/events", content=b"x", headers={"Content-Encoding": "gzip"})
     assert (refused.status_code, refused.headers["accept-encoding"]) == (415, "identity")
     assert "accept-encoding" not in http.post("/v1/events", files={"file": b"{}"}).headers
 
 
-def test_a_target_in_absolute_form(http: httpx.Client) -> None:
+def test_absolute_form_target_is_accepted(http: httpx.Client) -> None:
     put(http, "a/b")
     for target, start in (
         ("http://gateway/v1/subscriptions/a%2Fb", b'{"id":"a/b"'),
@@ -138,7 +138,7 @@ def test_a_load_reports_the_ids_it_assigns(http: httpx.Client, headers: dict[str
     assert report["assigned"] == [{"index": 2, "id": publish(http, 2).json()["matches"][0][0]}]
 
 
-def test_load_and_list_in_pages(http: httpx.Client) -> None:
+def test_bulk_load_is_listed_in_pages(http: httpx.Client) -> None:
     items = [{"id": f"s{n}", "expr": f"n = {n}"} for n in range(2_100)]
     lines = "\n".join(["# a comment", "n >", *map(json.dumps, items)])
     report = http.post("/v1/subscriptions?owner=ann", content=lines).json()
@@ -154,7 +154,7 @@ def test_load_and_list_in_pages(http: httpx.Client) -> None:
     assert {one["owner"] for one in listed} == {"ann"}
 
 
-def test_dialects(http: httpx.Client) -> None:
+def test_filter_dialects_are_accepted(http: httpx.Client) -> None:
     pattern = {"expr": {"n": [{"numeric": [">", 1]}]}, "dialect": "eventbridge"}
     assert put(http, "a", **pattern).status_code == 201
     assert http.put("/v1/subscriptions/a", json=http.get("/v1/subscriptions/a").json()).status_code == 200
@@ -166,7 +166,7 @@ def test_dialects(http: httpx.Client) -> None:
     assert put(http, "b", dialect="cobol").status_code == 422
 
 
-def test_forms_of_a_batch(http: httpx.Client) -> None:
+def test_all_batch_formats_are_accepted(http: httpx.Client) -> None:
     put(http, "s")
     for body in (
         b'{\n "n": 1\n}',
@@ -184,7 +184,7 @@ def test_forms_of_a_batch(http: httpx.Client) -> None:
     assert put(http, "late", "kept = 1").json()["retained"]["count"] == 1
 
 
-def test_bad_requests(http: httpx.Client) -> None:
+def test_bad_requests_are_refused(http: httpx.Client) -> None:
     for request, body, status in [
         ("POST /v1/events", b"", 422),
         ("POST /v1/events", b"[{}", 422),
@@ -213,7 +213,7 @@ def test_bad_requests(http: httpx.Client) -> None:
     assert http.patch("/v1/subscriptions/a").headers["allow"] == "DELETE, GET, HEAD, PUT"
 
 
-def test_preview_and_explain(http: httpx.Client) -> None:
+def test_preview_and_explain_routes_answer(http: httpx.Client) -> None:
     publish(http, 1, 2, 3)
     assert http.post("/v1/preview", json={"expr": "n > 1"}).json()["match_count"] == 2
     put(http, "s", "n > 1 AND m = 2", valid_from="2999-01-01")
@@ -239,7 +239,7 @@ def test_only_probes_and_static_files_are_open(
             assert "default-src 'none'" in policy and "unsafe" not in policy
 
 
-def test_roles_owners_and_tenants(served: Cluster, http: httpx.Client) -> None:
+def test_roles_owners_and_tenants_limit_access(served: Cluster, http: httpx.Client) -> None:
     tenant = http.get("/v1/whoami").json()["tenant"]
     put(http, "s", owner="ann")
     assert publish(http, 1, key="k").json()["matches"] == [["s"]]
@@ -274,7 +274,7 @@ def test_revocation_ends_requests_replays_and_streams(served: Cluster, http: htt
         assert list(events)[-1].data["code"] == "unauthenticated"
 
 
-def test_quotas(served: Cluster, http: httpx.Client) -> None:
+def test_quotas_are_enforced(served: Cluster, http: httpx.Client) -> None:
     with served.client() as client:
         client.quota(http.get("/v1/whoami").json()["tenant"], event_rate=1, subscriptions=1)
     assert [put(http, id).status_code for id in "aab"] == [201, 200, 403]
@@ -284,7 +284,7 @@ def test_quotas(served: Cluster, http: httpx.Client) -> None:
     assert int(refused.headers["retry-after"]) > 1
 
 
-def test_idempotency_key(http: httpx.Client) -> None:
+def test_idempotency_key_prevents_duplicates(http: httpx.Client) -> None:
     put(http, "s")
     assert publish(http, 1, key="k").json() == publish(http, 1, key="k").json()
     assert publish(http, 2, key="k").status_code == 422
@@ -339,13 +339,13 @@ def test_durable_streams_acknowledge_only_returned_ids(http: httpx.Client) -> No
     assert [http.delete("/v1/notifications", params=receiver).status_code for _ in range(2)] == [204, 404]
 
 
-def test_a_displaced_reader_is_told_not_to_reconnect_soon(http: httpx.Client) -> None:
+def test_displaced_reader_gets_a_long_reconnect_delay(http: httpx.Client) -> None:
     receiver = {"owner": "ann", "durable": "mailer"}
     with http.stream("GET", "/v1/notifications", params=receiver) as displaced, listening(http, **receiver):
         assert b"\n\nretry: 86400000\n\nevent: problem\n" in displaced.read()
 
 
-def test_operator_routes_and_metrics(served: Cluster) -> None:
+def test_operator_routes_and_metrics_are_served(served: Cluster) -> None:
     def scrape() -> dict[tuple[str, ...], float]:
         return {
             (sample.name.removeprefix("pubsub_cluster_"), *sorted(sample.labels.values())): sample.value
@@ -374,7 +374,7 @@ def test_operator_routes_and_metrics(served: Cluster) -> None:
         assert len(operator.post("/v1/resize", json={"replicas": 2}).json()["workers"]) == 2
 
 
-def test_retries_and_streams_after_a_gateway_restart(served: Cluster, http: httpx.Client) -> None:
+def test_retries_and_streams_work_after_a_gateway_restart(served: Cluster, http: httpx.Client) -> None:
     def load_and_publish() -> None:
         loaded = http.post("/v1/subscriptions", content="n = 1", headers={"Idempotency-Key": "load"})
         assert loaded.json()["loaded"] == publish(http, 1, key="k").json()["match_count"] == 1

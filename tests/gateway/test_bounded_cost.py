@@ -52,7 +52,7 @@ def test_every_route_checks_the_role_before_it_reads_a_body(served: Cluster) -> 
         assert client.status()["access"]["denied"] == denied_count + len(routes)
 
 
-def test_a_body_that_no_route_takes_is_not_read(http: httpx.Client) -> None:
+def test_body_of_an_unknown_route_is_not_read(http: httpx.Client) -> None:
     for method, path, status in (("GET", "/v1/whoami", 200), ("POST", "/v1/none", 404)):
         with raw_request(http, method, path, length=1_000) as connection:
             assert raw_response(connection).status == status
@@ -121,7 +121,7 @@ def test_an_array_is_split_lazily() -> None:
         tracemalloc.stop()
 
 
-def test_array_elements_are_those_of_a_json_parser(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_array_splitting_agrees_with_a_json_parser(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(documents, "BLOCK_BYTES", 7)
     rng = random.Random(44)
 

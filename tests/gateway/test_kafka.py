@@ -98,7 +98,7 @@ def test_a_record_is_one_event_whatever_it_holds(topics, cluster):
     assert json.loads(headers["pubsub.error"])["code"] == "bad_event"
 
 
-def test_oversized_records_batches_and_results(topics, cluster):
+def test_oversized_records_batches_and_results_are_handled(topics, cluster):
     large, huge = (json.dumps({"n": 1, "s": "x" * size}).encode() for size in (3_000, 70_000))
     topics.send([b'{"many": 1}', b'{"many": 1}', huge, large], key=b"k")
     topics.send([b'{"n": 1}'], key=b"k" * 3_000, headers=[("h", b"v" * 3_000)])
@@ -224,7 +224,7 @@ def test_only_failures_in_a_row_count_against_commits(monkeypatch):
         monitor.check()
 
 
-def test_retriable_errors_are_logged_and_outlasted(broker, topics, cluster, caplog):
+def test_retriable_errors_are_logged_and_survived(broker, topics, cluster, caplog):
     properties = {
         "consumer.fetch.error.backoff.ms": "10",
         "consumer.topic.metadata.refresh.interval.ms": "200",
@@ -258,7 +258,7 @@ def test_an_error_that_is_not_retriable_ends_the_bridge(broker, topics, cluster)
         until(lambda: False)
 
 
-def test_the_command_with_an_account_over_tcp_until_sigterm(topics, cluster, endpoint, tmp_path):
+def test_command_bridges_over_tcp_with_an_account_until_sigterm(topics, cluster, endpoint, tmp_path):
     account, config, log = tmp_path / "account.json", tmp_path / "kafka.properties", tmp_path / "log"
     with cluster.client() as owner, cluster.client(tenant="acme") as tenant:
         account.write_text(json.dumps(owner.account_add("bridge", roles=["publisher"], tenant="acme")))

@@ -22,7 +22,7 @@ STATUS = {
 SAMPLE = re.compile(r'(pubsub_cluster_[a-z_]+)(\{[a-z]+="[\w ]+"(,[a-z]+="\d+")*\})? \d+(\.\d+)?')
 
 
-def test_what_a_status_has_is_told_with_its_kind() -> None:
+def test_status_fields_become_typed_metrics() -> None:
     lines = exposition(STATUS).splitlines()
     assert "pubsub_cluster_uptime_seconds 1.5" in lines
     assert "pubsub_cluster_subscriptions 3.0" in lines
@@ -38,7 +38,7 @@ def test_what_a_status_has_is_told_with_its_kind() -> None:
     assert len(samples) == 11  # fields that an older cluster lacks are omitted
 
 
-def test_names_are_given_once_and_every_family_is_explained() -> None:
+def test_metric_names_are_unique_and_have_help_text() -> None:
     names = [metric.name for metric in (*METRICS, *WORKER_METRICS)]
     assert len(set(names)) == len(names)
     lines = exposition(STATUS).splitlines()

@@ -110,7 +110,7 @@ def test_a_wait_ends_with_a_notification(http: httpx.Client) -> None:
         assert [item["event"] for item in json.load(raw_response(connection))["items"]] == [{"n": 1}]
 
 
-def test_what_arrives_for_a_disconnected_client_is_handed_back(http: httpx.Client) -> None:
+def test_lease_for_a_disconnected_client_is_released(http: httpx.Client) -> None:
     prepare(http, "ann")
     waiting_receive(http, "q").close()
     publish(http, 1)
@@ -195,7 +195,7 @@ def test_invalid_requests_name_the_mistake(http: httpx.Client) -> None:
         assert response.status_code == status and text in response.json()["detail"], (path, body)
 
 
-def test_roles_owners_and_tenants(served: Cluster, http: httpx.Client) -> None:
+def test_roles_owners_and_tenants_limit_access(served: Cluster, http: httpx.Client) -> None:
     prepare(http, "ann", "bob")
     tenant = http.get("/v1/whoami").json()["tenant"]
     with (

@@ -36,7 +36,7 @@ def test_a_stalled_reader_never_skips_silently(monkeypatch: pytest.MonkeyPatch, 
 
 
 @pytest.mark.parametrize(("slow_s", "statuses"), [(0, [408, 200, 200]), (1e9, [200, 200, 429])])
-def test_only_slow_uploads_make_way(
+def test_only_slow_uploads_are_evicted(
     monkeypatch: pytest.MonkeyPatch, slow_s: float, statuses: list[int]
 ) -> None:
     monkeypatch.setattr(bodies, "BUDGET_BYTES", 250_000)

@@ -23,7 +23,7 @@ from tests.support.gateways import listening
 
 
 @pytest.mark.cluster
-def test_first_use_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None:
+def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None:
     def command(*arguments: str) -> Any:
         result = CliRunner().invoke(cli, [*arguments, "--data", str(tmp_data_dir), "--json"])
         assert result.exit_code == 0, result.output
@@ -65,7 +65,7 @@ def test_login_links_expire(tmp_path: Path) -> None:
         redeem(tmp_path, code)
 
 
-def test_addresses() -> None:
+def test_http_addresses_are_parsed_and_validated() -> None:
     for address in ("8080", ":8080", "127.0.0.1:8080", "http://127.0.0.1:8080/"):
         assert http_address(address) == ("127.0.0.1", 8080)
     assert http_address("[::1]:80") == ("::1", 80)

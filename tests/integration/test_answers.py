@@ -46,7 +46,7 @@ def declared_client() -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
-def test_vector(client: Client, vector: dict[str, Any]) -> None:
+def test_cluster_passes_the_vectors(client: Client, vector: dict[str, Any]) -> None:
     adapter = ClusterAdapter(client, f"{next(SERIAL)}:", swap_every=3)
     try:
         run_vector(vector, adapter)
@@ -89,7 +89,7 @@ SETTINGS = settings(
 
 @SETTINGS
 @given(data=st.data())
-def test_like_the_naive_matcher(client: Client, data: st.DataObject) -> None:
+def test_cluster_agrees_with_the_naive_matcher(client: Client, data: st.DataObject) -> None:
     expressions = data.draw(st.lists(strategies.expressions(), min_size=1, max_size=6))
     events = data.draw(st.lists(strategies.events(refusable=True), min_size=1, max_size=5))
     check_against_naive(
@@ -105,7 +105,9 @@ def test_like_the_naive_matcher(client: Client, data: st.DataObject) -> None:
 @SETTINGS
 @given(data=st.data())
 @pytest.mark.long
-def test_like_the_naive_matcher_with_declared_domains(declared_client: Client, data: st.DataObject) -> None:
+def test_cluster_agrees_with_the_naive_matcher_with_declared_domains(
+    declared_client: Client, data: st.DataObject
+) -> None:
     expressions = data.draw(st.lists(strategies.expressions(DECLARED), min_size=1, max_size=6))
     events = data.draw(st.lists(strategies.events(DECLARED, refusable=True), min_size=1, max_size=5))
     check_against_naive(

@@ -53,20 +53,20 @@ DEEP = b"[" * 300 + b"]" * 300
         [MAGIC, b'{"op":"ping","request":"' + b"r" * 10_000 + b'"}'],
     ],
 )
-def test_a_small_frame_that_killed_the_coordinator(cluster: Cluster, frames: list[bytes]) -> None:
+def test_malformed_small_frame_does_not_kill_the_coordinator(cluster: Cluster, frames: list[bytes]) -> None:
     assert raw_request(cluster, frames)["op"] == "error"
     with cluster.client() as client:
         client.ping()
 
 
-def test_a_deep_constant_is_one_items_error(cluster: Cluster) -> None:
+def test_deeply_nested_constant_fails_only_its_item(cluster: Cluster) -> None:
     item = b'{"id":"deep","expr":{"attr":"x","op":"=","value":' + DEEP + b"}}"
     body = raw_request(cluster, [MAGIC, b'{"op":"subscribe","request":"deep","items":[' + item + b"]}"])
     assert body["op"] == "error" or not body["results"][0]["ok"]
 
 
 @pytest.mark.parametrize("value", [b"100000000000000000000", b"[" * 260 + b"]" * 260])
-def test_metadata_that_no_answer_can_carry_are_one_items_error(cluster: Cluster, value: bytes) -> None:
+def test_unencodable_metadata_fails_only_its_item(cluster: Cluster, value: bytes) -> None:
     item = b'{"id":"rich","expr":"x = 1","metadata":{"n":' + value + b"}}"
     body = raw_request(cluster, [MAGIC, b'{"op":"subscribe","request":"rich","items":[' + item + b"]}"])
     assert body["results"][0]["error"]["condition"] == "metadata cannot be encoded as JSON"
@@ -77,12 +77,12 @@ def test_metadata_that_no_answer_can_carry_are_one_items_error(cluster: Cluster,
 @pytest.mark.parametrize(
     "asked", [b'"owner","names":[18446744073709551616]', b'"owner","names":[["x"]]', b'"group","names":["1"]']
 )
-def test_counters_of_what_has_no_name_are_refused(cluster: Cluster, asked: bytes) -> None:
+def test_counters_request_with_an_invalid_name_is_refused(cluster: Cluster, asked: bytes) -> None:
     body = raw_request(cluster, [MAGIC, b'{"op":"stats","request":"odd","kind":' + asked + b"}"])
     assert body["error"]["code"] == "bad_message"
 
 
-def test_the_deepest_allowed_expression_is_taken(cluster: Cluster) -> None:
+def test_deepest_allowed_expression_is_accepted(cluster: Cluster) -> None:
     expression: Any = {"attr": "x", "op": "=", "value": "deepest"}
     for _ in range(128):
         expression = {"and": [expression]}
@@ -114,7 +114,7 @@ def test_one_request_id_with_two_ops_is_two_requests(cluster: Cluster) -> None:
     assert two["results"][0] == {"ok": True, "id": "twice-1", "handle": one["results"][0]["handle"]}
 
 
-def test_rows_that_are_dead_do_not_count_as_matches(cluster: Cluster) -> None:
+def test_removed_subscriptions_do_not_count_as_matches(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.subscribe("dead = 1", id="dead")
         for _ in range(60):
@@ -123,7 +123,7 @@ def test_rows_that_are_dead_do_not_count_as_matches(cluster: Cluster) -> None:
         client.unsubscribe("dead")
 
 
-def test_a_worker_does_not_keep_answers_that_nobody_reads(cluster: Cluster) -> None:
+def test_worker_does_not_keep_unread_answers(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.subscribe_many([{"id": f"leak{i}", "expr": "leak = 1"} for i in range(100)])
         sizes = []
@@ -150,7 +150,7 @@ def _resident_bytes(pid: int) -> int:
 
 
 @pytest.mark.slow
-def test_what_the_catalogue_cannot_hold_is_refused_before_it_is_durable(tmp_data_dir: Path) -> None:
+def test_change_that_does_not_fit_is_refused_before_it_is_stored(tmp_data_dir: Path) -> None:
     limits = Limits(subscriptions_max=300)
     terms = [
         {"and": [{"attr": f"a{i}", "op": "=", "value": i}, {"attr": "b", "op": "=", "value": 0}]}
@@ -171,7 +171,7 @@ def test_what_the_catalogue_cannot_hold_is_refused_before_it_is_durable(tmp_data
         assert len(client.publish([{"a5": 5, "b": 0}])[0]) == number
 
 
-def test_listeners_that_are_gone_make_room() -> None:
+def test_disconnected_listeners_free_their_slots() -> None:
     gone: set[bytes] = set()
 
     def send(identity: bytes, _frames: Any) -> bool:
@@ -221,7 +221,7 @@ def test_a_cluster_ends_with_the_process_that_started_it(tmp_data_dir: Path) -> 
     wait_until(lambda: not Path(f"/proc/{pid}").exists(), "the coordinator stops")
 
 
-def test_the_successor_of_a_dead_worker_that_is_stopped_is_replaced_too(tmp_data_dir: Path) -> None:
+def test_frozen_replacement_worker_is_replaced_too(tmp_data_dir: Path) -> None:
     patience = {"task_timeout_s": 1.0, "worker_silence_s": 2.0}
     with Cluster(tmp_data_dir, **patience) as cluster, cluster.client() as client:
         client.subscribe("x = 1")

@@ -29,7 +29,7 @@ def snapshot_version(client: Client) -> int:
     return int(client.status()["durable"]["snapshot_version"])
 
 
-def test_what_is_durable_comes_back_from_snapshot_and_backup(tmp_data_dir: Path) -> None:
+def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path) -> None:
     data_dir, backup = tmp_data_dir / "data", tmp_data_dir / "backup"
     cluster = Cluster(data_dir, snapshot_after=SNAPSHOT_AFTER)
     with cluster, cluster.client() as client:

@@ -49,7 +49,7 @@ def waiting(client: Client, owner: str) -> int:
     return sum(receiver["waiting"] for receiver in receivers if receiver["owner"] == owner)
 
 
-def test_what_nobody_listened_to_is_told_later_in_order_and_once(client: Client) -> None:
+def test_backlog_is_delivered_later_in_order_and_once(client: Client) -> None:
     client.listen("ann", durable="a").close()  # before there is a subscription
     client.subscribe("price > 10", owner="ann")
     for price in range(8, 30):
@@ -61,7 +61,7 @@ def test_what_nobody_listened_to_is_told_later_in_order_and_once(client: Client)
     assert prices(client.listen("ann", durable="b"), 0) == [], "a new receiver begins now"
 
 
-def test_live_and_durable_listeners_of_one_owner_in_one_client(client: Client) -> None:
+def test_client_can_have_live_and_durable_listeners_of_one_owner(client: Client) -> None:
     client.subscribe("price < 0", owner="both")
     live, kept = (
         client.listen("both", timeout_s=TIMEOUT_S),
@@ -74,7 +74,7 @@ def test_live_and_durable_listeners_of_one_owner_in_one_client(client: Client) -
     assert client.forget("both", "a") and not client.forget("both", "a")
 
 
-def test_small_batches_that_travel_together_are_each_answered_when_they_are_kept(client: Client) -> None:
+def test_coalesced_batches_are_each_answered_once_stored(client: Client) -> None:
     client.subscribe("n >= 0", owner="many")
     client.listen("many", durable="a").close()
     pending = [client.publish_soon([{"n": n}, {"n": -1}], batch_id=f"soon-{n}") for n in range(200)]
@@ -84,7 +84,7 @@ def test_small_batches_that_travel_together_are_each_answered_when_they_are_kept
     assert sorted(found) == list(range(200)) and len(found) == 200
 
 
-def test_a_function_is_called_and_acknowledges_by_returning(client: Client) -> None:
+def test_callback_acknowledges_by_returning(client: Client) -> None:
     client.subscribe("called = TRUE", owner="called")
     heard: list[Any] = []
     listener = client.listen("called", durable="a", on_notification=heard.append)
@@ -94,7 +94,7 @@ def test_a_function_is_called_and_acknowledges_by_returning(client: Client) -> N
     listener.close()
 
 
-def test_the_later_connection_takes_over_all_that_is_unacknowledged(
+def test_newer_connection_takes_over_unacknowledged_notifications(
     cluster: Cluster,
 ) -> None:
     with cluster.client() as first, cluster.client() as second:
@@ -113,7 +113,7 @@ def test_the_later_connection_takes_over_all_that_is_unacknowledged(
         wait_until(lambda: waiting(second, "twice") == 0, "it is acknowledged")
 
 
-def test_a_restore_leaves_receivers_and_what_is_kept_for_them(cluster: Cluster, client: Client) -> None:
+def test_restore_keeps_receivers_and_their_backlogs(cluster: Cluster, client: Client) -> None:
     path = cluster.data_dir / "before.backup"
     client.subscribe("restored = TRUE", owner="restored", id="r1")
     client.backup(path)

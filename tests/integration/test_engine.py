@@ -26,7 +26,7 @@ def cluster() -> Iterator[Cluster]:
         yield found
 
 
-def test_a_matcher_over_the_socket(cluster: Cluster) -> None:
+def test_cluster_matches_with_a_plugin_engine(cluster: Cluster) -> None:
     with cluster.client() as client:
         assert client.status()["engine"] == "s-tree"
         for number in range(50):
@@ -48,7 +48,7 @@ def test_a_matcher_over_the_socket(cluster: Cluster) -> None:
         client.unsubscribe_many([f"{number:02d}" for number in range(50) if number != 16])
 
 
-def test_workers_are_killed_under_load(cluster: Cluster) -> None:
+def test_plugin_engine_stays_correct_when_workers_are_killed(cluster: Cluster) -> None:
     """Every answer is correct: a new worker has all changes acknowledged before the batch."""
     naive, ids = make_matcher("naive"), dict[int, str]()
     events = [{"x": x, "y": -x} for x in range(60)]
@@ -95,7 +95,7 @@ def _kill_each_worker(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_matchers_are_compared_as_systems() -> None:
+def test_systems_benchmark_measures_each_engine() -> None:
     figures = systems.measure(["layout", "quarantining", "naive"], 200, 1)
     assert [one.figure for one in figures] == ["layout", "quarantining", "naive"]
     assert all(one.value > 0 for one in figures)

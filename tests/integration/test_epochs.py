@@ -80,7 +80,7 @@ def watch_steady(cluster: Cluster, stop: threading.Event, wrong: list[object]) -
             stop.wait(PAUSE_S)
 
 
-def test_answers_do_not_tell_epochs_apart(cluster: Cluster) -> None:
+def test_answers_stay_correct_across_epochs(cluster: Cluster) -> None:
     """Changes, epochs, a killed tuner and a killed worker together, checked against a dictionary."""
     random_source = random.Random(1)
     stop, wrong = threading.Event(), []
@@ -127,7 +127,7 @@ def test_answers_do_not_tell_epochs_apart(cluster: Cluster) -> None:
         answers(client, {})
 
 
-def test_rows_are_used_again_and_a_restart_finds_the_same(cluster: Cluster) -> None:
+def test_rows_are_reused_and_survive_a_restart(cluster: Cluster) -> None:
     """Far more subscriptions are added and removed than the limit allows at one time."""
     with cluster.client() as client:
         for turn in range(5):

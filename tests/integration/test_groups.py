@@ -75,7 +75,7 @@ def tasks(client: Client) -> int:
     return int(client.status()["workers"][0]["tasks"])
 
 
-def test_each_gets_its_own_matches_and_ids(cluster: Cluster) -> None:
+def test_each_coalesced_batch_gets_its_own_matches_and_ids(cluster: Cluster) -> None:
     with cluster.client() as client:
         before = tasks(client)
         found = publish_while_stopped(cluster, client, [[{"x": i}] for i in range(EVENTS)])
@@ -83,7 +83,7 @@ def test_each_gets_its_own_matches_and_ids(cluster: Cluster) -> None:
         assert tasks(client) - before < EVENTS / 2, "they did not travel together"
 
 
-def test_columns_travel_together_too(cluster: Cluster) -> None:
+def test_column_batches_are_coalesced_too(cluster: Cluster) -> None:
     with cluster.client() as client:
         before = tasks(client)
         numbers = range(EVENTS - 2)
@@ -94,7 +94,7 @@ def test_columns_travel_together_too(cluster: Cluster) -> None:
         assert tasks(client) - before < EVENTS / 2, "they did not travel together"
 
 
-def test_more_bytes_than_a_chunk_holds_travel_in_several_groups(cluster: Cluster) -> None:
+def test_batches_beyond_one_chunk_form_several_groups(cluster: Cluster) -> None:
     """Each batch is small but their total is not; none is refused because of the others."""
     with cluster.client() as client:
         batches = [[{"x": at % EVENTS, "text": "t" * 30_000}] for at in range(200)]
@@ -102,7 +102,7 @@ def test_more_bytes_than_a_chunk_holds_travel_in_several_groups(cluster: Cluster
         assert [matches.ids_of(0) for matches in found] == [[f"n{at % EVENTS}"] for at in range(200)]
 
 
-def test_columns_of_another_form_travel_apart(cluster: Cluster) -> None:
+def test_columns_of_another_shape_are_not_coalesced(cluster: Cluster) -> None:
     with cluster.client() as client:
         batches: list[Any] = []
         for i in range(8):
@@ -125,7 +125,7 @@ def test_refused_events_have_the_index_of_their_own_batch(cluster: Cluster) -> N
             assert matches.match_count == len(matches) - len(refused)
 
 
-def test_too_many_matches_of_one_are_the_refusal_of_one(cluster: Cluster) -> None:
+def test_too_many_matches_refuse_only_the_offending_batch(cluster: Cluster) -> None:
     with cluster.client() as client:
         batches = [[{"x": i, "y": i % 2}] for i in range(EVENTS)]
         batches[5] = [{"y": 1}] * 3
@@ -136,7 +136,7 @@ def test_too_many_matches_of_one_are_the_refusal_of_one(cluster: Cluster) -> Non
         assert [matches.match_count for matches in found] == expected
 
 
-def test_a_worker_that_dies_with_a_group_costs_nobody_an_answer(cluster: Cluster) -> None:
+def test_worker_death_loses_no_answer_of_a_group(cluster: Cluster) -> None:
     with cluster.client() as client:
         batches = [[{"x": i}] for i in range(EVENTS)]
         found = publish_while_stopped(cluster, client, batches, lambda pid: os.kill(pid, signal.SIGKILL))
@@ -156,7 +156,7 @@ def test_a_batch_sent_twice_in_a_group_is_matched_once(
         assert client.status()["counters"]["batches_answered"] - answered == 1
 
 
-def test_owners_hear_of_each_batch(cluster: Cluster) -> None:
+def test_owners_are_notified_of_each_batch(cluster: Cluster) -> None:
     with cluster.client() as client, cluster.client() as ear, ear.listen("o", timeout_s=60.0) as heard:
         publish_while_stopped(cluster, client, [[{"x": 99}, {"x": i}] for i in range(6)])
         told = [next(heard) for _ in range(6)]
@@ -166,7 +166,7 @@ def test_owners_hear_of_each_batch(cluster: Cluster) -> None:
         assert len({one.batch_id for one in told}) == 6
 
 
-def test_times_are_not_mixed(tmp_data_dir: Path) -> None:
+def test_batches_with_different_times_are_not_coalesced(tmp_data_dir: Path) -> None:
     with Cluster(tmp_data_dir, injected_clock=True) as cluster, cluster.client() as client:
         client.subscribe("x >= 0", id="early", valid_until=10)
         client.subscribe("x >= 0", id="late", valid_from=10)
@@ -176,7 +176,7 @@ def test_times_are_not_mixed(tmp_data_dir: Path) -> None:
         assert [matches.ids_of(0)[0] for matches in found] == ["early"] * 5 + ["late"] * 4
 
 
-def test_columns_are_checked_though_their_like_was_good(cluster: Cluster) -> None:
+def test_columns_of_a_known_shape_are_still_validated(cluster: Cluster) -> None:
     """Only dense numbers of a known shape skip validation."""
     with cluster.client() as client:
         numbers = {f"c{i}": np.arange(4) for i in range(3)} | {"x": np.arange(4)}

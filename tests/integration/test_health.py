@@ -104,7 +104,7 @@ def test_requests_that_need_a_frozen_child_fail_clearly(tmp_data_dir):
         assert client.subscribe(LARGE).handle
 
 
-def test_a_frozen_keeper_is_replaced_and_its_job_completes(cluster, client, tmp_path):
+def test_frozen_maintenance_process_is_replaced_and_its_job_completes(cluster, client, tmp_path):
     def freeze():
         while (keeper := child(cluster, "maintenance.process")) is None:
             time.sleep(0.001)

@@ -52,7 +52,7 @@ def keepalive_sockets(port):
 
 
 @pytest.mark.cluster
-def test_ipv6_with_a_busy_multicast_port(monkeypatch):
+def test_cluster_on_ipv6_starts_with_a_busy_multicast_port(monkeypatch):
     port, busy = occupy_next_port()
     endpoint = f"tcp://[::1]:{port}"
     with busy, Cluster(listen=endpoint, pin=False) as cluster:
@@ -97,7 +97,7 @@ def container():
 
 
 @pytest.mark.cluster
-def test_a_cluster_in_a_container(container, tmp_data_dir, tmp_path):
+def test_cluster_runs_in_a_container(container, tmp_data_dir, tmp_path):
     def output(*arguments):
         return subprocess.check_output([*container, *arguments], env=child_environment(), timeout=120)
 

@@ -80,7 +80,9 @@ def test_others_subscribe_while_the_compiler_is_stuck(cluster: Cluster, client: 
 
 
 @pytest.mark.parametrize("indexed", [False, True])
-def test_a_slow_batch_is_refused_and_others_pass_it(cluster: Cluster, client: Client, indexed: bool) -> None:
+def test_slow_batch_is_refused_and_others_overtake_it(
+    cluster: Cluster, client: Client, indexed: bool
+) -> None:
     client.subscribe_many([{"expr": f't MATCHES "{SLOW_PATTERN}"'}, {"expr": "x = 1"}])
     if indexed:
         next_generation(client)

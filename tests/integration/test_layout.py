@@ -52,7 +52,9 @@ def check(client: Client) -> None:
     assert client.verify()["differences"] == 0
 
 
-def test_a_cluster_begins_from_a_folder_and_keeps_what_it_took(tmp_data_dir: Path, tmp_path: Path) -> None:
+def test_cluster_starts_from_a_layout_folder_and_keeps_its_subscriptions(
+    tmp_data_dir: Path, tmp_path: Path
+) -> None:
     build_folder(tmp_path / "layout", rows(), size=20)
     cluster = Cluster(tmp_data_dir, layout=tmp_path / "layout", shards=2)
     with cluster:

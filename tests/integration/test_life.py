@@ -45,7 +45,7 @@ def cluster(tmp_data_dir: Path) -> Iterator[Cluster]:
         yield found
 
 
-def test_a_killed_worker_changes_nothing_but_the_count_of_restarts(tmp_data_dir: Path) -> None:
+def test_killed_worker_changes_only_the_restart_count(tmp_data_dir: Path) -> None:
     with Cluster(tmp_data_dir, shards=2) as cluster, cluster.client() as client:
         subscribe_numbers(client, 6)
         next_generation(client)
@@ -93,7 +93,7 @@ def _kill_workers_for_a_while(cluster: Cluster, count: int) -> None:
             )
 
 
-def test_a_killed_tuner_comes_back_and_builds(cluster: Cluster) -> None:
+def test_killed_tuner_is_restarted_and_builds(cluster: Cluster) -> None:
     with cluster.client() as client:
         subscribe_numbers(client, 3)
         generation = next_generation(client)
@@ -104,7 +104,7 @@ def test_a_killed_tuner_comes_back_and_builds(cluster: Cluster) -> None:
         assert client.status()["counters"]["tuner_restarts"] == 1
 
 
-def test_a_killed_coordinator_takes_its_children_along_and_loses_nothing(cluster: Cluster) -> None:
+def test_killed_coordinator_ends_its_children_and_loses_nothing(cluster: Cluster) -> None:
     with cluster.client() as client:
         subscribe_numbers(client, 50)
         client.unsubscribe("n3")
@@ -136,7 +136,7 @@ def _runs(pid: int) -> bool:
         return False
 
 
-def test_ctrl_c_leaves_nothing(tmp_data_dir: Path) -> None:
+def test_ctrl_c_leaves_nothing_behind(tmp_data_dir: Path) -> None:
     command = [
         sys.executable,
         "-m",
@@ -177,7 +177,7 @@ def test_ctrl_c_leaves_nothing(tmp_data_dir: Path) -> None:
     ]
 
 
-def test_a_directory_in_use_is_said_before_anything_starts(cluster: Cluster) -> None:
+def test_directory_in_use_is_reported_before_start(cluster: Cluster) -> None:
     with pytest.raises(StartError, match="in use") as caught:
         Cluster(cluster.data_dir).start()
     assert f"pid {cluster.started['pid']}" in str(caught.value)
@@ -185,7 +185,7 @@ def test_a_directory_in_use_is_said_before_anything_starts(cluster: Cluster) -> 
         client.ping()
 
 
-def test_too_little_shared_memory_is_said_before_anything_starts(tmp_data_dir: Path) -> None:
+def test_insufficient_shared_memory_is_reported_before_start(tmp_data_dir: Path) -> None:
     with pytest.raises(StartError, match="shared memory") as caught:
         Cluster(tmp_data_dir, slab_chunks=10_000_000).start()
     assert caught.value.remedy
@@ -199,7 +199,7 @@ def test_a_directory_open_to_others_is_refused(tmp_data_dir: Path) -> None:
         Cluster(tmp_data_dir).start()
 
 
-def test_a_damaged_store_is_said_and_not_touched(tmp_data_dir: Path) -> None:
+def test_damaged_store_is_reported_and_left_untouched(tmp_data_dir: Path) -> None:
     store = tmp_data_dir / "catalogue.sqlite"
     store.write_bytes(b"not a database" * 1_000)
     with pytest.raises(StoreError):
@@ -215,7 +215,7 @@ def test_a_worker_that_hangs_is_replaced(tmp_data_dir: Path) -> None:
         assert client.status()["counters"]["worker_restarts"] >= 1
 
 
-def test_settings_travel_to_the_coordinator(tmp_data_dir: Path) -> None:
+def test_settings_reach_the_coordinator(tmp_data_dir: Path) -> None:
     limits = Limits(events_per_batch_max=7)
     config = ClusterConfig(tmp_data_dir, shards=3, replicas=2, limits=limits, pin=False)
     assert ClusterConfig.from_json(config.to_json()) == config
@@ -243,7 +243,7 @@ def test_replicas_share_the_batches(tmp_data_dir: Path) -> None:
         wait_until(both_have_worked, "both replicas get batches")
 
 
-def test_starts_in_a_row_find_what_was_there_and_its_schema(tmp_data_dir: Path) -> None:
+def test_restarts_keep_subscriptions_and_schema(tmp_data_dir: Path) -> None:
     schema = Schema((Attribute("when", "timestamp"),), closed=True)
     event = {"when": "2013-01-01T01:30:00+02:00"}
     with Cluster(tmp_data_dir, schema=schema) as cluster, cluster.client() as client:
@@ -265,7 +265,7 @@ def test_starts_in_a_row_find_what_was_there_and_its_schema(tmp_data_dir: Path) 
     "setting",
     [{"result_slot_bytes": -1}, {"retune_interval_s": -1.0}, {"task_timeout_s": 0.0}, {"slab_chunks": 1}],
 )
-def test_settings_that_cannot_work_are_refused(tmp_data_dir: Path, setting: dict[str, Any]) -> None:
+def test_invalid_settings_are_refused(tmp_data_dir: Path, setting: dict[str, Any]) -> None:
     with pytest.raises(StartError, match=next(iter(setting))):
         ClusterConfig(tmp_data_dir, **setting)
     with pytest.raises(StartError, match="events_per_batch_max"):

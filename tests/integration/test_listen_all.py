@@ -40,7 +40,7 @@ def test_the_stream_and_an_owners_listener_count_separately(cluster):
             client.listen(ALL_OWNERS)
 
 
-def test_what_is_lost_in_the_client_or_during_a_reconnect_is_counted(cluster):
+def test_losses_in_the_client_or_during_a_reconnect_are_counted(cluster):
     with cluster.client() as client, cluster.client() as publisher:
         everyone = client.listen_all(timeout_s=WAIT_S_MAX)
         everyone._queue.queued_max = 2

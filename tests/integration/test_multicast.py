@@ -73,7 +73,7 @@ def press() -> Iterator[Press]:
         yield Press(cluster, client, ears)
 
 
-def test_events_go_to_those_who_want_the_same(press: Press) -> None:
+def test_owners_with_equal_interests_share_a_group(press: Press) -> None:
     press.publish()  # by unicast; the tuner has seen events now
     press.wait_for_groups(3)
     before = press.multicast()
@@ -88,7 +88,7 @@ def test_events_go_to_those_who_want_the_same(press: Press) -> None:
     assert delivery["threshold"] == 0.5 and delivery["wasted_ns"] > 0.0
 
 
-def test_an_operator_changes_groups_while_everybody_listens(press: Press) -> None:
+def test_groups_can_be_changed_while_listeners_are_connected(press: Press) -> None:
     press.press.tune_set("multicast_groups", 1)
     press.wait_for_groups(1)
     before = press.multicast()
@@ -105,7 +105,7 @@ def test_an_operator_changes_groups_while_everybody_listens(press: Press) -> Non
     assert press.multicast()["records"] > after["records"]
 
 
-def test_another_tuner_forms_groups_too(press: Press) -> None:
+def test_restarted_tuner_forms_groups(press: Press) -> None:
     pid = press.press.status()["tuner"]["pid"]
     os.kill(pid, signal.SIGKILL)
 

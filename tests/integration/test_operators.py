@@ -31,7 +31,7 @@ def client(cluster: Cluster) -> Iterator[Client]:
         yield found
 
 
-def test_events_that_match_nobody_are_told(client: Client) -> None:
+def test_unmatched_events_are_delivered(client: Client) -> None:
     client.subscribe("x = 1", id="unmatched-one")
     with client.listen_unmatched(timeout_s=60.0) as unmatched:
         client.publish([{"x": 1}, {"x": 2}, {"x": float("nan")}, {"y": "tea"}], batch_id="b1")

@@ -117,7 +117,7 @@ def test_a_digest_is_held_and_then_handed_out_whole(client):
     assert list(client.queue_receive("q", wait_s=WAIT_S_MAX).by_owner()) == ["bob"]
 
 
-def test_included_fields_are_those_of_the_match(client):
+def test_included_fields_are_taken_at_match_time(client):
     client.queue_put("q", include=["metadata", "expr"])
     client.queue_put("plain")
     client.update("ann-1", 'to = "ann"', metadata={"title": "old"})

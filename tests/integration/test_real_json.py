@@ -51,7 +51,7 @@ def check_all_forms(target, events):
         assert [matches.ids_of(at) for at in range(len(events))] == right
 
 
-def test_engine_before_and_after_indexing():
+def test_engine_matches_nested_json_before_and_after_indexing():
     engine = Engine()
     for rule in RULES:
         engine.subscribe(rule, id=rule)
@@ -69,7 +69,7 @@ def test_a_skipped_attribute_is_read_once_a_subscription_needs_it():
         engine.rebuild()
 
 
-def test_cluster():
+def test_cluster_matches_nested_json():
     with Cluster(shards=2, pin=False, start_timeout_s=300) as cluster, cluster.client() as client:
         client.publish(json.dumps(EVENTS), valid_until=2**62)
         right = expected(EVENTS)

@@ -128,7 +128,7 @@ def test_more_listeners_than_a_socket_queues_are_all_restored(admin, proxy, opti
         assert client._session.connection.reconnect_count > 0
 
 
-def test_a_listener_for_unmatched_events_is_told_of_an_interruption(admin, proxy, options):
+def test_listener_for_unmatched_events_sees_an_interruption(admin, proxy, options):
     with Client(**options) as client, client.listen_unmatched() as inbox:
         with proxy.down():
             while admin.status()["unmatched_listeners"]:

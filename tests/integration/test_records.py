@@ -73,7 +73,7 @@ def take(listener: Listener, count: int) -> list[Notification]:
 
 
 @pytest.mark.parametrize("way", ["auto", "pubsub", "unicast"])
-def test_the_same_is_heard_by_every_way(cluster: Cluster, way: str) -> None:
+def test_all_delivery_methods_give_the_same_notifications(cluster: Cluster, way: str) -> None:
     with (
         Client(cluster.data_dir, notified_by=way) as ears,
         cluster.client(publisher=f"press {way}") as press,
@@ -104,7 +104,7 @@ def test_the_same_is_heard_by_every_way(cluster: Cluster, way: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["auto", "pubsub"])
-def test_an_event_loop_takes_records(cluster: Cluster, way: str) -> None:
+def test_async_listener_receives_records(cluster: Cluster, way: str) -> None:
     async def hear() -> None:
         async with AsyncClient(cluster.data_dir, notified_by=way) as ears:
             heard: list[Notification] = []
@@ -129,7 +129,7 @@ def test_an_event_loop_takes_records(cluster: Cluster, way: str) -> None:
     asyncio.run(asyncio.wait_for(hear(), TIMEOUT_S))
 
 
-def test_who_joins_late_and_who_takes_no_records_hears_everything_once(cluster: Cluster) -> None:
+def test_late_joiners_and_unicast_listeners_get_everything_once(cluster: Cluster) -> None:
     with (
         Client(cluster.data_dir) as ears,
         Client(cluster.data_dir, notified_by="unicast") as plain,
@@ -154,7 +154,7 @@ def test_who_joins_late_and_who_takes_no_records_hears_everything_once(cluster: 
 
 
 @pytest.mark.long
-def test_a_restart_is_survived(tmp_data_dir: Path) -> None:
+def test_listeners_survive_a_restart(tmp_data_dir: Path) -> None:
     with Client(tmp_data_dir) as ears:
         with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:
             for owner in range(FEW):
@@ -171,7 +171,7 @@ def test_a_restart_is_survived(tmp_data_dir: Path) -> None:
             assert press.status()["multicast"]["records"] == 1
 
 
-def test_a_client_by_tcp_takes_records_from_the_next_port(tmp_data_dir: Path) -> None:
+def test_tcp_client_receives_records_on_the_next_port(tmp_data_dir: Path) -> None:
     endpoint = f"tcp://127.0.0.1:{two_free_ports()}"
     with Cluster(tmp_data_dir, listen=endpoint, pin=False) as cluster, cluster.client() as press:
         for owner in range(FEW):
@@ -209,7 +209,7 @@ def listen_and_count(data_dir: str, way: str, owner: str, pipe: Connection) -> N
 
 
 @pytest.mark.slow
-def test_readers_that_are_stopped_cost_others_nothing_and_bounded_memory(tmp_data_dir: Path) -> None:
+def test_stopped_readers_use_bounded_memory_and_do_not_affect_others(tmp_data_dir: Path) -> None:
     """More is published than the limits can buffer for both readers, as records and as pushes."""
     events, text = 2_000, "x" * 200_000
     context = multiprocessing.get_context("spawn")

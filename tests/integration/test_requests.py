@@ -47,7 +47,7 @@ def counters(client: Client) -> dict[str, int]:
     return found
 
 
-def test_answers_in_every_form(client: Client) -> None:
+def test_all_answer_formats_agree(client: Client) -> None:
     first = client.subscribe(attr("form") == "a", id="form-a")
     second = client.subscribe('form IN ("a", "b")', id="form-ab")
     events = [{"form": "a"}, {"form": "b"}, {"form": "c"}]
@@ -67,7 +67,7 @@ def test_answers_in_every_form(client: Client) -> None:
     assert client.publish(events, answer="none").match_count == 3
 
 
-def test_many_matches_come_in_pages_and_complete(client: Client) -> None:
+def test_many_matches_are_paged_and_complete(client: Client) -> None:
     ids = [f"page{i}" for i in range(1_400)]
     client.subscribe_many([{"id": name, "expr": {"attr": "page", "op": "=", "value": 1}} for name in ids])
     for _ in range(2):  # from the delta, then from a layout
@@ -78,7 +78,7 @@ def test_many_matches_come_in_pages_and_complete(client: Client) -> None:
     client.unsubscribe_many(ids)
 
 
-def test_too_many_matches_are_refused_with_a_remedy_and_nothing_else_suffers(client: Client) -> None:
+def test_too_many_matches_refuse_only_their_batch_with_a_remedy(client: Client) -> None:
     client.subscribe_many([{"id": f"flood{i}", "expr": "flood = 1"} for i in range(400)])
     with pytest.raises(LimitError, match="too many matches") as caught:
         client.publish([{"flood": 1}] * 10)
@@ -87,7 +87,7 @@ def test_too_many_matches_are_refused_with_a_remedy_and_nothing_else_suffers(cli
     client.unsubscribe_many([f"flood{i}" for i in range(400)])
 
 
-def test_one_bad_item_leaves_the_others_good(client: Client) -> None:
+def test_bad_item_does_not_affect_the_others(client: Client) -> None:
     found = client.subscribe_many(
         [
             {"id": "good-1", "expr": "mixed > 1"},
@@ -107,7 +107,7 @@ def test_one_bad_item_leaves_the_others_good(client: Client) -> None:
     assert [len(handles) for handles in client.publish([{"mixed": 5}, {"mixed": 0}])] == [1, 1]
 
 
-def test_metadata_is_kept_and_told(client: Client) -> None:
+def test_metadata_is_stored_and_returned(client: Client) -> None:
     client.subscribe("m = 1", id="m-one", owner="ann", metadata={"title": "One", "tags": ["a.b"]})
     made = client.subscribe("m = 2", id="m-two")
     one, none, two = client.describe_many(["m-one", "m-none", "m-two"])
@@ -150,7 +150,7 @@ def test_bad_events_are_refused_by_index(client: Client) -> None:
     assert sorted(client.publish(lines).refused) == [1, 2, 3]
 
 
-def test_too_much_is_refused_before_it_is_sent(client: Client) -> None:
+def test_oversized_request_is_refused_before_it_is_sent(client: Client) -> None:
     with pytest.raises(LimitError, match="too many events"):
         client.publish([{}] * 2_001)
     with pytest.raises(LimitError, match="bytes"):
@@ -174,7 +174,7 @@ def test_the_same_batch_id_gets_the_same_reply(cluster: Cluster) -> None:
         assert len(client.publish([{"again": 1}], batch_id="b2")[0]) == 2
 
 
-def test_owners_are_told_who_asked_to_listen(cluster: Cluster) -> None:
+def test_listening_owners_are_notified(cluster: Cluster) -> None:
     with cluster.client() as listener, cluster.client(publisher="press") as publisher:
         mine = publisher.subscribe("news > 1", owner="mia")
         publisher.subscribe("news > 1", owner="noah")
@@ -193,7 +193,7 @@ def test_owners_are_told_who_asked_to_listen(cluster: Cluster) -> None:
         assert two.sequence > one.sequence
 
 
-def test_who_listens_hears_nothing_of_others(cluster: Cluster) -> None:
+def test_listener_gets_nothing_of_other_owners(cluster: Cluster) -> None:
     with cluster.client() as listener, cluster.client() as publisher:
         publisher.subscribe("quiet = 1", owner="mia-2")
         inbox = listener.listen("somebody else", timeout_s=0.5)
@@ -202,7 +202,7 @@ def test_who_listens_hears_nothing_of_others(cluster: Cluster) -> None:
         publisher.ping()
 
 
-def test_a_refused_event_matches_and_tells_nobody(cluster: Cluster) -> None:
+def test_refused_event_causes_no_match_or_notification(cluster: Cluster) -> None:
     with cluster.client() as listener, cluster.client() as publisher:
         made = [
             publisher.subscribe(expression, id=f"hollow{i}", owner="echo")
@@ -284,9 +284,7 @@ def publish_header(batch: Any, **more: Any) -> bytes:
         [MAGIC, b'{"op":"tune","request":"q","action":"loudly"}'],
     ],
 )
-def test_what_is_not_our_protocol_is_refused_counted_and_survived(
-    cluster: Cluster, frames: list[bytes]
-) -> None:
+def test_foreign_messages_are_refused_and_counted(cluster: Cluster, frames: list[bytes]) -> None:
     with cluster.client() as client:
         before = counters(client)["messages_refused"]
         body = raw_request(cluster, frames)
@@ -309,7 +307,7 @@ def test_an_oversize_frame_disconnects_only_its_sender(cluster: Cluster) -> None
         client.ping()
 
 
-def test_a_publisher_that_is_too_fast_is_told_to_wait(cluster: Cluster) -> None:
+def test_too_fast_a_publisher_gets_a_busy_error(cluster: Cluster) -> None:
     context = zmq.Context()
     socket = context.socket(zmq.DEALER)
     socket.connect(cluster.started["endpoint"])

@@ -59,7 +59,7 @@ class Load:
         assert not self._thread.is_alive()
 
 
-def test_resize_under_load() -> None:
+def test_resize_under_load_answers_every_batch_once() -> None:
     with Cluster(shards=1, replicas=1) as cluster, cluster.client() as client:
         client.subscribe_many([{"expr": f"a > {number // 3}"} for number in range(SUBSCRIPTIONS)])
         assert client.publish(EVENTS, answer="counts").counts.tolist() == EXPECTED
@@ -93,7 +93,7 @@ def test_resize_under_load() -> None:
         assert sum(kind is not None and kind.kind == "result_slot" for kind in kinds) == 2
 
 
-def test_a_resize_that_cannot_be_changes_nothing() -> None:
+def test_invalid_resize_changes_nothing() -> None:
     with Cluster() as cluster, cluster.client() as client:
         with pytest.raises(LimitError, match="too many workers"):
             client.resize(64, 64)

@@ -61,7 +61,7 @@ class Live:
         self._client.unsubscribe_many(self._live)
 
 
-def test_the_cluster_gives_the_answers_of_the_vectors(cluster: Cluster) -> None:
+def test_cluster_passes_the_retained_vectors(cluster: Cluster) -> None:
     with cluster.client() as client:
         for number, vector in enumerate(VECTORS):
             live = Live(client, 10_000 * number)
@@ -69,7 +69,7 @@ def test_the_cluster_gives_the_answers_of_the_vectors(cluster: Cluster) -> None:
             live.clean()
 
 
-def test_what_is_told_and_how_much_of_it(cluster: Cluster) -> None:
+def test_subscription_gets_the_count_and_newest_retained_events(cluster: Cluster) -> None:
     with cluster.client(publisher="ann") as client:
         client.publish([{"k": 1}, {"k": float("nan")}, {"k": 2}], at=END, batch_id="b1", valid_until=END + 50)
         client.publish({"k": [3, 4]}, batch_id="b2", valid_until=END + 60)
@@ -89,7 +89,7 @@ def test_what_is_told_and_how_much_of_it(cluster: Cluster) -> None:
             client.publish([{}], valid_until=1.5)  # type: ignore[arg-type]
 
 
-def test_a_death_loses_events_and_keeps_nobody_waiting(cluster: Cluster) -> None:
+def test_retainer_death_loses_events_but_blocks_no_request(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.publish([{"d": 1}], valid_until=2 * END)
         wait_until(lambda: client.status()["retained"]["events"] > 0, "the event is retained")
@@ -112,7 +112,7 @@ def test_a_death_loses_events_and_keeps_nobody_waiting(cluster: Cluster) -> None
         assert [t["event"] for t in client.subscribe("d > 0", id="d").retained.events] == [{"d": 2}]
 
 
-def test_the_commands_tell_of_retained_events(cluster: Cluster) -> None:
+def test_commands_show_retained_events(cluster: Cluster) -> None:
     data = ["--data", str(cluster.data_dir)]
     until = ["--valid-until", "2100-01-01T00:00:00Z"]
     done = CliRunner().invoke(cli, ["publish", "-", *until, *data], input='{"c": "tea"}\n{"c": "no"}\n')

@@ -34,7 +34,7 @@ def accepted(cluster: Cluster) -> int:
 
 
 @pytest.mark.parametrize("ids", [True, False])
-def test_each_has_its_own_answer(cluster: Cluster, ids: bool) -> None:
+def test_each_publication_gets_its_own_answer(cluster: Cluster, ids: bool) -> None:
     told: list[Pending] = []
     with cluster.client() as client:
         handles = [client.publish([{"x": i}])[0].tolist() for i in range(EVENTS)]
@@ -53,7 +53,7 @@ def test_each_has_its_own_answer(cluster: Cluster, ids: bool) -> None:
         assert [pending.result().match_count for pending in counted] == [1] * EVENTS
 
 
-def test_a_refusal_is_one_publications_own(cluster: Cluster) -> None:
+def test_refusal_affects_only_its_publication(cluster: Cluster) -> None:
     with cluster.client() as client:
         with stopped(cluster):
             batches = [[{"x": i}] for i in range(EVENTS)]
@@ -70,7 +70,7 @@ def test_a_refusal_is_one_publications_own(cluster: Cluster) -> None:
         assert sorted(matches.refused) == [1] and matches.match_count == 1
 
 
-def test_time_runs_out_and_a_late_answer_does_no_harm(cluster: Cluster) -> None:
+def test_late_answer_after_a_timeout_is_ignored(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.hello()
         client._session.timeout_s = 0.5
@@ -86,7 +86,7 @@ def test_time_runs_out_and_a_late_answer_does_no_harm(cluster: Cluster) -> None:
             assert after.publish_soon([{"x": 6}]).result().match_count == 1
 
 
-def test_closing_ends_what_is_on_its_way(cluster: Cluster) -> None:
+def test_closing_fails_pending_publications(cluster: Cluster) -> None:
     told: list[Pending] = []
     with stopped(cluster):
         with cluster.client() as client:
@@ -100,7 +100,7 @@ def test_closing_ends_what_is_on_its_way(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_what_is_on_its_way_survives_a_restart(tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_publications_survive_a_restart(tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "SILENCE_S", 0.2)
     with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
         client.subscribe_many([{"id": f"n{i}", "expr": f"x = {i}"} for i in range(EVENTS)])

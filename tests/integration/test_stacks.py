@@ -76,7 +76,7 @@ def test_each_batch_has_its_own_answer(client: Client, answer: str) -> None:
     assert compare(client, batches, answer) == (10 if answer == "none" else 3)  # of 4, 4 and 2
 
 
-def test_what_cannot_be_stacked_goes_alone_in_its_place(client: Client) -> None:
+def test_incompatible_batch_is_sent_alone_and_in_order(client: Client) -> None:
     odd = [
         [{"x": 1}, {"x": 2, "y": 1}],
         b'{"x": 3}',
@@ -90,7 +90,7 @@ def test_what_cannot_be_stacked_goes_alone_in_its_place(client: Client) -> None:
         assert compare(client, batches) == len(batches)
 
 
-def test_refused_events_are_those_of_their_batch(client: Client) -> None:
+def test_refused_events_are_reported_in_their_own_batch(client: Client) -> None:
     """Integers are not booleans, so each event is refused with its own index."""
     batches = [batch(seed, 50, b=np.ones(50, np.int64)) for seed in range(4)]
     assert compare(client, batches) == 1
@@ -99,7 +99,7 @@ def test_refused_events_are_those_of_their_batch(client: Client) -> None:
         assert [matches.refused[event].fields["event_index"] for event in range(50)] == list(range(50))
 
 
-def test_a_stack_that_is_too_much_is_taken_apart(client: Client) -> None:
+def test_coalesced_batch_over_a_limit_is_split(client: Client) -> None:
     """All batches are at the match limit, or one exceeds it and only that one is refused."""
     many = {"x": np.ones(900, np.int64), "y": np.zeros(900, np.int64), "z": np.zeros(900, np.int64)}
     assert compare(client, [many] * 4) == 5, "the stack and each of them"
@@ -111,13 +111,13 @@ def test_a_stack_that_is_too_much_is_taken_apart(client: Client) -> None:
     assert compare(client, [batch(1), batch(2)]) == 1
 
 
-def test_stacks_have_a_size(client: Client) -> None:
+def test_coalesced_batches_have_a_size_limit(client: Client) -> None:
     event_count = COALESCED_VALUES_MAX // (3 * 300)
     wide = {f"w{number}": np.zeros(event_count, np.int64) for number in range(300)}
     assert compare(client, [wide] * 8) == 4, "three and one, twice"
 
 
-def test_without_waiting(cluster: Cluster) -> None:
+def test_async_client_coalesces_too(cluster: Cluster) -> None:
     """The same for the asyncio client."""
 
     async def publish() -> list[int]:

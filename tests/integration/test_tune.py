@@ -33,7 +33,7 @@ def client() -> Iterator[Client]:
         yield found
 
 
-def test_settings_change_and_are_told(client: Client) -> None:
+def test_settings_are_changed_and_reported(client: Client) -> None:
     expected = {**DEFAULTS, "retune_interval_s": 5.0, "self_check_rows": 7}
     assert client.tune_show()["settings"] == expected
     assert client.tune_set("bm_max", 5000) == {**expected, "bm_max": 5000.0, "set": ["bm_max"]}
@@ -55,7 +55,7 @@ def test_settings_change_and_are_told(client: Client) -> None:
     assert client.tune_set("bm_max", None)["bm_max"] == "auto"
 
 
-def test_what_cannot_be_set_changes_nothing(client: Client) -> None:
+def test_invalid_setting_changes_nothing(client: Client) -> None:
     before = client.tune_show()["settings"]
     for name, value in (
         ("bm_min", 1),

@@ -38,7 +38,7 @@ def events_of(columns: Any) -> tuple[list[dict[str, Any]], set[int]]:
 
 @settings(max_examples=100)
 @given(st.lists(texts, max_size=6), st.sampled_from(["=", "<", ">"]))
-def test_numpy_texts_are_what_numpy_says(values: list[str], order: str) -> None:
+def test_numpy_strings_equal_their_python_values(values: list[str], order: str) -> None:
     array = np.array(values, dtype=f"{order}U6")
     found = utf8_of_array(array)
     assert found is not None and found.tolist() == array.tolist()
@@ -55,7 +55,7 @@ def test_numpy_texts_read_a_lone_surrogate_as_the_replacement_character() -> Non
     assert not refused and values == [{"t": ("a",)}, {"t": ("\ufffd",)}, {"t": ("b",)}]
 
 
-def test_masked_texts_and_empty_columns() -> None:
+def test_masked_strings_and_empty_columns_are_encoded() -> None:
     masked = np.ma.MaskedArray(np.array(["a", "b", "c"]), mask=[False, True, False])
     assert events_of({"t": masked})[0] == [{"t": ("a",)}, {}, {"t": ("c",)}]
     assert events_of({"t": np.array([], dtype="U3"), "u": np.array([], dtype="U0")}) == ([], set())
@@ -74,7 +74,7 @@ def arrow_of(values: list[Any], kind: str) -> Any:
 @needs_arrow
 @settings(max_examples=100, deadline=None)
 @given(st.data(), st.integers(0, 6), st.integers(0, 3))
-def test_arrow_columns_are_their_python_values(draw: st.DataObject, count: int, skip: int) -> None:
+def test_arrow_columns_equal_their_python_values(draw: st.DataObject, count: int, skip: int) -> None:
     """Every carried type, with nulls, sliced, chunked and as a dictionary."""
     import pyarrow as arrow
 
@@ -106,7 +106,7 @@ def _same(found: Any, expected: Any) -> bool:
 
 
 @needs_arrow
-def test_arrow_times_lists_and_decimals() -> None:
+def test_arrow_times_lists_and_decimals_are_encoded() -> None:
     import decimal
 
     import pyarrow as arrow
@@ -129,7 +129,7 @@ def test_arrow_times_lists_and_decimals() -> None:
 
 @needs_arrow
 @pytest.mark.parametrize("values", [["ab", None, "", "é€"], ["ab", "c"], [None], []])
-def test_arrow_views_are_their_texts(values: list[str | None]) -> None:
+def test_arrow_string_views_are_encoded_as_strings(values: list[str | None]) -> None:
     """Arrow can neither fill their nulls nor decode their dictionaries."""
     import pyarrow as arrow
 
@@ -156,7 +156,7 @@ def test_durations_are_iso_strings() -> None:
 
 
 @needs_arrow
-def test_of_arrow_only_tables_and_record_batches_are_batches() -> None:
+def test_only_arrow_tables_and_record_batches_are_batches() -> None:
     import pyarrow as arrow
 
     table = arrow.table({"a": [1, 2]})
@@ -189,9 +189,7 @@ def arrays(types: list[str], count: int, data: st.DataObject) -> dict[str, Any]:
 
 
 @given(st.lists(st.sampled_from(WIDE), min_size=1, max_size=4), st.integers(1, 5), st.data())
-def test_dense_columns_are_the_payload_in_one_block(
-    types: list[str], count: int, data: st.DataObject
-) -> None:
+def test_dense_columns_form_one_block(types: list[str], count: int, data: st.DataObject) -> None:
     columns = arrays(types, count, data)
     payload = payload_from_columns(columns)
     dense = dense_columns(columns, 1 << 20)
@@ -207,7 +205,7 @@ def test_dense_columns_are_the_payload_in_one_block(
     st.integers(1, 17),
     st.data(),
 )
-def test_integers_go_as_the_narrowest_type(
+def test_integers_use_the_narrowest_type(
     monkeypatch: pytest.MonkeyPatch, types: list[str], count: int, data: st.DataObject
 ) -> None:
     """The values are unchanged, and no narrower type would hold them."""
@@ -237,7 +235,7 @@ def test_integers_go_as_the_narrowest_type(
     st.lists(st.integers(1, 9), min_size=1, max_size=4),
     st.data(),
 )
-def test_stacked_batches_are_one_with_the_events_of_all(
+def test_coalesced_batch_has_the_events_of_all_parts(
     monkeypatch: pytest.MonkeyPatch, types: list[str], counts: list[int], data: st.DataObject
 ) -> None:
     monkeypatch.setattr(payload_dense, "NARROW_FROM_BYTES", 0)
@@ -250,7 +248,7 @@ def test_stacked_batches_are_one_with_the_events_of_all(
     assert coalesced_columns(batches, 8 * len(types) * sum(counts) - 1) is None
 
 
-def test_what_is_not_alike_is_not_stacked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_incompatible_batches_are_not_coalesced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(payload_dense, "NARROW_FROM_BYTES", 48)
     one = {"a": np.arange(2), "b": np.arange(2)}
     assert coalesced_columns([one, one], 1 << 20) is not None
@@ -318,5 +316,5 @@ def test_small_batches_and_integers_among_floats_stay_wide() -> None:
         {"a": np.zeros(200)},
     ],
 )
-def test_what_is_no_block_of_dense_columns(columns: Any) -> None:
+def test_malformed_dense_block_is_refused(columns: Any) -> None:
     assert dense_columns(columns, 1_000) is None

@@ -51,7 +51,7 @@ FLIGHTS = Schema(
         ({"a": "\0", "é😀": ""}, {"a": ("\0",), "é😀": ("",)}),
     ],
 )
-def test_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
+def test_nested_events_are_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
     found = flatten_event(event)
     assert found == flat
     assert [list(map(type, values)) for values in found.values()] == [
@@ -73,7 +73,7 @@ def test_flattened(event: dict[str, Any], flat: dict[str, Any]) -> None:
         ({"a": {1, 2}}, "unsupported type"),
     ],
 )
-def test_refused(event: Any, said: str) -> None:
+def test_invalid_events_are_refused(event: Any, said: str) -> None:
     with pytest.raises(EventError) as caught:
         flatten_event(event)
     assert said in str(caught.value)
@@ -92,13 +92,13 @@ def test_refused(event: Any, said: str) -> None:
         ({"a": [[[[]]]]}, "nesting_depth_max"),
     ],
 )
-def test_limits(event: Any, limit_name: str) -> None:
+def test_events_over_a_limit_are_refused(event: Any, limit_name: str) -> None:
     with pytest.raises(EventError) as caught:
         flatten_event(event, EMPTY_SCHEMA, SMALL)
     assert caught.value.fields["limit_name"] == limit_name
 
 
-def test_just_inside_the_limits() -> None:
+def test_events_at_the_limits_are_accepted() -> None:
     event = {"a": "éééé", "12345678": 1, "c": {"d": [2]}}
     assert flatten_event(event, EMPTY_SCHEMA, SMALL) == {"a": ("éééé",), "12345678": (1,), "c.d": (2,)}
 
@@ -111,7 +111,7 @@ def test_very_deep_events_do_not_overflow_the_stack() -> None:
         flatten_event({"a": deep})
 
 
-def test_declared_domains() -> None:
+def test_declared_attributes_get_canonical_values() -> None:
     event = {
         "n": 1.0, "f": 2, "s": "x", "b": False, "t": "1970-01-01T00:00:01Z", "e": "high",
         "h": "furniture/bed", "z": "?",
@@ -131,13 +131,13 @@ def test_declared_domains() -> None:
         {"t": "2013-13-01"}, {"e": "medium"}, {"e": 1}, {"h": "garden"}, {"n": [1, "x"]}, {"u": [1, 2]},
     ],
 )  # fmt: skip
-def test_values_outside_their_domain(event: dict[str, Any]) -> None:
+def test_values_outside_their_domain_are_refused(event: dict[str, Any]) -> None:
     with pytest.raises(EventError) as caught:
         flatten_event(event, FLIGHTS)
     assert caught.value.fields["attribute"] in event
 
 
-def test_a_closed_schema() -> None:
+def test_closed_schema_refuses_undeclared_attributes() -> None:
     closed = Schema((Attribute("origin", DomainKind.STRING),), closed=True)
     assert flatten_event({"origin": "JFK", "x": None}, closed) == {"origin": ("JFK",)}
     with pytest.raises(EventError, match="Did you mean 'origin'"):
@@ -157,7 +157,7 @@ def test_a_closed_schema() -> None:
         ({"a": [{"b.c": 1}, {"b": {"c": 2}}]}, {"a.b.c": (1, 2)}),
     ],
 )
-def test_odd_fields_are_read(event, flat):
+def test_unusual_fields_are_read(event, flat):
     assert flatten_event(event) == flat
 
 
@@ -174,7 +174,7 @@ def test_too_many_values_names_the_count_and_the_setting():
     assert (caught.value.seen, caught.value.limit) == (3, 2)
 
 
-def test_a_reader_remembers_names_but_not_refusals() -> None:
+def test_reader_caches_names_but_not_refusals() -> None:
     reader = EventReader()
     for _ in range(2):
         assert reader.flatten({"a": 1}) == {"a": (1,)}
@@ -193,7 +193,7 @@ scalars = st.one_of(
 
 @settings(max_examples=100, deadline=None)
 @given(st.dictionaries(st.text("abc", min_size=1, max_size=2), scalars, max_size=5))
-def test_flat_events_read_the_same_on_both_ways(event: dict[str, Any]) -> None:
+def test_flat_event_fast_path_agrees_with_the_general_path(event: dict[str, Any]) -> None:
     assert flatten_event(event) == {name: (value,) for name, value in event.items() if value is not None}
     nested = {"x": event}
     assert flatten_event(nested) == {f"x.{name}": values for name, values in flatten_event(event).items()}
@@ -202,7 +202,7 @@ def test_flat_events_read_the_same_on_both_ways(event: dict[str, Any]) -> None:
 SECOND = datetime.datetime(1970, 1, 1, 9, 0, 1, 5, datetime.timezone(datetime.timedelta(hours=9)))
 
 
-def test_an_instant_is_taken_where_the_attribute_is_one() -> None:
+def test_datetime_is_accepted_for_a_timestamp_attribute() -> None:
     before = datetime.datetime(1, 1, 1, tzinfo=datetime.UTC)
     flat = flatten_event({"t": SECOND, "s": "x"}, FLIGHTS)
     assert flat == {"t": (1_000_005,), "s": ("x",)}
@@ -214,7 +214,7 @@ def test_an_instant_is_taken_where_the_attribute_is_one() -> None:
 
 
 @pytest.mark.parametrize("value", [SECOND.time(), datetime.timedelta(1)])
-def test_what_is_no_instant_is_refused_everywhere(value: Any) -> None:
+def test_invalid_datetime_is_always_refused(value: Any) -> None:
     for name in ("t", "s", "undeclared"):
         with pytest.raises(EventError, match="RFC 3339 text with an offset"):
             flatten_event({name: value}, FLIGHTS)

@@ -42,7 +42,7 @@ SOUND = [
 
 
 @pytest.mark.parametrize(("code", "text"), [*MISTAKES, *[(None, text) for text in SOUND]])
-def test_findings(code: str | None, text: str) -> None:
+def test_each_mistake_gets_its_finding(code: str | None, text: str) -> None:
     engine = Engine(SCHEMA)
     results = engine.subscribe_many([{"id": id, "expr": text} for id in "ab"])
     results += [engine.subscribe(text), engine.update("a", text)]
@@ -66,7 +66,7 @@ def test_a_bulk_call_warns_once_per_kind_at_the_caller() -> None:
         ({"valid_until": "2001-01-01"}, "expired"),
     ],
 )
-def test_windows(window: dict[str, Any], text: str) -> None:
+def test_valid_windows_give_no_warning(window: dict[str, Any], text: str) -> None:
     with pytest.warns(SubscriptionWarning, match=text):
         Engine().subscribe("a = 1", **window)
     assert not Engine(injected_clock=True).subscribe("a = 1", **window).warnings

@@ -51,7 +51,7 @@ def events_of(batch: Any) -> tuple[list[dict[str, Any]], set[int], str]:
         *[([WIDE, None], "int64[pyarrow]"), (["a", None], "string[pyarrow]")] * HAS_ARROW,
     ],
 )
-def test_gaps_are_missing_and_numbers_exact(values: list[Any], dtype: str) -> None:
+def test_gaps_are_missing_and_numbers_stay_exact(values: list[Any], dtype: str) -> None:
     series: Any = pd.Series(values, dtype=dtype)
     expected = events_of({"x": values})
     assert not expected[1]
@@ -61,7 +61,7 @@ def test_gaps_are_missing_and_numbers_exact(values: list[Any], dtype: str) -> No
 
 
 @pytest.mark.parametrize("missing", [pd.NA, pd.NaT, None])
-def test_what_stands_for_missing_may_stand_anywhere(missing: Any) -> None:
+def test_missing_markers_are_accepted_in_any_column(missing: Any) -> None:
     found = [{"x": ("a",)}, {}]
     objects = np.array(["a", missing], dtype=object)
     for column in (["a", missing], objects, pd.Series(["a", missing], dtype="object")):
@@ -91,7 +91,7 @@ def test_undeclared_time_columns_are_microseconds_and_text() -> None:
     assert event_values(raw, 0) == event_values(raw, 1) == {"t": (1_000_000,)}
 
 
-def test_a_whole_dataframe() -> None:
+def test_dataframe_is_encoded_like_its_columns() -> None:
     columns = {"n": pd.Series([WIDE, None], dtype="Int64"), "s": pd.Series(["a", None], dtype="object")}
     frame = pd.DataFrame(columns).set_axis([7, 8])
     assert events_of(frame) == events_of(columns) == events_of({"n": [WIDE, None], "s": ["a", None]})

@@ -86,7 +86,7 @@ def one_column(column_type: str, **flags: bool) -> dict[str, Any]:
         (one_column("utf8"), [int64s(0, 3, 3), "\ud800".encode("utf-8", "surrogatepass")]),
     ],
 )
-def test_payloads_that_lie(header: Any, buffers: list[Any]) -> None:
+def test_inconsistent_payloads_are_refused(header: Any, buffers: list[Any]) -> None:
     with pytest.raises(ProtocolError):
         check_payload(header, buffers)
 

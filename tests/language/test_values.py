@@ -48,7 +48,7 @@ def test_keys_order_as_the_numbers_do(left: int | float, right: int | float) -> 
     assert (number_key(left) == number_key(right)) == (exact(left) == exact(right))
 
 
-def test_all_pairs_of_edges() -> None:
+def test_keys_order_all_pairs_of_edge_values() -> None:
     for left in EDGES:
         for right in EDGES:
             assert (number_key(left) < number_key(right)) == (exact(left) < exact(right)), (left, right)
@@ -70,7 +70,7 @@ def test_vectorised_keys_equal_the_scalar_ones(values: list[int | float]) -> Non
 
 @settings(max_examples=60, deadline=None)
 @given(numbers)
-def test_the_number_comes_back(number: int | float) -> None:
+def test_number_round_trips_through_its_key(number: int | float) -> None:
     back = number_of_key(*number_key(number))
     assert exact(back) == exact(number)
 
@@ -98,7 +98,7 @@ def test_fold_follows_its_definition_on_every_character() -> None:
         ("\u017f", "s"),
     ],
 )
-def test_fold(text: str, expected: str) -> None:
+def test_fold_gives_the_expected_text_of_equal_length(text: str, expected: str) -> None:
     assert fold(text) == expected
     assert len(fold(text)) == len(text)
 
@@ -109,7 +109,7 @@ def test_fold_is_character_by_character(left: str, right: str) -> None:
     assert fold(left + right) == fold(left) + fold(right)
 
 
-def test_names() -> None:
+def test_names_are_validated() -> None:
     assert check_name("a.b c") == "a.b c"
     assert check_name("é" * 512) == "é" * 512
     with pytest.raises(LimitError):

@@ -112,9 +112,7 @@ def rows_of(found: Any) -> list[Row]:
 
 @settings(max_examples=30)
 @given(found=cases(max_expressions=9), size=st.integers(1, 4))
-def test_fragments_merged_are_the_catalogue_of_a_cluster(
-    found: Any, size: int, tmp_path_factory: Any
-) -> None:
+def test_merged_fragments_equal_a_clusters_catalogue(found: Any, size: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")
     rows = rows_of(found)
     written = write_fragments(folder, rows, found.schema, size)
@@ -127,7 +125,7 @@ def test_fragments_merged_are_the_catalogue_of_a_cluster(
 
 @settings(max_examples=25)
 @given(found=cases(max_expressions=9), part_count=st.integers(1, 3))
-def test_parts_answer_as_the_naive_matcher(found: Any, part_count: int, tmp_path_factory: Any) -> None:
+def test_parts_agree_with_the_naive_matcher(found: Any, part_count: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")
     rows = [{**row, "valid_from": None, "valid_until": None} for row in rows_of(found)]
     written = fragments_of(write_fragments(folder, rows, found.schema, 2))
@@ -148,7 +146,7 @@ def test_parts_answer_as_the_naive_matcher(found: Any, part_count: int, tmp_path
 
 @settings(max_examples=30)
 @given(found=cases(max_expressions=9), size=st.integers(1, 4))
-def test_changes_say_what_was_given(found: Any, size: int, tmp_path_factory: Any) -> None:
+def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factory: Any) -> None:
     folder = tmp_path_factory.mktemp("work")
     rows = rows_of(found)
     changes: list[Change] = []
@@ -180,7 +178,7 @@ def row_of(name: str | None, expr: str | None = "a = 1", **more: Any) -> Row:
     return {"id": name, "expr": expr, **more}
 
 
-def test_bad_rows_are_put_aside_and_the_others_stand(tmp_path: Path) -> None:
+def test_bad_rows_are_rejected_and_the_others_kept(tmp_path: Path) -> None:
     bad = {
         "syntax": row_of("syntax", "a = "),
         "json": row_of("json", '{"attr":'),
@@ -204,7 +202,7 @@ def test_bad_rows_are_put_aside_and_the_others_stand(tmp_path: Path) -> None:
     assert ids == ["good", "json too", "text"]
 
 
-def test_a_text_that_is_no_utf8_costs_its_row(tmp_path: Path) -> None:
+def test_invalid_utf8_rejects_only_its_row(tmp_path: Path) -> None:
     batch = batch_of([row_of("a"), row_of("b"), row_of("c")])
     names = pa.array([b"a", b"\xff", b"c"], pa.binary()).view(pa.string())
     writer = FragmentWriter(tmp_path, EMPTY_SCHEMA)
@@ -213,7 +211,7 @@ def test_a_text_that_is_no_utf8_costs_its_row(tmp_path: Path) -> None:
     assert {one.kind: one.rows for one in written} == {"fragment": 2, "refused": 1}
 
 
-def test_handles_may_be_given(tmp_path: Path) -> None:
+def test_explicit_handles_are_kept(tmp_path: Path) -> None:
     rows = [row_of("a", handle=30), row_of("b", handle=10), row_of("c", handle=20), row_of("d")]
     written = write_fragments(tmp_path, rows, size=2, has_handles=True)
     placed = place(fragments_of(written), 1)[0]
@@ -232,7 +230,7 @@ def test_parts_are_about_equal_ranges_of_ids() -> None:
     assert place([], 3) == [[]]
 
 
-def test_a_catalogue_of_none_is_a_part_too(tmp_path: Path) -> None:
+def test_empty_catalogue_still_has_a_part(tmp_path: Path) -> None:
     facts, _ = make_part(tmp_path, [], tmp_path / "part.packed", 0)
     assert facts.subscriptions == 0
     assert answers(map_part(tmp_path / "part.packed"), [{"a": (1,)}], EMPTY_SCHEMA) == [[]]
@@ -254,7 +252,7 @@ def test_large_fragments_are_closed_early(tmp_path: Path, monkeypatch: pytest.Mo
     assert len(written) > 2 and sum(one.rows for one in written) == 7
 
 
-def test_packed_catalogues_are_appended_to_one_that_has_rows() -> None:
+def test_packed_catalogues_can_be_appended_to_a_non_empty_one() -> None:
     whole = loaded([row_of(name, '{"attr":"a","op":"=","value":1}', owner=name) for name in "abc"])
     writer = CatalogueWriter.in_memory(16)
     writer.take_over(whole)
@@ -267,7 +265,7 @@ def test_packed_catalogues_are_appended_to_one_that_has_rows() -> None:
     ]
 
 
-def test_a_sample_of_events_is_a_random_one_and_read_again(tmp_path: Path) -> None:
+def test_event_sample_is_random_and_can_be_reread(tmp_path: Path) -> None:
     batches = [pa.record_batch({"a": list(range(first, first + 500))}) for first in range(0, 5_000, 500)]
     picked = pick_events(batches, 1, 100)
     values = picked["a"].to_pylist()

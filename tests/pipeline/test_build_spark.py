@@ -55,7 +55,7 @@ def changes_in(made: LayoutGeneration) -> list[Change]:
     return [change for one in mapped for _, group in one.groups for change in group]
 
 
-def test_layouts_are_the_same_however_rows_are_dealt(spark: SparkSession, tmp_path: Path) -> None:
+def test_layout_does_not_depend_on_row_partitioning(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.build.job import build
 
     numbers = list(range(ROWS))
@@ -86,7 +86,7 @@ def test_layouts_are_the_same_however_rows_are_dealt(spark: SparkSession, tmp_pa
     )
 
 
-def test_what_cannot_be_built_leaves_nothing(
+def test_failed_build_leaves_no_output(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pubsub_cluster.pipeline.build import job as module
@@ -102,7 +102,7 @@ def test_what_cannot_be_built_leaves_nothing(
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
 
 
-def test_a_torn_file_is_named_and_nothing_is_built(spark: SparkSession, tmp_path: Path) -> None:
+def test_truncated_file_is_named_and_nothing_is_built(spark: SparkSession, tmp_path: Path) -> None:
     """Spark finds a damaged footer when it opens the file, and a damaged page in a task."""
     path, table = tmp_path / "torn.parquet", pa.table({"id": ["a" * 99], "expr": ["x = 1"]})
     pq.write_table(table, path)
@@ -144,7 +144,7 @@ def test_tasks_that_die_or_meet_io_errors_are_retried(
     assert sum(one.num_rows for one in [pq.read_table(made.folder / "refused")]) == 2
 
 
-def test_handles_that_are_given_stay(spark: SparkSession, tmp_path: Path) -> None:
+def test_explicit_handles_are_kept(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.build.job import build
 
     rows = [("a", "x = 1", 9), ("b", "x = 1", 4), ("c", "x = 1", 9)]
@@ -153,7 +153,7 @@ def test_handles_that_are_given_stay(spark: SparkSession, tmp_path: Path) -> Non
     assert map_part(made.paths[0]).catalogue.columns.handle.tolist() == [4, 9]
 
 
-def test_lines_are_what_load_takes() -> None:
+def test_build_accepts_the_same_lines_as_load() -> None:
     from pubsub_cluster.pipeline.build.subscription_rows import is_line_file, row_of_line, rows_of_lines
 
     assert row_of_line(
@@ -209,7 +209,7 @@ def test_the_command_builds_from_lines_and_tables(spark: SparkSession, tmp_path:
     assert isinstance(taken.exception, CallerError) and ".ndjson, .jsonl, .json, .txt" in str(taken.exception)
 
 
-def test_dialects_in_exports_lines_and_tables(spark: SparkSession, tmp_path: Path) -> None:
+def test_dialects_are_read_from_exports_lines_and_tables(spark: SparkSession, tmp_path: Path) -> None:
     rules = [
         {"Name": state, "State": state, "EventPattern": '{"b": [0]}'} for state in ("ENABLED", "DISABLED")
     ]

@@ -46,7 +46,7 @@ def matched(folder: Path) -> list[tuple[int, str]]:
     return sorted((row["event_id"], row["id"]) for row in pq.read_table(folder).to_pylist())
 
 
-def test_a_remote_session_does_what_a_local_one_does(
+def test_remote_session_gives_the_same_results_as_a_local_one(
     spark: SparkSession, connect_url: str, tmp_path: Path
 ) -> None:
     """Paths are given as in a shell; the server and its workers have another working directory."""
@@ -96,7 +96,7 @@ with pytest.raises(Exception, match="outage"):
 
 @pytest.mark.spark
 @pytest.mark.slow
-def test_a_command_may_be_submitted(tmp_path: Path) -> None:
+def test_command_runs_under_spark_submit(tmp_path: Path) -> None:
     pyspark = pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     from pubsub_cluster.cli import __main__ as script
     from pubsub_cluster.pipeline.spark.java import find_java_home

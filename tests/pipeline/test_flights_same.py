@@ -43,7 +43,7 @@ def pairs_of_cluster(data_dir: Path, layout: Path, batch: Any) -> Pairs:
 
 
 @pytest.mark.timeout(300)  # a session and a cluster, perhaps with a cold kernel cache
-def test_every_way_to_match_flights_finds_the_same(
+def test_all_routes_give_the_same_flight_matches(
     spark: SparkSession, tmp_path: Path, tmp_data_dir: Path
 ) -> None:
     flights = invented_flights().select(np.arange(FLIGHTS))

@@ -75,7 +75,9 @@ def many_interests(draw: st.DrawFn) -> Interests:
 
 @settings(max_examples=60)
 @given(interests=many_interests(), sizes=st.lists(st.integers(0, 50), max_size=3), seed=st.integers(0, 9))
-def test_workers_find_what_is_found_at_hand(interests: Interests, sizes: list[int], seed: int) -> None:
+def test_worker_steps_agree_with_local_group_forming(
+    interests: Interests, sizes: list[int], seed: int
+) -> None:
     """Every step from owners to members, over any batches, against `tuner.multicast.groups.form_groups`."""
     weight = np.random.default_rng(seed).integers(0, 4, GRID.cell_count).astype(np.float64)
     options = GroupOptions(3, 6)
@@ -146,7 +148,7 @@ def test_events_are_counted_by_cell() -> None:
     assert outside.column("cell").to_pylist() == [OUTSIDE]
 
 
-def test_rectangles_are_as_subscriptions() -> None:
+def test_rectangles_give_the_same_cells_as_subscriptions() -> None:
     """Open below, closed above; null is unbounded; rectangles without an owner are omitted."""
     grid = make_grid([Dimension("x", np.array([1.0, 2.0, 4.0])), Dimension("y", np.array([0.0]))])
     rows = [
@@ -173,7 +175,7 @@ def test_rectangles_are_as_subscriptions() -> None:
     assert [row for row in found.column("cells").to_pylist()] == [row.tobytes() for row in expected.cells]
 
 
-def test_layout_parts_are_read_by_shares(tmp_path: Path) -> None:
+def test_layout_parts_are_read_in_shares(tmp_path: Path) -> None:
     subscriptions = [(f"o{n % 5}", f"x > {n % 4} AND kind = '{'ab'[n % 2]}'") for n in range(24)]
     root = tmp_path / "layout"
     write_folder(root, [{"owner": owner, "expr": text} for owner, text in subscriptions], parts=2)
@@ -196,7 +198,7 @@ def test_layout_parts_are_read_by_shares(tmp_path: Path) -> None:
     ]
 
 
-def test_bitmaps_of_nothing() -> None:
+def test_empty_input_gives_empty_bitmaps() -> None:
     assert kept_members(pa.Table.from_batches([], OWNER_CELLS), 3).shape == (3, 0)
     none = np.zeros(0, np.int32)
     assert [

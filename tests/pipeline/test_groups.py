@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 OPTIONS = GroupOptions(4, 30)
 
 
-def test_groups_on_spark_are_those_at_hand(spark: SparkSession, tmp_path: Path) -> None:
+def test_spark_groups_equal_locally_formed_groups(spark: SparkSession, tmp_path: Path) -> None:
     """From a layout of two parts; and interests from a table of rectangles."""
     from pubsub_cluster.pipeline.groups.job import find_groups, group_owners, rectangle_interests
 
@@ -70,7 +70,7 @@ def test_groups_on_spark_are_those_at_hand(spark: SparkSession, tmp_path: Path) 
     events.unpersist()
 
 
-def test_the_command_writes_groups_and_tells_what_it_left_out(spark: SparkSession, tmp_path: Path) -> None:
+def test_command_writes_groups_and_reports_skipped_input(spark: SparkSession, tmp_path: Path) -> None:
     """A damaged file, one with another type, one without a column, and events that the schema refuses."""
     import pyarrow as pa
     import pyarrow.parquet as pq
@@ -111,7 +111,7 @@ def test_the_command_writes_groups_and_tells_what_it_left_out(spark: SparkSessio
     check_output(output, output_kinds.GROUPS, [events])  # a second run may replace it
 
 
-def test_what_a_worker_raised_is_told() -> None:
+def test_worker_error_is_reported() -> None:
     pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     from pyspark.errors import PythonException
 

@@ -68,7 +68,7 @@ def matched(spark: SparkSession, path: Path | str, layout: Path, **options: Any)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_random_tables_on_every_route(spark: SparkSession, tmp_path: Path, seed: int) -> None:
+def test_random_tables_match_correctly_on_every_route(spark: SparkSession, tmp_path: Path, seed: int) -> None:
     lake, layout = RandomTable(seed), tmp_path / "layout"
     write_folder(layout, lake.subscriptions)
     lake.write(tmp_path / "parquet", "parquet")
@@ -84,7 +84,7 @@ def test_random_tables_on_every_route(spark: SparkSession, tmp_path: Path, seed:
         spark.conf.unset("spark.sql.session.timeZone")
 
 
-def test_a_table_written_by_spark_in_every_form(spark: SparkSession, tmp_path: Path) -> None:
+def test_tables_written_by_spark_match_in_every_format(spark: SparkSession, tmp_path: Path) -> None:
     holding = [
         'country = "DE"', 'user.name = "ann"', 'items.sku = "k1"', 'labels.env = "prod"', "event_id = 77",
         "acct = 9007199254740993", 'ts = "9999-12-31T00:00:00Z"', 'ANY ATTRIBUTE CONTAINS "fog"',
@@ -130,7 +130,9 @@ def test_variants_and_the_legacy_calendar_are_left_to_spark(spark: SparkSession,
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_an_untidy_folder(spark: SparkSession, tmp_path: Path, route: str) -> None:
+def test_untidy_folder_is_matched_and_bad_files_are_rejected(
+    spark: SparkSession, tmp_path: Path, route: str
+) -> None:
     events, layout = tmp_path / "events", layout_of(tmp_path, BASIC)
     for name in ("000000_0", "_temporary/0/a.parquet", ".spark-staging-1/a.parquet"):
         put(events / name, event_id=[1], amount=[20])
@@ -183,7 +185,7 @@ def test_unused_columns_refuse_an_event_once(spark: SparkSession, tmp_path: Path
     assert match_events(frame, layout, room_bytes=room).rdd.getNumPartitions() == 32
 
 
-def test_event_types(spark: SparkSession, tmp_path: Path) -> None:
+def test_event_types_are_validated_on_every_route(spark: SparkSession, tmp_path: Path) -> None:
     types = [{"name": "trip", "attributes": [{"name": "country"}, {"name": "seats"}]}]
     schema = Schema.from_json({**declare(country="string", seats="integer").to_json(), "types": types})
     layout = layout_of(tmp_path, {"de": BASIC["de"]}, schema)
@@ -241,7 +243,7 @@ def test_prepare_keeps_ids_arrays_and_underscores(spark: SparkSession, tmp_path:
     )
 
 
-def test_csv_however_it_was_saved(spark: SparkSession, tmp_path: Path) -> None:
+def test_csv_variants_are_read_alike(spark: SparkSession, tmp_path: Path) -> None:
     note = '"Köln\n\nthen fog, later rain"'
     plain = f"event_id,zip,note,price,ts\n#,01234,{note},1.5,2026-01-01 01:00:00\n"
     saved = {
@@ -273,7 +275,7 @@ def test_csv_however_it_was_saved(spark: SparkSession, tmp_path: Path) -> None:
     assert any("Windows-1252" in text for text in made.notes)
 
 
-def test_a_csv_file_that_spark_splits_inside_quotes(spark: SparkSession, tmp_path: Path) -> None:
+def test_csv_with_quoted_line_breaks_is_read_whole(spark: SparkSession, tmp_path: Path) -> None:
     count, layout = 30_000, layout_of(tmp_path, {"de": 'country = "DE" AND amount = 20'})
     rows = [f'{n},"a{" " if n < 25_000 else chr(10)}{"b" * 40}",20' for n in range(count)]
     put(tmp_path / "t/country=DE/a.csv", "\n".join(["event_id,note,amount", *rows]).encode())
@@ -284,7 +286,7 @@ def test_a_csv_file_that_spark_splits_inside_quotes(spark: SparkSession, tmp_pat
         spark.conf.unset("spark.sql.files.maxPartitionBytes")
 
 
-def test_csv_options_settle_what_is_ambiguous(spark: SparkSession, tmp_path: Path) -> None:
+def test_csv_options_resolve_ambiguity(spark: SparkSession, tmp_path: Path) -> None:
     put(tmp_path / "a.csv", b'ts||price||note\n20260101||1.234||"a||b"\n')
     given = (spark, [str(tmp_path / "a.csv")], declare(ts="timestamp", price="float", note="string"))
     made = prepare_events(*given, str(tmp_path / "guessed"), options={"sep": "||"})
@@ -320,7 +322,7 @@ def stream_once(folder: Path, *options: str) -> Result:
 
 
 @pytest.mark.parametrize("form", ["orc", "csv"])
-def test_streams_of_orc_and_csv(spark: SparkSession, tmp_path: Path, form: str) -> None:
+def test_orc_and_csv_files_can_be_streamed(spark: SparkSession, tmp_path: Path, form: str) -> None:
     layout_of(tmp_path, {"de": 'country = "DE" AND amount = 1234'})
     folder = tmp_path / "in/country=DE"
     put(folder / f"bad.{form}", b"a,a\nb,c\n")
@@ -343,7 +345,9 @@ def test_a_stream_names_the_files_it_leaves_out(spark: SparkSession, tmp_path: P
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_partition_folders_in_percent_encoded_utf8(spark: SparkSession, tmp_path: Path, route: str) -> None:
+def test_percent_encoded_partition_folders_are_decoded(
+    spark: SparkSession, tmp_path: Path, route: str
+) -> None:
     layout = layout_of(tmp_path, {"city": '`cité` IN ("Köln", "東京 +1")'})
     folders = ["cité=K%C3%B6ln", "cité=Köln", "cit%C3%A9=%E6%9D%B1%E4%BA%AC%20+1", "cité=Bonn"]
     for number, folder in enumerate(folders):

@@ -59,12 +59,12 @@ def test_the_pipeline_upgrades_a_copy(
 
 
 @pytest.mark.cluster
-def test_a_cluster_starts_from_it(old: LayoutGeneration) -> None:
+def test_cluster_starts_from_an_old_layout(old: LayoutGeneration) -> None:
     with Cluster(layout=old.folder.parent, pin=False) as cluster, cluster.client() as client:
         assert client.publish([{"a": 6}], ids=True).ids_of(0) == [f"s{n}" for n in MATCHING]
 
 
-def test_without_changes_it_is_refused(old: LayoutGeneration) -> None:
+def test_old_layout_without_change_files_is_refused(old: LayoutGeneration) -> None:
     layout_folder.publish_generation(old.folder.parent, old._replace(changes=()))
     with pytest.raises(StoreError, match="no change files"):
         layout_folder.map_part(old.paths[0])

@@ -71,7 +71,7 @@ def pairs(result: Any) -> list[tuple[int, str]]:
     return sorted((row["event_id"], row["id"]) for row in matches(result).collect())
 
 
-def test_every_way_in_gives_the_answers_of_the_naive_matcher(spark: SparkSession, place: Path) -> None:
+def test_every_input_route_agrees_with_the_naive_matcher(spark: SparkSession, place: Path) -> None:
     expected = naive_pairs()
     assert len(expected) > 12
     frame = spark.read.parquet(str(place / "events"))
@@ -88,7 +88,7 @@ def test_every_way_in_gives_the_answers_of_the_naive_matcher(spark: SparkSession
     assert {row["handle"] for row in rows} == {1, 3}
 
 
-def test_matches_and_rejects_are_written_apart(spark: SparkSession, place: Path, tmp_path: Path) -> None:
+def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: Path, tmp_path: Path) -> None:
     (place / "events" / "c.parquet").write_bytes(b"PAR1 and nothing else")
     try:
         result = match_files(spark, [str(place / "events")], place / "layout", ids=True)
@@ -109,7 +109,7 @@ def test_matches_and_rejects_are_written_apart(spark: SparkSession, place: Path,
     assert not again["rejects"] and not (tmp_path / "out" / "outcome=reject").exists()
 
 
-def test_events_that_are_none_are_told(spark: SparkSession, place: Path) -> None:
+def test_invalid_events_are_reported_as_rejects(spark: SparkSession, place: Path) -> None:
     frame = spark.createDataFrame(
         [("x", "{"), ("y", '{"price": 9}'), ("z", None)], "event_id string, body string"
     )
@@ -120,7 +120,7 @@ def test_events_that_are_none_are_told(spark: SparkSession, place: Path) -> None
     result.unpersist()
 
 
-def test_a_killed_worker_costs_nothing(spark: SparkSession, place: Path, tmp_path: Path) -> None:
+def test_killed_worker_does_not_change_the_result(spark: SparkSession, place: Path, tmp_path: Path) -> None:
     mark = str(tmp_path / "killed")
 
     def kill_once(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -135,7 +135,7 @@ def test_a_killed_worker_costs_nothing(spark: SparkSession, place: Path, tmp_pat
     assert pairs(result) == naive_pairs() and os.path.exists(mark)
 
 
-def test_what_cannot_be_matched_is_refused_at_once(spark: SparkSession, place: Path) -> None:
+def test_invalid_input_is_refused_early(spark: SparkSession, place: Path) -> None:
     frame = spark.read.parquet(str(place / "events"))
     with pytest.raises(CallerError, match="event id column is missing"):
         match_events(frame.drop("event_id"), place / "layout")

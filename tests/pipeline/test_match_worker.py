@@ -114,13 +114,13 @@ class FolderAdapter:
 
 
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
-def test_vector(vector: dict[str, Any], tmp_path: Path) -> None:
+def test_worker_passes_the_vectors(vector: dict[str, Any], tmp_path: Path) -> None:
     run_vector(vector, FolderAdapter(tmp_path))
 
 
 @settings(max_examples=20)
 @given(case=cases())
-def test_any_case_in_parts_is_as_naive(case: Case) -> None:
+def test_partitioned_layout_agrees_with_the_naive_matcher(case: Case) -> None:
     assume(all(map(has_json, case.events)))
     naive = NaiveMatcher(case.schema)
     made = []
@@ -137,7 +137,7 @@ def test_any_case_in_parts_is_as_naive(case: Case) -> None:
     assert pairs == sorted((at, name) for at, event in enumerate(case.events) for name in naive.match(event))
 
 
-def test_a_call_that_finds_too_much_is_divided(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batch_with_too_many_matches_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = [{"id": f"s{number}", "owner": "me", "expr": "a > 0"} for number in range(8)]
     generation = write_folder(tmp_path, made)
     few = Limits(matches_per_batch_max=20)
@@ -175,7 +175,7 @@ def expected_rows(numbers: Sequence[int]) -> list[tuple[int, str]]:
 
 
 @pytest.mark.parametrize(("encoded", "called"), [(16, 16), (2, 16), (3, 2)])
-def test_the_slices_of_a_file_are_all_of_it(
+def test_slices_cover_the_whole_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoded: int, called: int
 ) -> None:
     monkeypatch.setattr(slice_reader, "EVENTS_ENCODED_MAX", encoded)
@@ -194,7 +194,7 @@ def test_the_slices_of_a_file_are_all_of_it(
     )
 
 
-def test_what_is_wrong_with_a_file_costs_that_file_alone(tmp_path: Path) -> None:
+def test_bad_file_does_not_affect_other_files(tmp_path: Path) -> None:
     write_folder(tmp_path / "layout", SUBSCRIPTIONS)
     write_events(tmp_path / "good.parquet")
     (tmp_path / "torn.parquet").write_bytes((tmp_path / "good.parquet").read_bytes()[:-50])
@@ -251,9 +251,7 @@ def test_events_that_break_the_schema_are_counted_by_reason(tmp_path: Path) -> N
     cores=st.integers(1, 9),
     tasks=st.none() | st.integers(1, 30),
 )
-def test_tasks_get_the_same_share_and_files_are_dealt_whole(
-    sizes: list[int], cores: int, tasks: int | None
-) -> None:
+def test_tasks_get_equal_shares_of_whole_files(sizes: list[int], cores: int, tasks: int | None) -> None:
     files = {f"{number:02}": size for number, size in enumerate(sizes)}
     dealt = assign_files(files, cores, tasks)
     shares = [sum(one.stop - one.start for one in task) for task in dealt]
@@ -284,6 +282,6 @@ def test_the_plan_bundles_parts_that_fit(tmp_path: Path) -> None:
         choose_plan(generation, 100)
 
 
-def test_a_layout_that_is_gone_is_told(tmp_path: Path) -> None:
+def test_missing_layout_is_reported(tmp_path: Path) -> None:
     with pytest.raises(StoreError):
         engines.engine_of(Selection(str(tmp_path), 7, 0, (0,)))

@@ -99,7 +99,7 @@ def test_other_files_are_not_replaced(command: str, file: str) -> None:
     assert FOREIGN in refusal(f"{command} out")
 
 
-def test_an_earlier_result_is_accepted_until_it_has_a_link() -> None:
+def test_earlier_result_is_replaceable_unless_it_contains_a_link() -> None:
     create("out/_SUCCESS", "out/._SUCCESS.crc", f"out/outcome=match/.{PART}.crc", "out/_temporary/0/x")
     check_output("out", output_kinds.MATCHES, ["out-of-town", "lake"])
     Path("out/outcome=reject").symlink_to("../lake/events")
@@ -107,7 +107,7 @@ def test_an_earlier_result_is_accepted_until_it_has_a_link() -> None:
 
 
 @pytest.mark.parametrize("prepared", ["events", "subscriptions"])
-def test_rejects_vouch_only_for_their_own_table(prepared: str) -> None:
+def test_rejects_mark_only_their_own_table_as_replaceable(prepared: str) -> None:
     from pubsub_cluster.pipeline.prepare import subscriptions, tables
 
     own, other, columns = output_kinds.SUBSCRIPTIONS, output_kinds.EVENTS, list(subscriptions.REJECTS)
@@ -122,7 +122,7 @@ def test_rejects_vouch_only_for_their_own_table(prepared: str) -> None:
         check_output("out", other, [])
 
 
-def test_uris(tmp_path: Path) -> None:
+def test_overlapping_uris_are_refused(tmp_path: Path) -> None:
     check_output("s3a://bucket/lake", output_kinds.MATCHES, ["s3a://bucket/lake2", "s3a://other/lake"])
     for output, source in [
         ("s3a://bucket/lake/", "s3://bucket/lake/events"),
@@ -134,7 +134,7 @@ def test_uris(tmp_path: Path) -> None:
     assert OVERLAP in refusal("build viewfs://store/lake/rules --output viewfs://store/lake")
 
 
-def test_a_stream_keeps_to_its_own_output() -> None:
+def test_stream_refuses_a_foreign_output() -> None:
     assert "inside one of its inputs" in refusal(f"{STREAM} link/out")
     create(f"out/batch_id=0/outcome=match/{PART}", "out/_checkpoint/offsets/0")
     check_stream_outputs("out", "out/_checkpoint", ["lake"])
@@ -147,7 +147,7 @@ def test_a_stream_keeps_to_its_own_output() -> None:
     assert "another checkpoint" in refusal(f"{STREAM} out")
 
 
-def test_functions_know_their_inputs(spark: SparkSession, tmp_path: Path) -> None:
+def test_python_functions_refuse_an_output_over_their_input(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.match import match_events, match_files
     from pubsub_cluster.pipeline.prepare.events import prepare_events
     from pubsub_cluster.pipeline.results import write_result
@@ -171,7 +171,7 @@ def test_functions_know_their_inputs(spark: SparkSession, tmp_path: Path) -> Non
         match_stream(arriving, "layout", "my out", "checkpoint", **options)
 
 
-def test_an_output_on_another_file_system(spark: SparkSession, tmp_path: Path) -> None:
+def test_output_can_be_on_another_file_system(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.results import write_result
 
     spark.conf.set("fs.viewfs.mounttable.outputs.link./mount", tmp_path.as_uri())

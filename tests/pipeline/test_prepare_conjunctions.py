@@ -26,7 +26,7 @@ PARTS = [
 ]
 
 
-def test_the_stored_form_is_that_of_the_tree() -> None:
+def test_fast_path_stores_the_same_form_as_the_tree() -> None:
     preparer = SubscriptionPreparer(SCHEMA)
     for parts in ([], PARTS, *([first, second] for first in PARTS for second in PARTS)):
         expected = json.dumps(expression_to_json(expression_from_json({"and": parts})), separators=(",", ":"))
@@ -43,7 +43,7 @@ def test_the_stored_form_is_that_of_the_tree() -> None:
         {"and": [{"dialect": "sql", "filter": "n = 1"}]},
     ],
 )
-def test_errors_are_those_of_the_tree(expression: Any) -> None:
+def test_fast_path_errors_equal_those_of_the_tree(expression: Any) -> None:
     with pytest.raises(PubSubError) as expected:
         expression_from_json(expression)
     with pytest.raises(PubSubError) as found:

@@ -33,7 +33,7 @@ def by_place(rejects: str) -> list[tuple[Any, ...]]:
     )
 
 
-def test_csv_with_everything_that_can_be_wrong(spark: SparkSession, tmp_path: Path) -> None:
+def test_every_kind_of_bad_csv_row_is_rejected(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     raw = tmp_path / "raw"
@@ -65,7 +65,7 @@ def test_csv_with_everything_that_can_be_wrong(spark: SparkSession, tmp_path: Pa
         prepare_events(spark, [str(raw / "d.csv")], SCHEMA, str(tmp_path / "out"))
 
 
-def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, tmp_path: Path) -> None:
+def test_damaged_or_mistyped_parquet_files_are_rejected(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     raw = tmp_path / "raw"
@@ -94,7 +94,7 @@ def test_parquet_files_that_are_damaged_or_of_another_type(spark: SparkSession, 
         prepare_events(spark, [str(raw / "nowhere")], SCHEMA, str(tmp_path / "other"))
 
 
-def test_lines_of_json_are_numbered_over_blocks(spark: SparkSession, tmp_path: Path) -> None:
+def test_json_lines_are_numbered_across_blocks(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.events import prepare_events
 
     lines = [json.dumps({"n": i, "name": f"x{i}"}) for i in range(30)]
@@ -112,7 +112,7 @@ def test_lines_of_json_are_numbered_over_blocks(spark: SparkSession, tmp_path: P
     ]  # fmt: skip
 
 
-def test_subscriptions_lose_repeats_and_bad_lines_only(spark: SparkSession, tmp_path: Path) -> None:
+def test_only_duplicate_and_bad_subscription_lines_are_dropped(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
     raw = tmp_path / "raw"
@@ -140,7 +140,7 @@ def test_subscriptions_lose_repeats_and_bad_lines_only(spark: SparkSession, tmp_
         }
 
 
-def test_commands_say_what_was_rejected_and_why(spark: SparkSession, tmp_path: Path) -> None:
+def test_commands_report_rejects_with_reasons(spark: SparkSession, tmp_path: Path) -> None:
     from click.testing import CliRunner
 
     from pubsub_cluster.cli.main import cli
@@ -204,7 +204,7 @@ def test_raw_flights_are_joined_without_validation(spark: SparkSession) -> None:
     assert joined_flights(flights, tables).first().asDict() == dict.fromkeys([*flights.columns, *added], 1)
 
 
-def test_the_worked_example_is_the_demonstrations_own(spark: SparkSession, tmp_path: Path) -> None:
+def test_worked_example_equals_the_demo_data(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
     from pubsub_cluster.benchmarks.flights.dataset import flights_of_events, read_flights
     from pubsub_cluster.cli.demo.prepared import alerts_of_subscriptions

@@ -72,7 +72,7 @@ def verdict(name: str, value: Any) -> tuple[str | None, Any]:
 
 
 @given(st.dictionaries(st.sampled_from(SCHEMA.names), VALUES))
-def test_events_of_lines_are_judged_as_the_language_judges_values(event: dict[str, Any]) -> None:
+def test_lines_are_validated_like_events(event: dict[str, Any]) -> None:
     if any(isinstance(value, float) and math.isinf(value) for value in _scalars(event)):
         return  # JSON cannot spell them
     values, problems = LineReader(SCHEMA).read(json.dumps(event).encode())
@@ -98,7 +98,7 @@ def _scalars(event: dict[str, Any]) -> list[Any]:
     return [one for value in event.values() for one in (value if isinstance(value, list) else [value])]
 
 
-def test_a_table_of_lines_says_what_is_wrong_and_where() -> None:
+def test_line_errors_have_a_reason_and_position() -> None:
     lines = [
         b'{"payload": {"n": 5}, "id": "x1", "other": [1, 2]}',
         b"",
@@ -129,7 +129,7 @@ def prepared(lines: list[bytes], **options: Any) -> list[dict[str, Any]]:
     return found
 
 
-def test_lines_of_every_form_become_rows_with_expressions_in_json() -> None:
+def test_every_line_format_becomes_a_row_with_a_json_expression() -> None:
     atom = {"attr": "count", "op": "=", "value": 5}
     found = prepared(
         [
@@ -162,7 +162,7 @@ def test_lines_of_every_form_become_rows_with_expressions_in_json() -> None:
         (b"\xff", "bad_expression"),
     ],
 )
-def test_what_cannot_stand_is_kept_with_its_error(line: bytes, code: str) -> None:
+def test_invalid_line_is_kept_with_its_error(line: bytes, code: str) -> None:
     good, bad = prepared([b"count = 5", line], limits=Limits(string_size_bytes_max=8))
     assert good["code"] is None
     assert (bad["code"], bad["__psc_row"], bad["__psc_file"]) == (code, 2, "/raw/a.ndjson")
@@ -171,7 +171,7 @@ def test_what_cannot_stand_is_kept_with_its_error(line: bytes, code: str) -> Non
 
 
 @given(st.integers(-5, 5), st.sampled_from(["=", "<", ">="]), st.booleans())
-def test_a_normalised_expression_means_what_the_text_meant(number: int, operator: str, negated: bool) -> None:
+def test_normalised_expression_is_equivalent_to_its_text(number: int, operator: str, negated: bool) -> None:
     text = f"{'NOT ' if negated else ''}(count {operator} {number} OR name IN ['a', 'b'])"
     (row,) = prepared([text.encode()])
     again = expression_from_json(json.loads(row["expr"]))

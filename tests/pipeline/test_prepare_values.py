@@ -140,7 +140,7 @@ def canonical(attribute: Attribute, value: Any) -> Any:
     suppress_health_check=list(HealthCheck),
 )  # fmt: skip
 @given(rows=ROWS)
-def test_spark_judges_values_as_the_language_does(spark: SparkSession, rows: list[dict[str, Any]]) -> None:
+def test_spark_validates_values_like_the_language(spark: SparkSession, rows: list[dict[str, Any]]) -> None:
     from pyspark.sql import functions as F
 
     from pubsub_cluster.pipeline.prepare.tables import PROBLEMS, REJECTED, validate
@@ -205,7 +205,7 @@ def test_every_other_type_is_refused_before_a_job_starts(spark: SparkSession) ->
             assert caught.value.limit
 
 
-def test_refused_types_have_no_value_that_the_language_takes() -> None:
+def test_refused_types_have_no_valid_value() -> None:
     samples: dict[str, list[Any]] = {
         "long": [0, 5], "double": [0.0, 1.5], "boolean": [True], "string": ["", "x", "1", "true"],
     }  # fmt: skip

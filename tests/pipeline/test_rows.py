@@ -38,7 +38,7 @@ def test_nested_rows_become_their_documents(seed: int) -> None:
 
 
 @pytest.mark.parametrize("size", [127, 128, 255, 256, 2**15, 2**16])
-def test_encoding_at_each_width(size: int) -> None:
+def test_values_are_encoded_at_each_width(size: int) -> None:
     row = {"text": "x" * size, "list": [True] * size, "up": size, "down": -size - 1, "long": size << 40}
     assert msgspec.msgpack.decode(encoded_values(pa.array([row]))[0]) == row
     assert encoded_values(pa.array([[Decimal(size << 64)]])) == [[size << 64]]
@@ -106,7 +106,7 @@ def test_invalid_utf8_refuses_only_its_event() -> None:
         assert list(decode_payload(header, buffers).refused) == [0]
 
 
-def test_pruning_keeps_what_can_change_an_answer() -> None:
+def test_pruning_keeps_columns_that_affect_the_result() -> None:
     columns = [
         TableColumn(name, "", (name,), name == "ratio") for name in ("id", "use", "a.b", "seats", "ratio")
     ]
@@ -130,7 +130,7 @@ def test_pruning_keeps_what_can_change_an_answer() -> None:
         ("2026-01-02%2003%3A00%3A00", "timestamp"),
     ],
 )  # fmt: skip
-def test_partition_types(texts: str, kind: str) -> None:
+def test_partition_values_get_their_types(texts: str, kind: str) -> None:
     partitions = [partition_of(f"/env=prod/t/p={text}", "/env=prod/t") for text in texts.split()]
     assert partition_types(partitions, Schema()) == {"p": kind}
     assert partition_types(partitions, Schema((Attribute("p", "string"),))) == {"p": "string"}
@@ -141,7 +141,7 @@ def test_partition_members_do_not_repair_a_line() -> None:
     assert with_members(lines, {"p": 1}) == [b'{"p":1}', b'{"a":{},"p":1}', b'{"a":1,,"p":1}', b'{"a":1']
 
 
-def test_only_damage_leaves_a_file_out() -> None:
+def test_only_damaged_files_are_skipped() -> None:
     def run(listing: Listing) -> Listing:
         if "/a b.gz" in listing.files:
             raise RuntimeError(

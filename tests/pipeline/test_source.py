@@ -86,7 +86,7 @@ def test_each_row_is_published_once_and_refused_ones_are_named(late: bool) -> No
     assert len(client.taken) > 9
 
 
-def test_a_repeat_has_the_same_ids_and_other_rows_have_others() -> None:
+def test_batch_ids_are_stable_for_repeats_and_differ_otherwise() -> None:
     first, again, other, moved = (FakeClient(False) for _ in range(4))
     for client, prices, prefix in (
         (first, [1, 2, 1, 2], "0"),
@@ -141,7 +141,7 @@ def test_a_task_waits_for_the_rate_quota() -> None:
         assert client.status()["counters"]["events_matched"] == 1_011
 
 
-def test_what_is_asked_wrongly_is_refused() -> None:
+def test_invalid_options_are_refused() -> None:
     from pyspark.sql.types import LongType, StructField, StructType
 
     schema = StructType([StructField("price", LongType())])
@@ -157,7 +157,7 @@ def test_what_is_asked_wrongly_is_refused() -> None:
         ClusterSource({}).simpleStreamReader(schema)
 
 
-def test_losses_are_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_losses_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     reader = NotificationReader("ann", {"data_dir": str(tmp_path), "timeout_s": 1.0})
     assert list(reader.readBetweenOffsets({"taken": 0}, {"taken": 0})) == []
     assert [row[-1] for row in reader.readBetweenOffsets({"taken": 3}, {"taken": 7})] == [4]
@@ -182,7 +182,7 @@ def wait_until(condition: Any) -> None:
         time.sleep(0.05)
 
 
-def test_events_go_in_and_an_owners_notifications_come_out(spark: SparkSession, tmp_path: Path) -> None:
+def test_sink_publishes_events_and_source_reads_notifications(spark: SparkSession, tmp_path: Path) -> None:
     register(spark)
     events = [(n, n % 7, None if n % 3 else "tea") for n in range(20)]
     frame = spark.createDataFrame(events, "event_id long, price long, item string").repartition(2, "event_id")

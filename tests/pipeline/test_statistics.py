@@ -123,7 +123,7 @@ def check_folder(found: Statistics, folder: Path) -> None:
     assert len(told) == 7
 
 
-def test_slices_of_files_are_counted_as_one_process_counts(folder: Path) -> None:
+def test_file_slices_give_the_same_counts_as_one_process(folder: Path) -> None:
     """For any assignment of files to tasks; an unreadable file affects no other."""
     sizes = {str(path): path.stat().st_size for path in folder.iterdir()}
     columns = frozenset(trades(0, 1).schema.names) - {"event_id"}
@@ -166,7 +166,7 @@ def test_batches_of_any_size_are_counted_alike() -> None:
     assert (totals["a"].numbers, totals["b"].numbers, totals["c"].numbers) == (100, 50, 200)
 
 
-def test_events_of_a_type_that_cannot_be_carried_are_told(tmp_path: Path) -> None:
+def test_events_of_an_unsupported_type_are_reported(tmp_path: Path) -> None:
     path = tmp_path / "binary.parquet"
     pq.write_table(pa.table({"a": [b"\xff", b"x"]}), path)
     read = SliceReader(pack_tasks(assign_files({str(path): 1}, 1)), frozenset("a"), None)
@@ -174,7 +174,7 @@ def test_events_of_a_type_that_cannot_be_carried_are_told(tmp_path: Path) -> Non
     assert from_bytes(row["frequencies"]).event_count == 0 and len(row["rejects"]) == 1
 
 
-def test_the_summary_says_what_is_exact_and_how_far_off_the_rest_is(tmp_path: Path) -> None:
+def test_summary_reports_exactness_and_error_bounds(tmp_path: Path) -> None:
     many = [(str(part), 0, trades(10_000 * part, 10_000)) for part in range(2)]
     frequencies = one_process(many, Schema())
     lines = {line["attribute"]: line for line in summarise(frequencies)}
@@ -190,7 +190,7 @@ def test_the_summary_says_what_is_exact_and_how_far_off_the_rest_is(tmp_path: Pa
     assert stored.schema == Schema().to_json() and stored.about["source_count"] == 2
 
 
-def test_a_job_over_files_finds_what_one_process_finds(
+def test_job_over_files_agrees_with_one_process(
     spark: SparkSession, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     check_folder(count_files(spark, [str(folder)], SCHEMA), folder)
@@ -216,7 +216,7 @@ def by_text(events: list[Any]) -> list[str]:
     return sorted(repr(sorted(event.items())) for event in events)
 
 
-def test_the_command_writes_what_the_tuner_takes_and_tells_the_rest(
+def test_command_writes_importable_statistics_and_reports_rejects(
     spark: SparkSession, folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     declared = tmp_path / "schema.json"

@@ -83,7 +83,7 @@ def test_an_interrupted_overwrite_is_read_from_its_copy(tmp_path: Path) -> None:
         ({"spark.master": "yarn", "spark.executor.memoryOverhead": "3g"}, 3 * GIB),
     ],
 )
-def test_executor_memory(settings: dict[str, str], expected: int) -> None:
+def test_executor_memory_follows_the_spark_settings(settings: dict[str, str], expected: int) -> None:
     assert memory_beside_heap(16 * GIB, settings.get) == expected
 
 
@@ -96,7 +96,7 @@ def test_a_container_limits_the_memory(tmp_path: Path, monkeypatch: pytest.Monke
     assert executor_memory_bytes(None) == 4096
 
 
-def test_kafka_addresses() -> None:
+def test_kafka_addresses_are_parsed() -> None:
     assert parse_topics("kafka://a:1,[::1]:2/x.y,z") == ("a:1,[::1]:2", ["x.y", "z"])
     for address in ("kafka://a/x", "kafka://a:1", "kafka://me:secret@a:1/x"):
         with pytest.raises(CallerError, match="malformed") as raised:

@@ -38,7 +38,7 @@ NEW = [{"id": "low", "expr": "price < 3"}, {"id": "odd", "expr": "kind = 'odd'"}
 # -- records, without Spark ------------------------------------------------------------------------
 
 
-def test_a_batch_keeps_what_it_was_begun_with(tmp_path: Path) -> None:
+def test_replayed_batch_keeps_its_generation_and_time(tmp_path: Path) -> None:
     layout, checkpoint = tmp_path / "layout", tmp_path / "checkpoint"
     write_folder(layout, OLD)
     first, opened = begin_batch(checkpoint, 0, layout, 11)
@@ -49,7 +49,7 @@ def test_a_batch_keeps_what_it_was_begun_with(tmp_path: Path) -> None:
     assert (second.generation, opened.generation, second.at_us) == (2, 2, 22)
 
 
-def test_a_generation_that_is_gone_is_not_replaced_by_another(tmp_path: Path) -> None:
+def test_missing_generation_is_not_replaced_by_another(tmp_path: Path) -> None:
     layout, checkpoint = tmp_path / "layout", tmp_path / "checkpoint"
     write_folder(layout, OLD)
     begin_batch(checkpoint, 4, layout, 11)
@@ -64,7 +64,9 @@ def test_a_generation_that_is_gone_is_not_replaced_by_another(tmp_path: Path) ->
     assert begin_batch(checkpoint, 4, layout, 11)[0].generation == 1 + GENERATIONS_KEPT
 
 
-def test_damaged_records_are_told_and_old_ones_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_damaged_records_are_reported_and_old_ones_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from pubsub_cluster.pipeline.streaming import records as stream_records
 
     write_folder(tmp_path / "layout", OLD)
@@ -80,7 +82,7 @@ def test_damaged_records_are_told_and_old_ones_go(tmp_path: Path, monkeypatch: p
     assert [batch_id for batch_id in range(5) if read_batch(tmp_path, batch_id)] == [3, 4]
 
 
-def test_finished_batches_are_told_once_and_replayed_ones_again(tmp_path: Path) -> None:
+def test_finished_batches_are_reported_once_unless_replayed(tmp_path: Path) -> None:
     def record(batch_id: int, finished: bool, seconds: float = 1.0) -> BatchRecord:
         return BatchRecord(batch_id, "layout", 1, 5, 4, 3, 0, seconds, finished)
 
@@ -135,7 +137,7 @@ def expected(batch_id: int, rules: str) -> list[tuple[int, int, str]]:
     return sorted(found)
 
 
-def test_a_stream_that_fails_before_its_commit_goes_on_as_if_it_had_not(
+def test_stream_resumes_correctly_after_failing_before_its_commit(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pyspark.errors import StreamingQueryException
@@ -166,7 +168,7 @@ def test_a_stream_that_fails_before_its_commit_goes_on_as_if_it_had_not(
     assert all(record is not None and record.finished and record.events == 4 for record in records)
 
 
-def test_what_cannot_be_streamed_is_refused_at_once(spark: SparkSession, tmp_path: Path) -> None:
+def test_invalid_stream_input_is_refused_early(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.stream import match_stream
 
     write_folder(tmp_path / "layout", OLD)
@@ -179,7 +181,7 @@ def test_what_cannot_be_streamed_is_refused_at_once(spark: SparkSession, tmp_pat
     assert not (tmp_path / "checkpoint").exists()
 
 
-def test_the_command_says_what_each_micro_batch_came_to(spark: SparkSession, tmp_path: Path) -> None:
+def test_command_reports_each_micro_batch(spark: SparkSession, tmp_path: Path) -> None:
     write_folder(tmp_path / "layout", NEW)
     (tmp_path / "events").mkdir()
     (tmp_path / "events" / "a.json").write_text(
@@ -219,9 +221,7 @@ def test_arriving_documents_can_be_transformed(spark: SparkSession, tmp_path: Pa
     assert table(spark, tmp_path) == [(0, "y", "low")]
 
 
-def test_an_empty_folder_fills_with_partitions_while_the_layout_changes(
-    spark: SparkSession, tmp_path: Path
-) -> None:
+def test_stream_follows_new_partitions_and_layout_changes(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.stream import arriving_files, match_stream
 
     def arrive(name: str, event_id: int) -> None:
@@ -248,9 +248,7 @@ def test_an_empty_folder_fills_with_partitions_while_the_layout_changes(
     assert table(spark, tmp_path) == [(0, 1, "m"), (1, 2, "a")]
 
 
-def test_a_file_that_cannot_be_read_is_told_and_the_stream_goes_on(
-    spark: SparkSession, tmp_path: Path
-) -> None:
+def test_unreadable_file_is_reported_and_the_stream_continues(spark: SparkSession, tmp_path: Path) -> None:
     write_folder(tmp_path / "layout", NEW)
     events = tmp_path / "events"
     write_events(events, 0)
@@ -275,7 +273,7 @@ def test_a_file_that_cannot_be_read_is_told_and_the_stream_goes_on(
     assert table(spark, tmp_path) == expected(0, "new") + expected(1, "new")
 
 
-def test_a_replay_of_files_gives_the_same_also_of_torn_ones(
+def test_replay_gives_the_same_result_even_with_truncated_files(
     spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pyspark.errors import StreamingQueryException

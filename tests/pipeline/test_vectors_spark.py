@@ -122,7 +122,7 @@ def moment_us(at: int | None) -> int:
     return time.time_ns() // 1_000 if at is None else at
 
 
-def test_all_vectors_in_tables(spark: SparkSession, table: Table, layout: Path) -> None:
+def test_table_matching_passes_the_vectors(spark: SparkSession, table: Table, layout: Path) -> None:
     found: list[Any] = []
     for at, events in table.events.items():
         frame = spark.createDataFrame(events, COLUMNS).coalesce(2)
@@ -131,7 +131,9 @@ def test_all_vectors_in_tables(spark: SparkSession, table: Table, layout: Path) 
     table.check(found)
 
 
-def test_all_vectors_in_streams(spark: SparkSession, table: Table, layout: Path, tmp_path: Path) -> None:
+def test_stream_matching_passes_the_vectors(
+    spark: SparkSession, table: Table, layout: Path, tmp_path: Path
+) -> None:
     """A stream has a single acceptance time here, so each time gets its own stream."""
     found: list[Any] = []
     for at, events in table.events.items():

@@ -14,7 +14,7 @@ from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op, packed, unpacked
 
 
-def test_a_request_comes_back_as_it_was_sent() -> None:
+def test_request_round_trips() -> None:
     frames = protocol.request_frames(Op.LISTEN, "r-1", {"owner": "düsseldorf"}, [b"a", memoryview(b"b")])
     message = protocol.parse_message(frames)
     assert (message.op, message.request, message.header["owner"]) == ("listen", "r-1", "düsseldorf")
@@ -53,7 +53,7 @@ def test_a_notification_has_no_request_id() -> None:
         ([MAGIC, b'{"op": "ping", "request": 7}'], "`request`"),
     ],
 )
-def test_what_is_not_ours_is_refused(frames: list[bytes], condition: str) -> None:
+def test_foreign_message_is_refused(frames: list[bytes], condition: str) -> None:
     with pytest.raises(ProtocolError, match=condition) as caught:
         protocol.parse_message(frames)
     assert len(str(caught.value)) < 1000, "an error about garbage does not repeat the garbage"
@@ -81,7 +81,7 @@ def test_every_op_has_its_fields() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.binary(max_size=40), max_size=4), st.booleans())
-def test_garbage_is_a_protocol_error_and_nothing_else(frames: list[bytes], with_magic: bool) -> None:
+def test_garbage_raises_only_protocol_errors(frames: list[bytes], with_magic: bool) -> None:
     try:
         protocol.check_request(protocol.parse_message([MAGIC, *frames] if with_magic else frames))
     except ProtocolError:
@@ -89,7 +89,7 @@ def test_garbage_is_a_protocol_error_and_nothing_else(frames: list[bytes], with_
 
 
 @given(st.lists(st.binary(max_size=40), max_size=8))
-def test_buffers_in_one_frame_come_out_as_they_were(buffers: list[bytes]) -> None:
+def test_buffers_in_one_frame_round_trip(buffers: list[bytes]) -> None:
     sizes, frame = packed(buffers)
     assert [bytes(buffer) for buffer in unpacked([frame], sizes)] == buffers
     assert len(frame) % 8 == 0
@@ -112,7 +112,7 @@ def test_buffers_in_one_frame_come_out_as_they_were(buffers: list[bytes]) -> Non
         ([b"12345678", b""], [8]),
     ],
 )
-def test_sizes_that_are_not_those_of_the_frame_are_refused(frames: list[bytes], sizes: object) -> None:
+def test_sizes_that_disagree_with_the_frame_are_refused(frames: list[bytes], sizes: object) -> None:
     with pytest.raises(ProtocolError):
         unpacked(frames, sizes)
 
@@ -121,7 +121,7 @@ PUBLISH = {"batch": {"format": "json", "event_count": 0}, "batch_id": "b", "publ
 
 
 @pytest.mark.parametrize("more", [{}, {"answer": "counts", "ids": True, "at": 2**70}])
-def test_a_request_to_publish_is_taken_apart_without_its_long_fields(more: dict[str, object]) -> None:
+def test_publish_fast_path_skips_long_fields(more: dict[str, object]) -> None:
     header = {"op": "publish", "request": "r", **PUBLISH, **more}
     frames = [MAGIC, msgspec.json.encode(header), b"x"]
     quick, whole = protocol.parse_publish(frames), protocol.parse_message(frames)
@@ -150,7 +150,7 @@ def test_a_request_to_publish_is_taken_apart_without_its_long_fields(more: dict[
         {"batch_id": None},
     ],
 )
-def test_other_requests_are_left_to_the_long_way(change: dict[str, object]) -> None:
+def test_other_requests_take_the_general_path(change: dict[str, object]) -> None:
     header = {"op": "publish", "request": "r", **PUBLISH, **change}
     if change == {"batch_id": None}:
         del header["batch_id"]
@@ -164,9 +164,7 @@ FULL = {**ITEM, "owner": "o", "valid_from": 1.5, "valid_until": None, "metadata"
 
 @pytest.mark.parametrize("item", [ITEM, FULL, {**ITEM, "id": [1]}, {"expr": "x = 1", "owner": None}])
 @pytest.mark.parametrize("op", ["subscribe", "update"])
-def test_items_of_a_change_are_taken_apart_and_their_expressions_kept(
-    op: str, item: dict[str, object]
-) -> None:
+def test_change_fast_path_keeps_expressions_encoded(op: str, item: dict[str, object]) -> None:
     frames: list[protocol.Buffer] = [
         MAGIC,
         msgspec.json.encode({"op": op, "request": "r", "items": [item, ITEM]}),
@@ -179,7 +177,7 @@ def test_items_of_a_change_are_taken_apart_and_their_expressions_kept(
     assert [{**body, "expr": msgspec.json.decode(body["expr"])} for body in bodies] == whole.header["items"]
 
 
-def test_ids_of_a_removal_are_taken_apart() -> None:
+def test_removal_fast_path_reads_the_ids() -> None:
     found = parse_change([MAGIC, b'{"ids":["a","b"],"request":"r","op":"unsubscribe"}'])
     assert found == protocol.Message("unsubscribe", "r", {"ids": ["a", "b"]}, [])
 
@@ -201,11 +199,11 @@ def test_ids_of_a_removal_are_taken_apart() -> None:
         {"op": "unsubscribe", "request": "r", "ids": "a"},
     ],
 )
-def test_unusual_changes_are_left_to_the_long_way(header: dict[str, object]) -> None:
+def test_unusual_changes_take_the_general_path(header: dict[str, object]) -> None:
     assert parse_change([MAGIC, orjson.dumps(header)]) is None
 
 
-def test_what_is_no_change_is_left_to_the_long_way() -> None:
+def test_non_change_messages_take_the_general_path() -> None:
     good = orjson.dumps({"op": "subscribe", "request": "r", "items": [ITEM]})
     assert parse_change([MAGIC, good]) is not None
     for frames in ([MAGIC], [b"XXXX", good], [MAGIC, good[:-1]], [MAGIC, good.replace(b'"x"', b'"\xff"')]):

@@ -32,7 +32,7 @@ buffers = st.lists(st.binary(max_size=20), max_size=3)
 
 
 @given(st.lists(buffers, max_size=5))
-def test_answers_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
+def test_answers_round_trip(contents: list[list[bytes]]) -> None:
     answers = [reply_frames(f"r{i}", {"n": i}, content) for i, content in enumerate(contents)]
     answers.append(error_frames("bad", LimitError("too many")))
     frames = multipart_frames(REPLIES, answers)
@@ -70,13 +70,13 @@ GOOD = {"op": "reply", "request": "r"}
         ({"replies": [{"op": "reply"}], "sizes": [[]]}, [b""]),
     ],
 )
-def test_what_does_not_fit_is_refused(header: dict[str, Any], frames: list[bytes]) -> None:
+def test_inconsistent_answers_are_refused(header: dict[str, Any], frames: list[bytes]) -> None:
     with pytest.raises(ProtocolError):
         parse_replies([MAGIC, orjson.dumps({"op": REPLIES, **header}), *frames])
 
 
 @given(st.lists(buffers, min_size=1, max_size=5))
-def test_requests_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
+def test_requests_round_trip(contents: list[list[bytes]]) -> None:
     requests = [request_frames(Op.PUBLISH, f"r{i}", {"n": i}, content) for i, content in enumerate(contents)]
     found = parse_requests(multipart_frames(REQUESTS, requests))
     assert found is not None
@@ -98,7 +98,7 @@ def test_requests_come_out_as_they_went_in(contents: list[list[bytes]]) -> None:
         ({"requests": [{}] * (REQUESTS_MAX + 1), "sizes": [[]] * (REQUESTS_MAX + 1)}, [b""]),
     ],
 )
-def test_requests_that_do_not_fit_are_refused(header: dict[str, Any], frames: list[bytes]) -> None:
+def test_inconsistent_requests_are_refused(header: dict[str, Any], frames: list[bytes]) -> None:
     with pytest.raises(ProtocolError):
         parse_requests([MAGIC, orjson.dumps({"op": REQUESTS, **header}), *frames])
 
@@ -113,5 +113,5 @@ def test_requests_that_do_not_fit_are_refused(header: dict[str, Any], frames: li
         b'{"op":"requests","sizes":[["1"]],"requests":[{}]}',
     ],
 )
-def test_other_messages_are_left_to_others(header: bytes) -> None:
+def test_other_messages_are_not_treated_as_multipart(header: bytes) -> None:
     assert parse_requests([MAGIC, header, b""]) is None

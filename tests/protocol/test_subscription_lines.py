@@ -26,7 +26,7 @@ ATOM = {"attr": "a", "op": "=", "value": 1}
         (b"\n", None),
     ],
 )
-def test_forms_of_a_line(line: bytes, expected: dict[str, Any] | None) -> None:
+def test_every_line_format_is_read(line: bytes, expected: dict[str, Any] | None) -> None:
     item = subscription_lines.read_item(line, None)
     assert (item and plainly(item)) == expected
 
@@ -41,7 +41,7 @@ def test_forms_of_a_line(line: bytes, expected: dict[str, Any] | None) -> None:
         {"and": [ATOM, ATOM]},
     ],
 )
-def test_lines_of_json_are_read_alike_whether_quickly_or_not(line: dict[str, Any]) -> None:
+def test_json_fast_path_agrees_with_the_general_path(line: dict[str, Any]) -> None:
     data = json.dumps(line).encode()
     quick, other = subscription_lines._plain_item(data), subscription_lines._any_item(data)
     assert plainly(other) == other
@@ -52,7 +52,7 @@ def test_lines_of_json_are_read_alike_whether_quickly_or_not(line: dict[str, Any
 @pytest.mark.parametrize(
     "line", [b'{"expr": 01}', b'{"expr": {}, "more": 1}', b'{"and": [}', b'{"a": "\xc3\xa9"}', b"a = 1"]
 )
-def test_other_lines_are_left_to_the_long_way(line: bytes) -> None:
+def test_other_lines_take_the_general_path(line: bytes) -> None:
     assert subscription_lines._plain_item(line) is None
 
 
@@ -63,7 +63,7 @@ def plainly(item: Any) -> Any:
     return item
 
 
-def test_owner_is_for_lines_without_one() -> None:
+def test_default_owner_applies_to_lines_without_one() -> None:
     assert subscription_lines.read_item(b"a = 1", "ann") == {"expr": "a = 1", "owner": "ann"}
     named = subscription_lines.read_item(b'{"expr": "a = 1", "owner": "bob"}', "ann")
     assert plainly(named) == {"expr": "a = 1", "owner": "bob"}
@@ -77,7 +77,7 @@ def test_bad_lines_are_errors(line: bytes) -> None:
         subscription_lines.read_item(line, None)
 
 
-def test_instants_of_a_line_may_be_rfc_3339() -> None:
+def test_window_times_may_be_rfc_3339() -> None:
     item = subscription_lines.read_item(
         b'{"expr": "a = 1", "valid_from": "1970-01-01T00:00:01Z", "valid_until": 2000000}', None
     )

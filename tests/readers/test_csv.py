@@ -39,17 +39,17 @@ EVENTS = [
         PLAIN + PLAIN.partition("\n")[0],
     ],
 )
-def test_ways_to_save_one_table(text: str) -> None:
+def test_csv_variants_give_the_same_events(text: str) -> None:
     read = Read(text)
     assert (read.events, read.errors) == (EVENTS, "")
 
 
-def test_dialect_of_a_sample() -> None:
+def test_dialect_is_detected_from_a_sample() -> None:
     found = detect_dialect(f"Preise\n\n{GERMAN}".encode("cp1252"))
     assert (found.encoding, found.separator, found.decimal, found.header_line) == ("cp1252", ";", ",", 3)
 
 
-def test_quoted_line_breaks_across_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quoted_line_breaks_may_span_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source, "SAMPLE_SIZE_BYTES", 8)
     monkeypatch.setattr(csv_rows, "ARROW_SIZE_BYTES_MIN", 0)
     for size in range(1, 30):
@@ -70,7 +70,7 @@ def test_quoted_line_breaks_across_chunks(monkeypatch: pytest.MonkeyPatch) -> No
         ("a,b\n5 kg,x\n", "remove units", {"text_columns": "a"}, "5 kg"),
     ],
 )
-def test_an_option_settles_each_doubt(text: str, message: str, options: dict[str, Any], value: Any) -> None:
+def test_options_resolve_each_ambiguity(text: str, message: str, options: dict[str, Any], value: Any) -> None:
     doubtful, settled = Read(text, "e.csv"), Read(text, "e.csv", **options)
     assert message in doubtful.errors + doubtful.notes
     assert (settled.events[0]["a"], settled.errors, settled.notes) == (value, "", "")
@@ -85,7 +85,7 @@ def test_an_option_settles_each_doubt(text: str, message: str, options: dict[str
         ("a,b\n1,2,3\n", "more fields"),
     ],
 )
-def test_malformed_csv(text: str, message: str) -> None:
+def test_malformed_csv_is_reported(text: str, message: str) -> None:
     read = Read(text, "e.csv")
     assert message in read.errors and not read.events
 

@@ -58,7 +58,7 @@ def chunk_size(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("packer", PACKERS)
-def test_every_format_in_every_container(packer: str) -> None:
+def test_every_format_is_read_in_every_container(packer: str) -> None:
     table = pa.Table.from_pylist(EVENTS)
     binary = [written(table, each) for each in (parquet.ParquetWriter, pa.ipc.new_file, pa.ipc.new_stream)]
     for data in [*map(str.encode, TEXTS.values()), *binary]:
@@ -68,7 +68,7 @@ def test_every_format_in_every_container(packer: str) -> None:
 
 @pytest.mark.usefixtures("chunk_size")
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"])
-def test_encodings_and_line_ends(encoding: str) -> None:
+def test_all_encodings_and_line_ends_are_read(encoding: str) -> None:
     for text in TEXTS.values():
         for end in ("\n", "\r\n", "\r"):
             read = Read(text.replace("\n", end).encode(encoding))
@@ -76,7 +76,7 @@ def test_encodings_and_line_ends(encoding: str) -> None:
             assert ("Windows-1252" in read.notes) == (encoding == "cp1252" and "ö" in text)
 
 
-def test_a_named_encoding_and_a_lone_surrogate() -> None:
+def test_explicit_encoding_and_lone_surrogate_are_handled() -> None:
     assert Read('{"a": "Тест"}'.encode("cp1251"), encoding="cp1251").events == [{"a": "Тест"}]
     read = Read(r'{"a": "x\ud83d"}')
     assert read.events == [{"a": "x\ufffd"}] and "surrogate" in read.notes
@@ -87,7 +87,7 @@ def test_a_named_encoding_and_a_lone_surrogate() -> None:
 @pytest.mark.parametrize(
     "first", ['{"a": ', 'cut": 1, "b": 2}', "{", "[1]", "Starting, please wait", '{"a": [']
 )
-def test_a_damaged_first_line_costs_no_other(first: str) -> None:
+def test_damaged_first_line_does_not_affect_others(first: str) -> None:
     read = Read(first + '\n{"a": 1}\r\n\r\n{"a": 2}')
     assert (read.numbers, [each.line for each in read.bad]) == ([2, 4], [1])
 
@@ -99,7 +99,7 @@ def test_a_long_line_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [(each.line, each.error.limit) for each in read.bad] == [(2, 1 << 21)]
 
 
-def test_json_may_be_cut_anywhere() -> None:
+def test_json_may_be_split_at_any_byte() -> None:
     values = [r'{"a": "]\"\u00e4", "b": [true, {}]}', "-12.5e+3", "null", "{\n}"]
     data = ('{"n": 10.5, "x": {"y": [' + " ,\n".join(values) + ']}, "z": []}').encode()
     for size in range(1, 20):
@@ -128,7 +128,7 @@ def test_an_event_after_a_detected_wrapper_is_reported() -> None:
     assert read.events == [{"a": 1}] and "no member 'Records'" in read.errors
 
 
-def test_parquet_values_and_partitions() -> None:
+def test_parquet_values_and_partitions_are_read() -> None:
     columns = {
         "null": [None],
         "at": [datetime(2026, 1, 2, tzinfo=UTC)],
@@ -164,7 +164,7 @@ def test_nan_refuses_its_row(column: pa.Array) -> None:
     assert [bad.line for bad in read.bad] == [2] and "'x' has NaN" in read.errors
 
 
-def test_timestamps_as_spark_writes_them() -> None:
+def test_spark_timestamps_are_read() -> None:
     file, end = io.BytesIO(), datetime(9999, 12, 31, tzinfo=UTC)
     table = pa.table({"at": [end], "inner": [{"at": end}]})
     parquet.write_table(table, file, use_deprecated_int96_timestamps=True, store_schema=False)
@@ -206,7 +206,7 @@ def test_folders_name_what_they_skip(tmp_path: Path) -> None:
     assert read.notes == f"{tmp_path}/a.pdf: skipped: this is PDF."
 
 
-def test_a_damaged_file_costs_no_other() -> None:
+def test_damaged_file_does_not_affect_others() -> None:
     good = b'{"a": 1}\n'
     damaged = {name: PACKERS[name](good)[:-5] for name in ("gzip", "bz2", "xz", "zstd", "zip")}
     damaged["parquet"] = written(pa.Table.from_pylist(EVENTS))[:-5]
@@ -215,7 +215,7 @@ def test_a_damaged_file_costs_no_other() -> None:
     assert [each.file for each in read.bad] == list(damaged) and read.paths[-1] == "data/good"
 
 
-def test_archive_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_archive_limits_are_enforced(monkeypatch: pytest.MonkeyPatch) -> None:
     data = b"{}" + b" " * 500_000
     monkeypatch.setattr(containers, "UNCHECKED_SIZE_BYTES", 1000)
     assert "--expansion-max" in Read(bz2.compress(data)).errors

@@ -48,12 +48,12 @@ def read(data: str | bytes) -> tuple[list[dict[str, Any]], list[BadLine]]:
         (XML % '<Data Name="Channel">Other</Data><Data>\n{"a": 1}\n</Data>', {"Channel": "System"}),
     ],
 )
-def test_fields(text: str, fields: dict[str, Any]) -> None:
+def test_log_formats_give_the_expected_fields(text: str, fields: dict[str, Any]) -> None:
     (event,), bad = read(text)
     assert not bad and {name: event.get(name) for name in fields} == fields
 
 
-def test_a_bad_record_costs_only_itself() -> None:
+def test_bad_record_does_not_affect_others() -> None:
     good = XML % ""
     events, bad = read(good + good[:30] + XML % "&undefined;" + good + good[:30])
     assert len(events) == 2 and [each.line for each in bad] == [2, 3, 5]

@@ -102,7 +102,7 @@ def imports(path: Path) -> Iterator[tuple[str, int, int]]:
                     yield f"{node.module}.{alias.name}", node.level, node.lineno
 
 
-def test_modules_say_what_they_are_for() -> None:
+def test_modules_have_docstrings() -> None:
     silent = [name_of(path) for path in sources() if not ast.get_docstring(tree(path))]
     assert not silent
 
@@ -127,7 +127,7 @@ def test_imports_are_absolute() -> None:
     assert not relative and not bare
 
 
-def test_packages_stay_where_they_belong() -> None:
+def test_restricted_packages_are_imported_only_where_allowed() -> None:
     wrong = [
         f"{name_of(path)}:{line} imports {module}"
         for path in sources()
@@ -138,7 +138,7 @@ def test_packages_stay_where_they_belong() -> None:
     assert not wrong
 
 
-def test_calls_stay_where_they_belong() -> None:
+def test_restricted_calls_occur_only_where_allowed() -> None:
     """`SharedMemory(` is used in one module, and `print` only in the command line."""
     wrong = []
     for path in sources():
@@ -219,7 +219,7 @@ def test_tests_do_not_sleep_for_long() -> None:
         ["-c", "import sys; sys.argv = ['x', '--help']; import pubsub_cluster.cli.main as m; m.main()"],
     ],
 )
-def test_light_entries_stay_light(arguments: list[str]) -> None:
+def test_client_and_help_import_no_heavy_packages(arguments: list[str]) -> None:
     """Neither the client nor ``--help`` loads a compiler, Spark or a plotting library."""
     done = subprocess.run(
         [sys.executable, "-X", "importtime", *arguments],

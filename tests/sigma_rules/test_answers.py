@@ -48,7 +48,7 @@ def detected(rules: RuleBook, archives: list[Path]) -> set[Triple]:
     return found
 
 
-def test_answers_are_written_as_they_are_read() -> None:
+def test_answer_file_round_trips() -> None:
     answers = {("a", "x.json"): [1, 2, 70], ("a", "y.json"): [5], ("b", "x.json"): [3]}
     assert to_text(answers) == "a x.json 1 1 68\na y.json 5\nb x.json 3\n"
     assert from_text(to_text(answers)) == answers
@@ -57,7 +57,7 @@ def test_answers_are_written_as_they_are_read() -> None:
 @needs_rules
 @needs_events
 @pytest.mark.timeout(1_800)
-def test_all_events_match_as_they_are_frozen() -> None:
+def test_all_events_give_the_recorded_detections() -> None:
     rules = book()
     assert len(rules.rules) >= 0.995 * 2_399
     assert len(rules.rules) + len(rules.refused) + len(rules.not_applicable) == 3_141

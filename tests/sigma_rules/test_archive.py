@@ -40,7 +40,7 @@ def matchers() -> tuple[tuple[Rule, Oracle, Test], ...]:
     )
 
 
-def test_every_rule_is_loaded_or_waits_for_its_log_source_to_be_named() -> None:
+def test_every_rule_loads_or_lacks_a_log_source_mapping() -> None:
     found = sigma_rule_set()
     assert not found.refused
     assert len(found.rules) + len(found.not_applicable) == 3_141
@@ -98,7 +98,7 @@ def fitting(value: Any, rng: random.Random) -> Any:
     return rng.choice([None, "Same", "same"])
 
 
-def test_made_events() -> None:
+def test_importer_agrees_with_the_oracle_on_generated_events() -> None:
     """Events are generated from each rule's constants; many match and many do not."""
     rng, normaliser = random.Random(20_130), Normaliser()
     outcomes: Counter[bool] = Counter()
@@ -118,7 +118,7 @@ def test_made_events() -> None:
 
 @needs_events
 @pytest.mark.timeout(600)
-def test_real_events() -> None:
+def test_importer_agrees_with_the_oracle_on_real_events() -> None:
     """Every rule on a sample of recorded events; `test_answers.py` covers all of them."""
     normaliser = Normaliser()
     for number, (file, line_number, line) in enumerate(event_lines()):

@@ -31,7 +31,7 @@ def from_python(node: ast.expr) -> Expression:
 
 
 @pytest.mark.parametrize("length", range(7))
-def test_every_short_sequence_of_tokens(length: int) -> None:
+def test_parser_agrees_with_python_on_all_short_token_sequences(length: int) -> None:
     for tokens in itertools.product(["a", "not", "and", "or", "(", ")"], repeat=length):
         text = " ".join(tokens)
         try:
@@ -49,7 +49,7 @@ def test_selectors_and_names_that_start_like_keywords_are_operands() -> None:
     assert parse("notepad and not(1 of sel_* or all\nof them)and or-else and all") == expected
 
 
-def test_the_depth_limit() -> None:
+def test_nesting_depth_is_limited() -> None:
     deepest = "(" * PARENTHESES_DEPTH_MAX + "a" + ")" * PARENTHESES_DEPTH_MAX
     assert parse(deepest) == operand("a")
     with pytest.raises(ExpressionError, match="too deeply"):

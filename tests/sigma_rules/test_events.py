@@ -62,7 +62,7 @@ nested = st.recursive(
         ({"Channel": "Security", "NewProcessName": "x"}, {"Channel": "Security", "NewProcessName": "x"}),
     ],
 )  # fmt: skip
-def test_normalised(event: dict[str, Any], expected: dict[str, Any]) -> None:
+def test_events_are_normalised(event: dict[str, Any], expected: dict[str, Any]) -> None:
     found = normalise(event)
     assert found == expected
     assert [type(value) for value in found.values()] == [type(value) for value in expected.values()]
@@ -76,7 +76,7 @@ def test_normalised(event: dict[str, Any], expected: dict[str, Any]) -> None:
         ({"a": float("nan")}, "not a valid JSON scalar"),
     ],
 )
-def test_refused(event: dict[str, Any], said: str) -> None:
+def test_invalid_events_are_refused(event: dict[str, Any], said: str) -> None:
     with pytest.raises(EventError, match=said):
         normalise(event)
 
@@ -92,7 +92,7 @@ def test_deep_nesting_is_refused() -> None:
 
 
 @given(st.dictionaries(st.sampled_from(["a", "b", "SourceName", "Provider_Name"]), nested))
-def test_a_normalised_event_is_an_event_and_stays_as_it_is(event: dict[str, Any]) -> None:
+def test_normalisation_is_valid_and_idempotent(event: dict[str, Any]) -> None:
     found = normalise(event)
     flat = flatten_event(found)
     assert set(flat) == set(found)
@@ -102,7 +102,7 @@ def test_a_normalised_event_is_an_event_and_stays_as_it_is(event: dict[str, Any]
     assert normalise(texts) == normalise(normalise(texts))
 
 
-def test_only_the_fields_that_are_read() -> None:
+def test_only_read_fields_are_kept() -> None:
     event = {"SourceName": "s", "Message": "m"}
     assert Normaliser(fields={"Provider_Name"}).normalise(event) == {**event, "Provider_Name": "s"}
     assert Normaliser(aliases=()).normalise(event) == event
@@ -134,7 +134,7 @@ def test_a_users_file_extends_the_table(tmp_path: Path) -> None:
         ("[[alias]]\nfield = 'x'", "invalid .* entry"),
     ],
 )
-def test_bad_files(document: str, said: str, tmp_path: Path) -> None:
+def test_bad_mapping_files_are_refused(document: str, said: str, tmp_path: Path) -> None:
     path = tmp_path / "own.toml"
     path.write_text(document)
     with pytest.raises(ExpressionError, match=said):

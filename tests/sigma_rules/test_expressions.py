@@ -277,7 +277,7 @@ CASES: dict[str, tuple[str, list[dict[str, Any]], list[dict[str, Any]]]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_cases(name: str, tmp_path: Path) -> None:
+def test_importer_and_oracle_give_the_expected_result(name: str, tmp_path: Path) -> None:
     detection, yes, no = CASES[name]
     rule, oracle = loaded(detection, tmp_path), Oracle(body_of(detection))
     for expected, events in ((True, yes), (False, no)):
@@ -329,7 +329,7 @@ SOURCES: dict[str, tuple[list[dict[str, Any]], list[dict[str, Any]]]] = {
 
 
 @pytest.mark.parametrize("source", SOURCES)
-def test_log_sources(source: str, tmp_path: Path) -> None:
+def test_log_source_restricts_matches(source: str, tmp_path: Path) -> None:
     detection = "sel:\n    missing: null\ncondition: sel"
     rule, oracle = loaded(detection, tmp_path, source), Oracle(body_of(detection, source))
     for expected, events in zip((True, False), SOURCES[source], strict=True):
@@ -370,7 +370,7 @@ BY_PYSIGMA = "the parser refuses it: "  # what follows is pySigma's wording
         ("sel: {'': 1}\ncondition: 'not'", "malformed"),
     ],
 )
-def test_refusals(detection: str, reason: str, tmp_path: Path) -> None:
+def test_unsupported_detections_are_refused(detection: str, reason: str, tmp_path: Path) -> None:
     assert reason in refusal(detection, tmp_path)
 
 

@@ -50,12 +50,12 @@ def bomb(link: Callable[[int], str], depth: int) -> str:
     ],
     ids=["lists", "maps", "merged", "cycle", "deep", "sexagesimal", "digits", "object"],
 )
-def test_yaml_that_explodes_is_refused(text: str, tmp_path: Path) -> None:
+def test_yaml_bomb_is_refused(text: str, tmp_path: Path) -> None:
     found = load_text(text, tmp_path)
     assert not found.rules and found.refused
 
 
-def test_a_bomb_beside_good_rules_costs_itself_alone(tmp_path: Path) -> None:
+def test_yaml_bomb_does_not_affect_other_rules(tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "rules.zip", "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("a.yml", b"# " + b" " * (64 << 20))
         archive.writestr("b.yml", rule_text(PLAIN))
@@ -66,7 +66,7 @@ def test_a_bomb_beside_good_rules_costs_itself_alone(tmp_path: Path) -> None:
     assert "aliases" in found.refused[1].reason
 
 
-def test_an_archive_that_lies_or_is_torn_is_refused_by_member(tmp_path: Path) -> None:
+def test_inconsistent_or_truncated_archive_is_refused_by_member(tmp_path: Path) -> None:
     path = tmp_path / "rules.zip"
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("a.yml", rule_text(PLAIN) * 50)
@@ -94,7 +94,7 @@ def test_an_archive_that_lies_or_is_torn_is_refused_by_member(tmp_path: Path) ->
         (f"sel:\n  a|windash: '{' -a' * 5_000}'\ncondition: sel", "dash"),
     ],
 )
-def test_patterns_that_multiply_are_refused(detection: str, said: str, tmp_path: Path) -> None:
+def test_patterns_with_multiplying_cost_are_refused(detection: str, said: str, tmp_path: Path) -> None:
     assert said in refusal(detection, tmp_path)
 
 
@@ -116,12 +116,12 @@ def test_large_patterns_are_answered(value: str, holds_on: str, fails_on: str, t
 
 
 @pytest.mark.parametrize("opened", ["(", "not ("])
-def test_conditions_are_nested_64_deep(opened: str, tmp_path: Path) -> None:
+def test_conditions_may_nest_64_deep(opened: str, tmp_path: Path) -> None:
     rule = loaded(f"sel:\n  a: x\ncondition: {opened * 64}sel{')' * 64}", tmp_path)
     assert importer_says(rule, {"a": "x"}) is True
 
 
-def test_the_engine_holds_long_texts_by_a_part_of_them() -> None:
+def test_many_long_needles_match_like_the_naive_matcher() -> None:
     """Ten thousand long needles and megabytes of text: the same answers as one by one."""
     engine = Engine()
     held = {f"n{i}": Atom("b", Operator.CONTAINS, f"{i}{'z' * 900}{i}") for i in range(0, 10_000, 5)}
@@ -182,7 +182,7 @@ def test_hostile_events_are_reported_and_the_others_matched(tmp_path: Path) -> N
     assert "too long" in result.stderr and "torn.zip" in result.stderr
 
 
-def test_no_rules_are_no_clean_log(tmp_path: Path) -> None:
+def test_run_without_usable_rules_fails(tmp_path: Path) -> None:
     """A run without rules is reported, and a truncated archive is an error."""
     torn, events = tmp_path / "rules.zip", tmp_path / "events.json"
     torn.write_bytes(b"PK\x03\x04 no archive")

@@ -45,7 +45,9 @@ def atom_holds(atom: Atom, text: str) -> bool:
 
 
 @given(texts, texts, st.sampled_from(["", "contains", "startswith", "endswith"]), st.booleans())
-def test_wildcards_and_escapes(pattern: str, text: str, modifier: str, ignore_case: bool) -> None:
+def test_wildcards_and_escapes_follow_the_specification(
+    pattern: str, text: str, modifier: str, ignore_case: bool
+) -> None:
     run = types.SpecialChars.WILDCARD_MULTI
     value, parts = types.SigmaString(pattern), parts_by_the_contract(pattern)
     if modifier in ("contains", "endswith"):
@@ -57,7 +59,7 @@ def test_wildcards_and_escapes(pattern: str, text: str, modifier: str, ignore_ca
 
 
 @given(texts)
-def test_a_text_that_is_escaped_is_found(text: str) -> None:
+def test_escaped_text_matches_itself(text: str) -> None:
     escaped = re.sub(r"[*?\\]", r"\\\g<0>", text)
     atom = _text_test("a", types.SigmaString(escaped).s, True)
     assert atom_holds(atom, folded(text)) and not atom_holds(atom, text + "a")
@@ -67,7 +69,7 @@ def test_a_text_that_is_escaped_is_found(text: str) -> None:
     st.lists(st.sampled_from(["*", "?", "ab", "\\*", "\\\\", "c"]), max_size=300).map("".join),
     st.text("abc*\\", max_size=300),
 )
-def test_long_patterns(pattern: str, text: str) -> None:
+def test_long_patterns_follow_the_specification(pattern: str, text: str) -> None:
     atom = _text_test("a", types.SigmaString(pattern).s, True)
     assert atom_holds(atom, text) is wildcard_holds(parts_by_the_contract(pattern), text, True)
 
@@ -105,7 +107,7 @@ PIECES = [
     st.lists(st.sampled_from(PIECES), max_size=8).map("".join),
     st.text("aAbBé1_ \t\v\n\u00a0.[\\-", max_size=8),
 )
-def test_regular_expressions(pattern: str, text: str) -> None:
+def test_regular_expressions_agree_with_python_or_are_refused(pattern: str, text: str) -> None:
     """What Python's `re` compiles means the same, or is refused."""
     # `\b` next to a letter beyond ASCII is a known difference, and so is what follows a group with `$` in it.
     assume(not ("\\b" in pattern and not text.isascii()))
@@ -123,7 +125,7 @@ def test_regular_expressions(pattern: str, text: str) -> None:
 
 
 @pytest.mark.parametrize("pattern", ["x$y", "(?m:^a)", r"[\W]"])
-def test_what_has_no_spelling_is_refused(pattern: str) -> None:
+def test_untranslatable_regular_expression_is_refused(pattern: str) -> None:
     with pytest.raises(ExpressionError):
         to_re2(pattern)
 
@@ -141,7 +143,7 @@ bounds = st.one_of(
 
 
 @given(st.sampled_from(sorted(OPERATORS)), bounds, decimals)
-def test_decimal_texts(name: str, bound: int | float, text: str) -> None:
+def test_decimal_strings_compare_as_numbers(name: str, bound: int | float, text: str) -> None:
     matches = compile_matches(decimal_pattern(OPERATORS[name], bound))
     assert matches(text) is COMPARE[name](Decimal(text), Decimal(str(bound)))
 
@@ -151,5 +153,5 @@ def test_decimal_texts(name: str, bound: int | float, text: str) -> None:
     bounds,
     st.sampled_from(["", "a", "1.", ".5", "+1", "1e3", " 1", "1\n", "--1"]),
 )
-def test_texts_that_are_no_decimals(name: str, bound: int | float, text: str) -> None:
+def test_non_decimal_strings_do_not_match(name: str, bound: int | float, text: str) -> None:
     assert not compile_matches(decimal_pattern(OPERATORS[name], bound))(text)

@@ -23,7 +23,7 @@ DETECTION = "sel:\n    a: x\ncondition: sel"
 OTHER_ID = "5f0b3b7e-3a0e-4f0e-9d5c-000000000002"
 
 
-def test_a_rule_with_its_metadata(tmp_path: Path) -> None:
+def test_rule_is_loaded_with_its_metadata(tmp_path: Path) -> None:
     rule = loaded(DETECTION, tmp_path, "category: image_load")
     assert (rule.id, rule.title, rule.level, rule.status) == (RULE_ID, "A rule", "high", "test")
     assert rule.tags == ("attack.execution", "attack.t1059.001")
@@ -31,7 +31,7 @@ def test_a_rule_with_its_metadata(tmp_path: Path) -> None:
     assert rule.where == str(tmp_path / "rule.yml")
 
 
-def test_folders_archives_and_files(tmp_path: Path) -> None:
+def test_rules_load_from_folders_archives_and_files(tmp_path: Path) -> None:
     folder = tmp_path / "rules" / "deep"
     folder.mkdir(parents=True)
     (folder / "one.yml").write_text(rule_text(DETECTION))
@@ -57,7 +57,7 @@ def test_folders_archives_and_files(tmp_path: Path) -> None:
         load_rules([tmp_path / "none.yml"])
 
 
-def test_several_documents_in_a_file(tmp_path: Path) -> None:
+def test_file_may_have_several_documents(tmp_path: Path) -> None:
     text = "\n---\n".join(
         [
             rule_text(DETECTION),
@@ -83,7 +83,7 @@ def test_several_documents_in_a_file(tmp_path: Path) -> None:
     assert found.refused[1].where.endswith("(document 3)") and found.refused[1].id == OTHER_ID
 
 
-def test_a_rule_without_an_id_is_called_by_its_file(tmp_path: Path) -> None:
+def test_rule_without_an_id_is_named_after_its_file(tmp_path: Path) -> None:
     (rule,) = load_text(rule_text(DETECTION).replace(f"id: {RULE_ID}", "author: x"), tmp_path).rules
     assert rule.id == rule.where
 
@@ -124,7 +124,7 @@ def test_bad_files_are_refused_with_a_reason(data: bytes, said: str, tmp_path: P
     assert found.refused[0].reason and said in found.refused[0].reason
 
 
-def test_aliases_do_not_explode(tmp_path: Path) -> None:
+def test_yaml_aliases_do_not_expand_exponentially(tmp_path: Path) -> None:
     names = "abcdefghij"
     lines = ["a: &a [x, x, x, x, x, x, x, x, x]"]
     lines += [f"{new}: &{new} [{', '.join([f'*{old}'] * 9)}]" for old, new in pairwise(names)]
@@ -140,7 +140,7 @@ def test_aliases_do_not_explode(tmp_path: Path) -> None:
         "(sel or (not " * 31 + "sel" + "))" * 31,
     ],
 )
-def test_conditions_nested_deep(condition: str, tmp_path: Path) -> None:
+def test_deeply_nested_conditions_load(condition: str, tmp_path: Path) -> None:
     rule = loaded(f"sel:\n    a: x\ncondition: {condition}", tmp_path)
     assert isinstance(importer_says(rule, {"a": "x"}), bool)
 
@@ -152,7 +152,7 @@ def test_conditions_nested_too_deep_are_refused(depth: int, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("depth", [1_000, 5_000])
-def test_parentheses_and_double_negations_are_no_nesting(depth: int, tmp_path: Path) -> None:
+def test_parentheses_and_double_negations_do_not_count_as_nesting(depth: int, tmp_path: Path) -> None:
     found = load_text(rule_text(f"sel:\n    a: x\ncondition: {'(' * depth}sel{')' * depth}"), tmp_path)
     assert len(found.rules) + len(found.refused) == 1
     assert importer_says(loaded(f"sel:\n    a: x\ncondition: {'not ' * 100}sel", tmp_path), {"a": "x"})
@@ -173,7 +173,7 @@ def test_hostile_patterns_are_answered_or_refused(tmp_path: Path) -> None:
     assert time.monotonic() - begin < 60, "nothing here takes more than a moment"
 
 
-def test_limits_of_the_language_hold(tmp_path: Path) -> None:
+def test_language_limits_apply_to_rules(tmp_path: Path) -> None:
     path = tmp_path / "rule.yml"
     path.write_text(rule_text("sel:\n    a|contains: [x, y, z]\ncondition: sel"))
     found = load_rules([path], limits=Limits(nodes_per_subscription_max=3))

@@ -21,7 +21,9 @@ from pubsub_cluster.system.cpu_caches import USUAL_SECOND_LEVEL_BYTES, second_le
         ([], USUAL_SECOND_LEVEL_BYTES),
     ],
 )
-def test_it_is_what_the_system_tells(tmp_path: Path, told: list[tuple[str, str]], expected: int) -> None:
+def test_second_level_cache_size_is_read_from_sysfs(
+    tmp_path: Path, told: list[tuple[str, str]], expected: int
+) -> None:
     (tmp_path / "index9").mkdir()  # no information
     for number, (level, size) in enumerate(told):
         folder = tmp_path / f"index{number}"

@@ -28,7 +28,7 @@ def turn_us_now() -> int:
 
 
 @pytest.mark.skipif(platform.machine() not in process._SCHED_SETATTR, reason="an unknown machine")
-def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_changes() -> None:
+def test_short_time_slice_affects_only_the_thread_and_its_children() -> None:
     """Other threads of this process keep theirs."""
     seen: dict[str, int] = {}
 
@@ -55,7 +55,7 @@ def test_turns_are_short_for_a_thread_and_those_it_starts_and_nothing_else_chang
         assert seen["inner"] == process.SHORT_SLICE_US
 
 
-def test_gentle_work_is_done_at_low_priority_and_nothing_else_is() -> None:
+def test_only_the_given_work_runs_at_low_priority() -> None:
     before = os.getpriority(os.PRIO_PROCESS, 0)
     found = process.run_at_low_priority(
         lambda: (os.getpriority(os.PRIO_PROCESS, 0), threading.current_thread())
@@ -96,7 +96,7 @@ def gently_started(folder: Path, module: str, nice: int = 0) -> subprocess.Compl
 
 
 @pytest.mark.parametrize("nice", [0, 15])
-def test_a_gentle_start_imports_behind_others_and_works_like_them(tmp_path: Path, nice: int) -> None:
+def test_low_priority_start_restores_priority_after_importing(tmp_path: Path, nice: int) -> None:
     (tmp_path / "tells.py").write_text(GENTLE_MODULE)
     done = gently_started(tmp_path, "tells", nice)
     assert done.returncode == 7 and not done.stderr, done.stderr
@@ -106,7 +106,7 @@ def test_a_gentle_start_imports_behind_others_and_works_like_them(tmp_path: Path
     assert imported == [max(mine, 12), False] and ran == [mine, True]
 
 
-def test_a_gentle_start_ends_with_its_parent_while_it_still_imports(tmp_path: Path) -> None:
+def test_low_priority_start_ends_with_its_parent_during_import(tmp_path: Path) -> None:
     (tmp_path / "slow.py").write_text("import os, time\nprint(os.getpid(), flush=True)\ntime.sleep(60.0)")
     environment = child_environment()
     environment["PYTHONPATH"] += f"{os.pathsep}{tmp_path}"
@@ -126,7 +126,7 @@ def test_a_gentle_start_ends_with_its_parent_while_it_still_imports(tmp_path: Pa
         time.sleep(0.01)
 
 
-def test_a_gentle_start_that_fails_says_why_and_ends(tmp_path: Path) -> None:
+def test_failed_low_priority_start_reports_the_error_and_exits(tmp_path: Path) -> None:
     done = gently_started(tmp_path, "is_not_there")
     assert done.returncode == 1
     assert done.stderr.rstrip().endswith("ModuleNotFoundError: No module named 'is_not_there'")
@@ -154,7 +154,7 @@ print(len(told))
         (signal.SIGHUP, "outlives", 0),  # nohup
     ],
 )
-def test_whoever_ends_the_process_stops_it_in_order(number: int, how: str, told: int) -> None:
+def test_termination_signals_stop_the_process_cleanly(number: int, how: str, told: int) -> None:
     command = [sys.executable, "-c", STOPPED_BY, str(int(number)), how]
     ended = subprocess.run(
         command, capture_output=True, text=True, timeout=30, env=child_environment(), check=True
@@ -162,7 +162,7 @@ def test_whoever_ends_the_process_stops_it_in_order(number: int, how: str, told:
     assert int(ended.stdout) == told
 
 
-def test_whoever_leaves_does_it_behind_others_with_all_its_threads() -> None:
+def test_exit_lowers_the_priority_of_all_threads() -> None:
     script = """
 import os, threading
 from pubsub_cluster.system import process
@@ -180,7 +180,7 @@ process.leave(3)
     assert (done.returncode, done.stdout) == (3, f"[{nice}, {nice}]"), done.stderr
 
 
-def test_a_child_computes_in_one_thread() -> None:
+def test_child_uses_one_linear_algebra_thread() -> None:
     """A BLAS helper thread would not follow the caller's priority, and would spin while it waits."""
     script = """
 import os

@@ -37,7 +37,7 @@ def resident_code_kb(library: str) -> int:
 
 
 @pytest.mark.skipif(not SMAPS.exists(), reason="this system does not tell what is in memory")
-def test_code_that_is_given_back_comes_back_when_it_is_used() -> None:
+def test_released_code_pages_are_reloaded_on_use() -> None:
     text = "define i32 @f() {\n  ret i32 1\n}\n"
     llvmlite.binding.parse_assembly(text)
     before = resident_code_kb("libllvmlite")
@@ -72,7 +72,7 @@ print(at_work - before, anonymous_kb() - before)
 
 
 @pytest.mark.skipif(not SMAPS.exists(), reason="this system does not tell what is in memory")
-def test_what_a_thread_has_freed_goes_back_whole() -> None:
+def test_memory_freed_by_a_thread_is_released() -> None:
     command = [sys.executable, "-c", THREAD_WORKS]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     at_work_kb, left_kb = map(int, done.stdout.split())
@@ -104,7 +104,7 @@ print(int(before), int(asks_for_large_pages()))
 
 
 @pytest.mark.skipif(not LARGE_PAGES_KNOWN.exists(), reason="this system has no large pages")
-def test_no_large_page_comes_to_where_an_array_was() -> None:
+def test_freed_array_range_gets_no_huge_page() -> None:
     command = [sys.executable, "-c", LARGE_PAGES]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     assert done.stdout.split() == ["1", "0"]
@@ -116,7 +116,7 @@ def resident_kb(kind: str) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith(kind))
 
 
-def test_zeros_take_memory_where_they_are_touched() -> None:
+def test_zeros_take_memory_only_where_touched() -> None:
     before = resident_kb("RssAnon")
     zeros = untouched_zeros(4 << 20, np.int64)
     assert zeros.shape == (4 << 20,) and zeros.dtype == np.int64 and zeros.flags.writeable
@@ -126,7 +126,7 @@ def test_zeros_take_memory_where_they_are_touched() -> None:
     assert untouched_zeros(0, np.int64).shape == (0,)
 
 
-def test_forgotten_pages_come_back_as_they_were() -> None:
+def test_dropped_pages_keep_their_contents() -> None:
     slices = 3
     made = Segment.create("scratch", 1, slices * FORGOTTEN_BYTES, current_owner(uuid.uuid4().hex[:8]))
     try:

@@ -48,7 +48,7 @@ def build(catalogue: Case, version: int = 1, sample: EventSample | None = None) 
     return build_layout(catalogue.reader, catalogue.writer.counts(), version, sample, 1)
 
 
-def test_clause_hangs_off_its_rarest_equality() -> None:
+def test_clause_is_indexed_by_its_rarest_equality() -> None:
     """With a sample the access predicate is the one that events satisfy least often; it is no residual."""
     catalogue = Case([{"and": [eq("common", 1), eq("rare", 1)]}, {"and": [eq("common", 2), eq("rare", 2)]}])
     sample = EventSample()
@@ -60,7 +60,7 @@ def test_clause_hangs_off_its_rarest_equality() -> None:
     assert sorted(len(residuals) for mine in slots_of(layout).values() for _, residuals in mine) == [1, 1]
 
 
-def test_small_sets_spread_and_large_ones_do_not() -> None:
+def test_only_small_sets_are_indexed_by_member() -> None:
     """A small set is found under each member; a large one once, under "present", and stays a residual."""
     small = {"attr": "a", "op": "in", "value": list(range(3))}
     large = {"attr": "b", "op": "in", "value": list(range(SPREAD_MAX + 1))}
@@ -70,7 +70,7 @@ def test_small_sets_spread_and_large_ones_do_not() -> None:
     assert layout.row_many.tolist() == [1, 0]
 
 
-def test_always_and_never() -> None:
+def test_tautologies_are_always_checked_and_contradictions_omitted() -> None:
     """Clauses without a positive literal are checked for every event; impossible ones are omitted."""
     never = {"attr": "a", "op": "between", "lo": 1, "hi": 1, "lo_open": True}
     layout = build(Case([{"and": []}, {"not": eq("a", 1)}, {"or": []}, never, eq("a", 1)]))
@@ -81,7 +81,7 @@ def test_always_and_never() -> None:
 
 
 @pytest.mark.parametrize("value_count", [40, 2_000])
-def test_uniform_columns(value_count: int) -> None:
+def test_ranges_of_one_attribute_use_uniform_columns(value_count: int) -> None:
     """Ranges of one attribute are in uniform columns of bytes or halves."""
     step = value_count // 40
     rules = [
@@ -112,7 +112,7 @@ def test_uniform_columns(value_count: int) -> None:
     assert matched == rows_of_events(engine.match(raw_batch(events), 0, counts))
 
 
-def test_sections_told_once_have_no_row_twice() -> None:
+def test_sections_marked_once_have_no_duplicate_rows() -> None:
     """A section has the flag only if no other entry leads to its rows."""
     both = {"or": [eq("a", 1), eq("b", 1)]}
     layout = build(Case([eq("a", 1), both, eq("b", 1), {"attr": "a", "op": "in", "value": [1, 2]}]))
@@ -132,7 +132,7 @@ def test_removed_rows_are_left_out() -> None:
     assert build(catalogue, version=4).row_catalogue.tolist() == [0, 1, 2, 3, 4, 5]
 
 
-def test_large_clusters_are_cut() -> None:
+def test_large_clusters_are_split() -> None:
     """No cluster exceeds the bound, and partitions share the cost."""
     count = 3 * CLUSTER_ENTRIES_MAX + 5
     catalogue = Case([])
@@ -148,7 +148,7 @@ def test_large_clusters_are_cut() -> None:
 
 @settings(max_examples=40)
 @given(case=cases(), data=st.data())
-def test_build_is_pure_and_survives_a_segment(case: object, data: st.DataObject) -> None:
+def test_build_is_deterministic_and_round_trips_through_a_segment(case: object, data: st.DataObject) -> None:
     """Equal work gives equal bytes, and an attached layout is the one written."""
     catalogue = Case(case.expressions, case.schema)  # type: ignore[attr-defined]
     sample = EventSample()

@@ -31,7 +31,7 @@ RANDOM = np.random.default_rng(1)
 
 
 @given(case=cases(), wrong=st.integers(0, 7), row_count=st.integers(1, 40))
-def test_differences_are_found_and_only_they(case: Any, wrong: int, row_count: int) -> None:
+def test_exactly_the_planted_differences_are_found(case: Any, wrong: int, row_count: int) -> None:
     catalogue = Case(case.expressions, case.schema)
     total = len(case.expressions)
     for event in case.events:
@@ -53,7 +53,7 @@ def test_differences_are_found_and_only_they(case: Any, wrong: int, row_count: i
 
 
 @pytest.mark.parametrize("row_count", [1, ROWS_PER_PAUSE, 250, 10_000])
-def test_a_check_lets_others_have_the_processor(row_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_yields_the_processor(row_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rests: list[float] = []
     # Only in this module, since other threads may sleep meanwhile.
     monkeypatch.setattr(self_check, "time", SimpleNamespace(sleep=rests.append))
@@ -67,7 +67,7 @@ def test_a_check_lets_others_have_the_processor(row_count: int, monkeypatch: pyt
 
 
 @pytest.mark.cluster
-def test_a_layout_that_lies_is_an_alarm() -> None:
+def test_wrong_layout_raises_an_alarm() -> None:
     with Cluster(self_check_rows=50) as cluster, cluster.client() as client:
         client.subscribe_many([{"id": f"s{number}", "expr": f"a = {number}"} for number in range(8)])
         next_generation(client)
@@ -105,7 +105,7 @@ def test_checks_are_spaced_by_their_cost(row_count: int, cpu_s: float, interval_
     assert check.pick(batch(1, 3), 100.1 + interval_s) is not None
 
 
-def test_nothing_is_checked_of_an_empty_batch_or_an_endless_answer() -> None:
+def test_empty_batch_and_oversized_result_are_not_checked() -> None:
     check = SelfCheck(row_count=10)
     assert check.pick(batch(0, 0), 10.0) is None
     assert check.pick(batch(1, MATCHES_MAX + 1), 10.0) is None

@@ -30,7 +30,7 @@ def expected():
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["id"])
-def test_references_and_explain(vector):
+def test_references_and_explain_pass_the_vectors(vector):
     expression, engine = parse_text(vector["expr"]), Engine()
     engine.subscribe(vector["expr"], id="it")
     for key, truth in (("matches", True), ("misses", False)):
@@ -40,7 +40,7 @@ def test_references_and_explain(vector):
             assert engine.explain("it", event).tree.holds is truth, event
 
 
-def test_engine_before_and_after_a_build_and_a_save(expected, tmp_path):
+def test_engine_passes_the_vectors_before_and_after_a_build_and_a_save(expected, tmp_path):
     engine = Engine()
     engine.subscribe("ANY gone (x * 2 = 1)", id="gone")
     for vector in VECTORS:
@@ -55,7 +55,7 @@ def test_engine_before_and_after_a_build_and_a_save(expected, tmp_path):
 
 
 @pytest.mark.cluster
-def test_cluster_and_retained_events(expected):
+def test_cluster_and_retained_events_pass_the_vectors(expected):
     with Cluster(shards=2) as cluster, cluster.client() as client:
         client.subscribe("ANY gone (x * 2 = 1)", id="gone")
         for half in (EVENTS[:50], EVENTS[50:]):
@@ -72,7 +72,7 @@ def test_cluster_and_retained_events(expected):
 
 
 @pytest.mark.parametrize("options", [[], ["--map", "body.*=*"]], ids=["plain", "renamed"])
-def test_match_command(expected, options, tmp_path):
+def test_match_command_passes_the_vectors(expected, options, tmp_path):
     rules = [{"id": vector["id"], "expr": vector["expr"]} for vector in VECTORS]
     events = [{"body": event} for event in EVENTS] if options else EVENTS
     for name, lines in (("rules.ndjson", rules), ("events.ndjson", events)):

@@ -13,7 +13,7 @@ from tests.support.vectors import load_vectors, run_vector
 
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
 @pytest.mark.parametrize("first_batch", ["layout", "delta"])
-def test_vector(vector: dict[str, Any], first_batch: str) -> None:
+def test_engine_passes_the_vectors(vector: dict[str, Any], first_batch: str) -> None:
     engine = Engine(injected_clock=True, rows_max=4_096)
     if first_batch == "delta":
         engine.rebuild()
@@ -22,7 +22,7 @@ def test_vector(vector: dict[str, Any], first_batch: str) -> None:
 
 @pytest.mark.usefixtures("interpreted")
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
-def test_vector_without_kernels(vector: dict[str, Any]) -> None:
+def test_interpreter_passes_the_vectors(vector: dict[str, Any]) -> None:
     engine = Engine(injected_clock=True, rows_max=4_096)
     run_vector(vector, EngineAdapter(engine, rebuilds=False))
     assert engine.generation == 0

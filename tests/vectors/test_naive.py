@@ -10,7 +10,7 @@ from tests.support.vectors import NaiveAdapter, load_vectors, run_vector
 
 
 @pytest.mark.parametrize("vector", load_vectors(), ids=lambda vector: vector["id"])
-def test_vector(vector: dict[str, Any]) -> None:
+def test_naive_matcher_passes_the_vectors(vector: dict[str, Any]) -> None:
     run_vector(vector, NaiveAdapter())
 
 

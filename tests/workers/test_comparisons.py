@@ -54,7 +54,9 @@ def kind(value: Any) -> type:
     st.sampled_from(sorted(OPERATORS)),
     st.booleans(),
 )
-def test_like_all_pairs(events: list[dict[str, tuple[Any, ...]]], name: str, folded: bool) -> None:
+def test_attribute_comparison_agrees_with_trying_all_pairs(
+    events: list[dict[str, tuple[Any, ...]]], name: str, folded: bool
+) -> None:
     folded = folded and name in ("=", "!=")
 
     def prepared(value: Any) -> Any:

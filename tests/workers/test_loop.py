@@ -19,7 +19,7 @@ from pubsub_cluster.workers.tasks import TaskMatcher
 SETUP = wire.Setup(0, 1, "c", "s", "r", "n", 0, {}, {})
 
 
-def test_a_worker_is_heard_of_while_it_makes_a_swap_ready(monkeypatch: Any) -> None:
+def test_worker_sends_heartbeats_while_preparing_a_swap(monkeypatch: Any) -> None:
     """A long delta takes longer than the silence after which the coordinator kills a worker."""
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
@@ -51,7 +51,7 @@ def test_a_worker_that_only_catches_up_still_sends_heartbeats(monkeypatch):
     assert calls == [(3, 5_000, (0, 1), 7), "busy_us", wire.Heartbeat()]
 
 
-def test_a_layout_that_cannot_be_mapped_is_said_and_the_worker_goes_on(monkeypatch: Any) -> None:
+def test_unmappable_layout_is_reported_and_the_worker_continues(monkeypatch: Any) -> None:
     loop = WorkerLoop("inproc://nobody", 0, None)
     said: list[Any] = []
     dropped: list[int] = []
@@ -98,7 +98,7 @@ def idle_loop(monkeypatch: Any) -> Iterator[WorkerLoop]:
 
 
 @pytest.mark.parametrize("generation", [7, 0], ids=["one that could not be mapped", "one that is there"])
-def test_whatever_generation_is_dropped_the_worker_goes_on(
+def test_worker_survives_the_drop_of_any_generation(
     idle_loop: WorkerLoop, given_back: list[bool], generation: int
 ) -> None:
     """Every worker drops a refused generation, including the one that refused it."""

@@ -20,7 +20,7 @@ from pubsub_cluster.workers.swap import SLICE_ROWS, SLICE_S, SwapWork
 from tests.support.matching_cases import Case, raw_batch, rows_of_events
 
 
-def test_attached_is_said_after_the_last_slice() -> None:
+def test_attached_is_reported_after_the_last_slice() -> None:
     """One slice each time, for the newest batch seen; without any batch there is nothing to prepare."""
     asked: list[Any] = []
     engine: Any = SimpleNamespace(prepare=lambda *arguments: asked.append(arguments) or len(asked) == 3)
@@ -50,7 +50,7 @@ def pages(count: int) -> Callable[[int], Iterator[None]]:
     return lambda _generation: iter([None] * count)
 
 
-def test_a_generation_is_unmapped_when_nothing_else_is_to_be_done() -> None:
+def test_dropped_generation_is_unmapped_when_idle() -> None:
     """Or when the next generation is dropped too."""
     swap = SwapWork()
     assert swap.retire(1) == [] and swap.is_pending
@@ -60,7 +60,7 @@ def test_a_generation_is_unmapped_when_nothing_else_is_to_be_done() -> None:
     assert swap.idle(pages(0)) == []
 
 
-def test_pages_are_forgotten_slice_by_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pages_are_released_slice_by_slice(monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = 0.0
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
     forgotten: list[int] = []
@@ -121,7 +121,7 @@ def test_catching_up_keys_the_live_rows_and_changes_no_answer(version):
     assert sorted(found.rows) == [3, *range(7 if version == 1 else 1_507, 2_004, 4), 2_004]
 
 
-def test_a_catalogue_is_forgotten_with_the_last_generation_over_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_catalogue_is_released_with_its_last_generation(monkeypatch: pytest.MonkeyPatch) -> None:
     def mapped(name: str) -> Any:
         return SimpleNamespace(name=name, reader=None)
 

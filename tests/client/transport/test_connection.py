@@ -37,7 +37,7 @@ def ops(instructions: Instructions) -> list[str]:
     return [parse_message(frames).op for frames in instructions.send]
 
 
-def test_an_answer_finishes_its_request_and_no_other() -> None:
+def test_answer_completes_only_its_request() -> None:
     connection = connected()
     first, second = ask(connection), ask(connection)
     connection.receive(reply_frames(second.request_id, {"n": 2}), 0.1)
@@ -53,7 +53,7 @@ def test_request_ids_never_repeat() -> None:
     assert len({ask(connection).request_id for _ in range(100)}) == 100
 
 
-def test_silence_makes_the_client_ask_before_it_sends_again() -> None:
+def test_silence_triggers_a_greeting_before_a_resend() -> None:
     connection = connected()
     request = ask(connection)
     assert connection.wake_at_s() == SILENCE_S
@@ -81,7 +81,7 @@ def test_a_request_is_sent_again_a_bounded_number_of_times() -> None:
     assert sent_count == RESENDS_MAX
 
 
-def test_another_life_gets_everything_again_at_once() -> None:
+def test_restart_resends_all_pending_requests() -> None:
     connection = connected("a")
     connection.set_listening({"owner": "me"}, True)
     first, second = ask(connection), ask(connection)
@@ -91,7 +91,7 @@ def test_another_life_gets_everything_again_at_once() -> None:
     assert first.crossed_restart and second.crossed_restart
 
 
-def test_a_listener_notices_another_life_however_much_is_answered() -> None:
+def test_listener_notices_a_restart_despite_other_replies() -> None:
     """Only greetings identify the incarnation, so they are due even while answers arrive."""
     connection = connected("a")
     connection.set_listening({"owner": "me"}, True)
@@ -109,7 +109,7 @@ def test_a_listener_notices_another_life_however_much_is_answered() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [0.5, HEARTBEAT_S, 60.0])
-def test_a_quiet_cluster_that_answers_greetings_is_there(timeout_s: float) -> None:
+def test_quiet_cluster_that_answers_greetings_counts_as_alive(timeout_s: float) -> None:
     connection = connected("a")
     told: list[None] = []
     watches = [
@@ -125,7 +125,7 @@ def test_a_quiet_cluster_that_answers_greetings_is_there(timeout_s: float) -> No
     assert not told
 
 
-def test_a_greeting_without_an_answer_is_told_once_or_raised() -> None:
+def test_unanswered_greeting_is_reported_once_or_raised() -> None:
     connection = connected("a")
     told: list[None] = []
     patient = HeartbeatMonitor(connection, ("me", None), 60.0, lambda: told.append(None))
@@ -141,7 +141,7 @@ def test_a_greeting_without_an_answer_is_told_once_or_raised() -> None:
     other.look(3.1 * HEARTBEAT_S)  # a second wait gets the full timeout again
 
 
-def test_the_end_of_a_silence_that_was_told_is_told() -> None:
+def test_recovery_after_a_reported_silence_is_reported() -> None:
     connection = connected("a")
     told: list[str] = []
     watch = HeartbeatMonitor(
@@ -187,7 +187,7 @@ def test_new_connections_are_tried_until_the_deadline() -> None:
     assert request.error.fields["reconnect_count"] == 3
 
 
-def test_busy_is_sent_again_after_the_pause_that_was_asked_for() -> None:
+def test_busy_request_is_resent_after_the_requested_delay() -> None:
     connection = connected()
     request = ask(connection)
     connection.receive(error_frames(request.request_id, BusyError("full", retry_after_s=0.5)), 1.0)
@@ -199,7 +199,7 @@ def test_busy_is_sent_again_after_the_pause_that_was_asked_for() -> None:
     assert request.reply is not None
 
 
-def test_busy_until_after_the_deadline_is_the_answer() -> None:
+def test_busy_past_the_deadline_is_returned_as_the_error() -> None:
     connection = connected()
     request = ask(connection, timeout_s=1.0)
     connection.receive(error_frames(request.request_id, BusyError("full", retry_after_s=5)), 0.1)
@@ -216,14 +216,14 @@ def test_strays_are_counted_and_dropped() -> None:
     assert not request.finished
 
 
-def test_a_refused_greeting_is_the_answer_to_everything() -> None:
+def test_refused_greeting_fails_all_requests() -> None:
     connection = Connection("me", "tcp://host:1", SILENCE_S)
     hello = parse_message(connection.probe(0.0).send[0])
     connection.receive(error_frames(hello.request, ProtocolError("another version")), 0.1)
     assert isinstance(connection.hello_error, ProtocolError)
 
 
-def test_a_refused_second_registration_is_told_to_its_listener() -> None:
+def test_refused_reregistration_is_reported_to_its_listener() -> None:
     connection = connected("a")
     connection.set_listening({"owner": "me"}, True)
     again = greet(connection, connection.probe(5.0), "b", 5.1)
@@ -233,7 +233,7 @@ def test_a_refused_second_registration_is_told_to_its_listener() -> None:
 
 
 @pytest.mark.parametrize("frames", [[b"HTTP/1.1 400"], [b"PSC1", b'{"op":"hello","request":"x"}']])
-def test_something_else_at_the_endpoint_is_said(frames: list[Buffer]) -> None:
+def test_foreign_service_at_the_endpoint_is_reported(frames: list[Buffer]) -> None:
     with pytest.raises(ProtocolError):
         connected().receive(frames, 0.0)
 

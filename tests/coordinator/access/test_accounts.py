@@ -51,7 +51,7 @@ def test_commands_work_before_the_first_start_and_store_no_secret(tmp_data_dir):
     assert not AccessControl(Accounts(tmp_data_dir)).is_valid(OPEN_TCP)
 
 
-def test_a_resent_addition_succeeds_and_a_second_one_does_not(tmp_path):
+def test_resent_account_creation_succeeds_but_a_duplicate_fails(tmp_path):
     request = addition()
     assert Accounts(tmp_path).answer(request) == Accounts(tmp_path).answer(request)
     with pytest.raises(CallerError, match="exists"):
@@ -109,7 +109,7 @@ def test_bad_credentials_do_not_fall_back_to_the_owners_rights(tmp_data_dir, tmp
         Client(tmp_data_dir, credentials=tmp_path / "key.json")
 
 
-def test_the_rate_quota_admits_a_large_batch_and_names_the_delay(tmp_path):
+def test_rate_quota_admits_a_large_batch_and_reports_the_delay(tmp_path):
     accounts = Accounts(tmp_path)
     accounts.quotas["acme"] = {"event_rate": 100}
     quotas = PublishQuotas(accounts, Queues())

@@ -157,7 +157,7 @@ def test_each_role_may_send_exactly_its_requests(login, role, tenant):
 
 
 @pytest.mark.parametrize("action", ["account_revoke", "account_rotate"])
-def test_an_open_connection_loses_its_rights(login, owner, action):
+def test_open_connection_loses_revoked_rights(login, owner, action):
     client = login()
     other = login(client.whoami()["tenant"])
     client.subscribe("x = 1")
@@ -267,7 +267,7 @@ def test_tenants_with_the_same_names_see_only_their_own(login):
         client.forget(name, "d")
 
 
-def test_another_tenants_names_and_numbers_are_out_of_reach(login):
+def test_tenant_cannot_access_another_tenants_ids_and_handles(login):
     first = login()
     first.subscribe("x = 1", id="mine")
     with pytest.raises(DuplicateIdError, match='seen "mine"'):
@@ -316,7 +316,7 @@ def test_an_account_with_an_owner_is_confined_to_it(login):
     assert bob.stats("owner", ["ann"]) == bob.stats("subscription", ["a"]) == []
 
 
-def test_subscription_quotas_count_what_exists_and_allow_shrinking(login, owner):
+def test_subscription_quota_counts_existing_subscriptions_and_allows_removals(login, owner):
     client = login()
     tenant, size = client.whoami()["tenant"], len('adefault"x = 10"')
     client.subscribe("x = 10", id="a")
@@ -357,7 +357,7 @@ def test_publish_quotas_refuse_only_their_tenant(cluster, login, owner):
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_from_an_open_port_through_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
+def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path, monkeypatch, capfd):
     monkeypatch.setattr(session, "SILENCE_S", 1.0)
     monkeypatch.setenv("PUBSUB_CLUSTER_LOG_LEVEL", "info")
     with new_cluster() as cluster, contextlib.ExitStack() as stack:

@@ -73,7 +73,7 @@ def test_a_retained_search_is_charged_only_for_its_own_work(monkeypatch):
     assert [orjson.loads(one).get("count") for one in quiet.answers] == [1, 1]
 
 
-def test_durable_receivers_are_left_for_other_tenants():
+def test_tenant_cannot_use_up_all_durable_receivers():
     outbox = Outbox(OutboxQuotas(receivers_max=10))
     for number in range(8):
         outbox.make(BUSY, str(number))
@@ -82,7 +82,7 @@ def test_durable_receivers_are_left_for_other_tenants():
     assert outbox.make(QUIET, "first") in outbox.queues
 
 
-def test_listeners_are_left_for_other_tenants(monkeypatch):
+def test_tenant_cannot_use_up_all_listeners(monkeypatch):
     closed = set()
 
     def send(identity, _frames):

@@ -62,7 +62,7 @@ class Network:
     listened=st.lists(st.sets(st.integers(0, 3), min_size=1), min_size=1, max_size=3),
     copies=st.sampled_from([1, 70]),
 )
-def test_every_kind_of_listener_gets_the_same(owner_of_row, events, listened, copies):
+def test_all_listener_kinds_get_the_same_notifications(owner_of_row, events, listened, copies):
     network, events = Network(owner_of_row), events * copies
     for place, owners in enumerate(listened):
         network.listen(b"bulk%d" % place, *[f"o{owner}" for owner in owners])
@@ -122,7 +122,7 @@ def test_the_size_limit_counts_an_event_once_per_push(owners, monkeypatch):
     assert (network.dispatcher.sent, network.dispatcher.dropped) == (2, 4)
 
 
-def test_a_stream_counts_on_while_its_listener_is_away():
+def test_stream_sequence_advances_while_its_listener_is_disconnected():
     network = Network([0, 1])
     first = network.listen(b"c", ALL)
     network.closed.add(b"c")

@@ -90,7 +90,7 @@ def plainly_told(
         max_size=6,
     ),
 )
-def test_what_is_told_is_what_the_reference_says(
+def test_notifications_agree_with_the_reference(
     owner_of_row: list[int], publications: list[tuple[list[set[int]], set[int]]]
 ) -> None:
     catalogue: Any = Rows(owner_of_row)
@@ -119,9 +119,7 @@ def test_what_is_told_is_what_the_reference_says(
     event=st.lists(st.sets(st.integers(0, 30), min_size=1, max_size=3), min_size=1, max_size=8),
     data=st.data(),
 )
-def test_a_record_has_the_columns_of_the_entries_that_are_chosen(
-    event: list[set[int]], data: st.DataObject
-) -> None:
+def test_record_has_the_columns_of_the_selected_entries(event: list[set[int]], data: st.DataObject) -> None:
     """The second of three events is selected; its entries are the rows in ``event``."""
     rows = [row for entry in [{99}, *event, {98}] for row in sorted(entry)]
     count = len(event) + 2
@@ -143,7 +141,7 @@ def test_a_record_has_the_columns_of_the_entries_that_are_chosen(
     assert found.ids == b"".join(ids) and np.diff(found.id_offsets).tolist() == [len(one) for one in ids]
 
 
-def test_a_number_is_not_given_again_while_a_record_may_be_heard_by_who_had_it(
+def test_owner_number_is_not_reused_while_its_records_may_be_in_transit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(listeners_module, "NUMBERS_MIN", 3)
@@ -154,7 +152,7 @@ def test_a_number_is_not_given_again_while_a_record_may_be_heard_by_who_had_it(
     assert given == [0, 1, 2, 0, 1]
 
 
-def test_a_number_that_is_given_again_goes_on_counting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reused_owner_number_continues_its_sequence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(listeners_module, "NUMBERS_MIN", 1)
     catalogue: Any = Rows([0, 1])
     listeners = Listeners()
@@ -179,7 +177,7 @@ def test_names_are_looked_up_once_per_catalogue_and_change_of_listeners() -> Non
     assert listeners.numbers(owners, other, 2).tolist() == [NO_OWNER, 0, NO_OWNER]
 
 
-def test_what_finds_no_room_is_counted_and_told_with_the_next() -> None:
+def test_dropped_notifications_are_counted_and_reported_with_the_next_push() -> None:
     room, pushes = [True], []
 
     def send(_identity: bytes, frames: list[Any]) -> bool:

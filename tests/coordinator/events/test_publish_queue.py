@@ -55,7 +55,9 @@ PUBLICATIONS = st.lists(
 
 
 @given(PUBLICATIONS)
-def test_groups_keep_the_order_and_mix_nothing(drawn: list[tuple[int, str, int | None, bool, str]]) -> None:
+def test_coalescing_keeps_order_and_does_not_mix_formats_or_times(
+    drawn: list[tuple[int, str, int | None, bool, str]],
+) -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
     made = []
     for number, (count, form, at, alone, publisher) in enumerate(drawn):
@@ -113,7 +115,7 @@ def test_a_group_of_columns_is_bounded_by_values_and_events(
     assert len(line.take()) == expected
 
 
-def test_members_of_a_failed_group_come_first_and_alone() -> None:
+def test_members_of_a_failed_group_are_retried_first_and_alone() -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(3):
         line.add(publication(number, [{"x": number}]))
@@ -128,7 +130,7 @@ def test_members_of_a_failed_group_come_first_and_alone() -> None:
 
 
 @pytest.mark.parametrize("form", ["msgpack", "json"])
-def test_nobody_waits_for_more_than_one_group_of_another_publisher(form: str) -> None:
+def test_publisher_waits_for_at_most_one_group_of_another(form: str) -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2_000):
         line.add(publication(number, [{"x": 1}], publisher="flood"))
@@ -137,7 +139,7 @@ def test_nobody_waits_for_more_than_one_group_of_another_publisher(form: str) ->
     assert "single" in [found.key[1] for found in groups[0 if form == "msgpack" else 1]]
 
 
-def test_a_publisher_with_many_leaves_room_for_others() -> None:
+def test_publisher_with_many_batches_leaves_room_for_others() -> None:
     line = PublishQueue(SIZE_BYTES_MAX)
     with pytest.raises(BusyError):
         for number in range(publish_queue.WAITING_MAX):
@@ -147,7 +149,7 @@ def test_a_publisher_with_many_leaves_room_for_others() -> None:
         line.add(publication(1, [{"x": 1}], publisher="single"))
 
 
-def test_large_ones_and_columns_do_not_wait() -> None:
+def test_large_batches_and_general_columns_are_not_coalesced() -> None:
     assert publication(0, [{"x": 1}]).small
     assert not publication(0, [{"x": 1}] * (publish_queue.SMALL_EVENTS_MAX + 1)).small
     assert not publication(0, [{"x": "a" * publish_queue.SMALL_SIZE_BYTES_MAX}]).small
@@ -155,7 +157,7 @@ def test_large_ones_and_columns_do_not_wait() -> None:
     assert not Publication(("batch", "p", "b"), Answer.HANDLES, False, None, BatchShape(columns), [], 0).small
 
 
-def test_who_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_waiting_publications_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(publish_queue, "WAITING_MAX", 4)
     line = PublishQueue(SIZE_BYTES_MAX)
     for number in range(2):
@@ -192,7 +194,7 @@ def test_packed_single_events_share_a_shape_and_are_still_validated():
             read(*wrong)
 
 
-def test_a_form_is_read_once() -> None:
+def test_batch_shape_is_parsed_once() -> None:
     forms = BatchShapeCache(DEFAULT_LIMITS)
     first = form_of(forms, DENSE, [16])
     assert form_of(forms, DENSE, [16]) is first
@@ -201,7 +203,7 @@ def test_a_form_is_read_once() -> None:
     assert first.check([bytes(16)], DEFAULT_LIMITS) == 16
 
 
-def test_narrow_columns_are_dense_where_they_are_of_one_width() -> None:
+def test_narrow_columns_of_equal_width_are_dense() -> None:
     narrow = {**DENSE, "columns": [{"name": name, "type": "int16"} for name in "xy"]}
     form = form_of(BatchShapeCache(DEFAULT_LIMITS), narrow, [4, 4])
     assert form.is_dense and (form.frame_bytes, form.part_bytes, form.value_count) == (16, 4, 4)
@@ -223,11 +225,11 @@ def test_narrow_columns_are_dense_where_they_are_of_one_width() -> None:
         ({"format": "json", "event_count": 2}, [16]),
     ],
 )
-def test_only_whole_columns_of_numbers_are_dense(batch: Any, sizes: Any) -> None:
+def test_only_numeric_columns_without_gaps_are_dense(batch: Any, sizes: Any) -> None:
     assert not form_of(BatchShapeCache(DEFAULT_LIMITS), batch, sizes).is_dense
 
 
-def test_frames_are_those_of_their_form() -> None:
+def test_frames_that_do_not_fit_their_shape_are_refused() -> None:
     forms = BatchShapeCache(DEFAULT_LIMITS)
     for frames in ([bytes(15)], [bytes(17)], [], [bytes(16), b""]):
         with pytest.raises(ProtocolError):
@@ -243,7 +245,7 @@ def test_frames_are_those_of_their_form() -> None:
             form_of(forms, batch)
 
 
-def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shape_cache_is_bounded_by_count(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_headers, "FORMS_MAX", 2)
     forms = BatchShapeCache(DEFAULT_LIMITS)
     known = [form_of(forms, {**DENSE, "event_count": count}) for count in range(1, 4)]
@@ -251,7 +253,7 @@ def test_known_forms_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert form_of(forms, {**DENSE, "event_count": 1}) is not known[0]
 
 
-def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shape_cache_is_bounded_by_size(monkeypatch: pytest.MonkeyPatch) -> None:
     text_size_bytes = len(msgspec.json.encode(DENSE)) + len(msgspec.json.encode([16]))
     monkeypatch.setattr(batch_headers, "FORMS_SIZE_BYTES_MAX", 2 * text_size_bytes)
     forms = BatchShapeCache(DEFAULT_LIMITS)
@@ -264,7 +266,7 @@ def test_known_forms_are_bounded_by_their_size(monkeypatch: pytest.MonkeyPatch) 
     assert known[1].head(2) == heads[0] and known[1].head(2) is not heads[0]
 
 
-def test_rows_with_time_columns_are_joined_only_with_their_like() -> None:
+def test_rows_with_time_columns_are_coalesced_only_with_similar_rows() -> None:
     plain, *timed = (publication(number, [{"ts": 1}]) for number in range(3))
     for each in timed:
         each.form = BatchShape(plain.form.batch | {"times": {"ts": "utc"}})

@@ -49,7 +49,7 @@ class Store:
 
 
 @pytest.mark.parametrize("waiting", [1, 4_096])
-def test_the_oldest_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch, waiting: int) -> None:
+def test_oldest_events_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch, waiting: int) -> None:
     monkeypatch.setattr(store_module, "WAITING_EVENTS_MAX", waiting)
     store = Store(events_max=5, age_us=60)
     for first in range(0, 10, 2):
@@ -65,7 +65,7 @@ def test_the_oldest_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch, wai
     assert store.told(60) == [] and store.events.counts.dropped == 10
 
 
-def test_bytes_are_bounded_and_given_back() -> None:
+def test_memory_is_bounded_and_released() -> None:
     store = Store(size_bytes_max=20_000)
     for at in range(200):
         store.add(["text" * 50], at, until=10_000 + at)
@@ -77,7 +77,9 @@ def test_bytes_are_bounded_and_given_back() -> None:
 
 
 @pytest.mark.parametrize("waiting", [1, 4_096])
-def test_parts_are_joined_thinned_out_and_stay_right(monkeypatch: pytest.MonkeyPatch, waiting: int) -> None:
+def test_merging_and_pruning_parts_keeps_results_correct(
+    monkeypatch: pytest.MonkeyPatch, waiting: int
+) -> None:
     monkeypatch.setattr(store_module, "WAITING_EVENTS_MAX", waiting)
     monkeypatch.setattr(store_module, "PART_EVENTS_MAX", 16)
     store, expected = Store(age_us=10**6), {}
@@ -139,7 +141,7 @@ def ask(desk: RetainedService, answered: list[str], name: str = "s", version: in
     return result
 
 
-def test_a_subscription_waits_for_the_batches_before_it_and_for_no_others() -> None:
+def test_subscription_waits_only_for_earlier_batches() -> None:
     desk, backend = a_desk()
     answered: list[str] = []
     assert "retained" not in ask(desk, answered, "early") and answered == ["early"]
@@ -162,7 +164,7 @@ def test_a_subscription_waits_for_the_batches_before_it_and_for_no_others() -> N
     assert answered == ["early", "late"] and desk.idle and desk.status()["untaken_batches"] == 0
 
 
-def test_batches_are_handed_over_as_they_were_accepted() -> None:
+def test_batches_reach_the_retainer_in_order_of_acceptance() -> None:
     desk, backend = a_desk()
     answered: list[str] = []
     desk.admit()
@@ -182,7 +184,7 @@ def test_batches_are_handed_over_as_they_were_accepted() -> None:
     assert retained == [1, 2, 3]
 
 
-def test_a_death_answers_everybody_and_is_counted() -> None:
+def test_retainer_death_answers_all_waiters_and_is_counted() -> None:
     desk, backend = a_desk()
     answered: list[str] = []
     desk.admit()
@@ -208,7 +210,7 @@ def test_a_death_answers_everybody_and_is_counted() -> None:
     assert isinstance(backend.sent[-1], wire.Retain)
 
 
-def test_a_publisher_that_is_too_fast_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_fast_a_publisher_gets_a_busy_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retained_module, "UNTAKEN_SIZE_BYTES_MAX", 64)
     monkeypatch.setattr(retained_module, "QUESTIONS_MAX", 2)
     desk, backend = a_desk()
@@ -226,7 +228,7 @@ def test_a_publisher_that_is_too_fast_is_told_so(monkeypatch: pytest.MonkeyPatch
     assert answered == ["2"] and "error" in results[2]["retained"]
 
 
-def test_a_question_is_answered_in_slices_and_in_time() -> None:
+def test_query_runs_in_slices_and_respects_its_deadline() -> None:
     store = Store()
     store.add([1, 2], 0, 100)
     answering = QueryRunner(EMPTY_SCHEMA, DEFAULT_LIMITS, store.events)

@@ -77,7 +77,7 @@ def desk(tmp_path: Path) -> Iterator[Desk]:
     made.store.close()
 
 
-def test_an_expression_is_told_as_it_was_written(desk: Desk) -> None:
+def test_expression_is_returned_as_written(desk: Desk) -> None:
     stage = desk.registry
     tree = {"attr": "b", "op": "=", "value": 1}
     desk.keep(
@@ -215,7 +215,7 @@ class LivingCatalogue:
         return SimpleNamespace(header=plain(page))
 
 
-def test_a_listing_has_everything_that_lives_through_it_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("LISTED_MAX", 5), ("ROWS_PER_PAGE_MAX", 12)):
         monkeypatch.setattr(describe_module, name, value)
     monkeypatch.setattr(handle_order, "FOLLOWED_ROWS_MAX", 60)
@@ -258,7 +258,7 @@ def test_a_damaged_record_hides_no_others(desk: Desk, tmp_path: Path) -> None:
     assert [told[at]["error"]["code"] for at in (1, 2)] == [StoreError.code, "unknown_id"]
 
 
-def test_a_table_that_is_gone_is_said(desk: Desk, tmp_path: Path) -> None:
+def test_missing_change_log_is_reported(desk: Desk, tmp_path: Path) -> None:
     desk.keep(desk.registry.stage_subscribe({"id": "a", "expr": "x = 1"}))
     desk.flush()
     (tmp_path / STORE_FILE).unlink()
@@ -266,7 +266,7 @@ def test_a_table_that_is_gone_is_said(desk: Desk, tmp_path: Path) -> None:
     assert not (tmp_path / STORE_FILE).exists()
 
 
-def test_versions_of_rows_take_memory_where_they_drift_apart() -> None:
+def test_row_versions_are_stored_compactly() -> None:
     versions, wanted, source, version = RowVersions(), [], random.Random(2), 0
     for row in range(1_000):
         version += 1 if source.random() < 0.9 else 5
@@ -281,7 +281,7 @@ def test_versions_of_rows_take_memory_where_they_drift_apart() -> None:
 
 
 @given(st.lists(st.sampled_from(["add", "jump", "move", "settle", "look"]), max_size=60), st.randoms())
-def test_versions_follow_their_rows_a_slice_at_a_time(steps: list[str], source: random.Random) -> None:
+def test_row_versions_follow_compaction_slice_by_slice(steps: list[str], source: random.Random) -> None:
     """Rows are moved, removed and added before the last move is applied."""
     versions, wanted, version = RowVersions(), list[int](), 0
     with mock.patch.object(row_versions, "SLICE_ROWS", 3):

@@ -64,7 +64,7 @@ def history(tmp_path: Path) -> tuple[Path, Registry]:
     return tmp_path, registry
 
 
-def test_a_snapshot_and_the_changes_after_it_are_the_whole_table(history: tuple[Path, Registry]) -> None:
+def test_snapshot_plus_later_changes_equals_the_full_log(history: tuple[Path, Registry]) -> None:
     data_dir, registry = history
     expected = contents(registry)
     for with_snapshot in (False, True):
@@ -74,7 +74,7 @@ def test_a_snapshot_and_the_changes_after_it_are_the_whole_table(history: tuple[
         assert again.live_count == len(expected)
 
 
-def test_compaction_leaves_what_is_live_and_both_numbers(
+def test_compaction_keeps_live_rows_and_the_version_and_handle_counters(
     history: tuple[Path, Registry], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data_dir, registry = history
@@ -114,7 +114,7 @@ log_compaction.compact(connection, path, found)
 @pytest.mark.parametrize(
     "instant", ["before.compaction.replace", "after.compaction.replace", "after.compaction.write"]
 )
-def test_compaction_may_be_killed_at_any_instant(
+def test_compaction_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:
     data_dir, registry = history
@@ -140,7 +140,7 @@ def test_compaction_may_be_killed_at_any_instant(
         (lambda data: data[:8] + bytes([PACKED_FORMAT + 1]) + data[9:], "unsupported format"),
     ],
 )
-def test_a_damaged_snapshot_is_said_and_passed_over(
+def test_corrupt_snapshot_is_reported_and_skipped(
     history: tuple[Path, Registry], caplog: pytest.LogCaptureFixture, damage: Any, said: str
 ) -> None:
     data_dir, _ = history
@@ -152,7 +152,7 @@ def test_a_damaged_snapshot_is_said_and_passed_over(
     assert any(word in caplog.text for word in said.split("|"))
 
 
-def test_a_snapshot_of_another_table_is_passed_over(history: tuple[Path, Registry]) -> None:
+def test_snapshot_of_another_log_is_skipped(history: tuple[Path, Registry]) -> None:
     data_dir, registry = history
     lineage = ChangeLog(data_dir, "full").lineage
     for arguments in (
@@ -166,7 +166,7 @@ def test_a_snapshot_of_another_table_is_passed_over(history: tuple[Path, Registr
         assert found is not None
 
 
-def test_a_snapshot_of_before_the_schema_was_extended_is_taken(tmp_path: Path) -> None:
+def test_snapshot_from_before_a_schema_extension_is_used(tmp_path: Path) -> None:
     before = Schema.from_json({"types": []})
     after = extended(before, "add_type", {"name": "t"})
     texts = [msgspec.json.encode(schema.to_json()).decode() for schema in (before, after)]
@@ -230,9 +230,7 @@ def test_a_backup_restores_the_subscriptions_of_its_version(
         assert again.next_handle == registry.next_handle
 
 
-def test_a_backup_takes_the_place_of_another_and_of_nothing_else(
-    history: tuple[Path, Registry], tmp_path: Path
-) -> None:
+def test_backup_overwrites_only_another_backup(history: tuple[Path, Registry], tmp_path: Path) -> None:
     data_dir, registry = history
     pipe, good, empty = tmp_path / "pipe", tmp_path / "good", tmp_path / "empty"
     os.mkfifo(pipe)
@@ -336,7 +334,7 @@ def restarted(data_dir: Path) -> Registry:
 
 
 @pytest.mark.parametrize("instant", ["before.packed.finish", "before.packed.rename", "after.packed.rename"])
-def test_a_snapshot_may_be_killed_at_any_instant(
+def test_snapshot_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:
     data_dir, registry = history
@@ -347,7 +345,7 @@ def test_a_snapshot_may_be_killed_at_any_instant(
 
 
 @pytest.mark.parametrize("instant", ["before.restore.write", "after.restore.write", "after.restore.exchange"])
-def test_a_restore_may_be_killed_at_any_instant(
+def test_restore_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:
     data_dir, registry = history
@@ -368,7 +366,7 @@ def test_a_restore_may_be_killed_at_any_instant(
     assert not (data_dir / RESTORE_FILE).exists()
 
 
-def test_verification_makes_events_that_fulfil_comparisons() -> None:
+def test_verification_generates_events_that_satisfy_comparisons() -> None:
     expression = parse_text(
         "a > 5 AND b < 2.5 AND c >= 3 AND NOT d <= 4 AND e = 'x' AND f BETWEEN 1 AND 2 OR g IN ()"
     )

@@ -47,7 +47,7 @@ def recovered(store: ChangeLog, data_dir: Path) -> Registry:
 
 
 @pytest.mark.parametrize(("parts", "size"), [(1, 100), (1, 2), (3, 2)])
-def test_a_table_and_a_snapshot_hold_what_the_folder_holds(tmp_path: Path, parts: int, size: int) -> None:
+def test_import_writes_a_log_and_snapshot_equal_to_the_folder(tmp_path: Path, parts: int, size: int) -> None:
     made = build_folder(tmp_path / "layout", rows(), SCHEMA, parts, size)
     assert len(made.parts) == parts
     store = open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
@@ -66,7 +66,7 @@ def test_a_table_and_a_snapshot_hold_what_the_folder_holds(tmp_path: Path, parts
     store.close()
 
 
-def test_handles_that_were_given_keep_their_changes(tmp_path: Path) -> None:
+def test_import_keeps_explicit_handles(tmp_path: Path) -> None:
     given = [{"id": f"s{n}", "expr": f"a = {n}", "handle": handle} for n, handle in enumerate((30, 10, 20))]
     build_folder(tmp_path / "layout", given, SCHEMA, size=2, has_handles=True)
     store = open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
@@ -79,7 +79,7 @@ def test_handles_that_were_given_keep_their_changes(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_table_with_changes_of_its_own_is_left_alone(tmp_path: Path) -> None:
+def test_log_with_its_own_changes_is_not_overwritten(tmp_path: Path) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
     store.commit([Change(1, SUBSCRIBE, 1, "mine", "me", b'"a = 1"', None, None)])
@@ -92,7 +92,7 @@ def test_a_table_with_changes_of_its_own_is_left_alone(tmp_path: Path) -> None:
     again.close()
 
 
-def test_the_same_settings_start_it_again_and_another_folder_does_not(tmp_path: Path) -> None:
+def test_restart_accepts_the_same_folder_and_refuses_another(tmp_path: Path) -> None:
     for name, count in (("layout", 7), ("other", 3)):
         build_folder(tmp_path / name, rows(count))
     open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path).close()
@@ -108,7 +108,7 @@ def test_the_same_settings_start_it_again_and_another_folder_does_not(tmp_path: 
         open_store(config_of(tmp_path, tmp_path / "other"), tmp_path)
 
 
-def test_whatever_goes_wrong_leaves_an_empty_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_import_leaves_an_empty_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     layout = tmp_path / "layout"
     made = build_folder(layout, rows(), SCHEMA)
 
@@ -142,7 +142,7 @@ def _killed(*_: Any, **__: Any) -> None:
     raise KeyboardInterrupt
 
 
-def test_a_folder_without_changes_is_for_matching_alone(tmp_path: Path) -> None:
+def test_folder_without_change_files_cannot_be_imported(tmp_path: Path) -> None:
     made = build_folder(tmp_path / "layout", rows())
     layout_folder.publish_generation(tmp_path / "layout", made._replace(changes=()))
     with pytest.raises(StoreError, match="matching only"):

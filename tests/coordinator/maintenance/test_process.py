@@ -25,7 +25,7 @@ CHANGES = 1_500
 
 
 @pytest.mark.parametrize("kind", ["snapshot", "verify"])
-def test_the_keeper_goes_on_with_a_catalogue_that_is_left(
+def test_maintenance_task_completes_on_a_replaced_catalogue(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Reading the log is slow, and the live rows may have moved meanwhile."""

@@ -32,7 +32,7 @@ def dies(desk: MaintenanceService) -> None:
     desk._finish(1.0)
 
 
-def test_a_task_whose_keeper_died_is_begun_anew_a_few_times() -> None:
+def test_task_is_retried_a_few_times_after_its_process_dies() -> None:
     desk = desk_at_work()
     job = desk.submit("backup", "r1", "/a/file")
     for _ in range(ATTEMPTS_MAX - 1):
@@ -44,7 +44,7 @@ def test_a_task_whose_keeper_died_is_begun_anew_a_few_times() -> None:
 
 
 @pytest.mark.parametrize("what", ["table", "processes"])
-def test_a_task_that_cannot_be_begun_fails_alone(
+def test_task_that_cannot_start_fails_alone(
     what: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Neither a missing log nor a failure to spawn the process ends the coordinator."""
@@ -65,7 +65,7 @@ def test_a_task_that_cannot_be_begun_fails_alone(
     assert desk._process is None and not desk._waiting
 
 
-def test_a_snapshot_rests_after_the_last_one_unless_the_catalogue_has_grown(
+def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 0.0)
@@ -98,7 +98,7 @@ def no_more_processes(*_: Any, **__: Any) -> None:
     raise BlockingIOError(11, "Resource temporarily unavailable")
 
 
-def test_what_cannot_be_a_path_or_a_number_is_refused() -> None:
+def test_invalid_path_or_number_is_refused() -> None:
     desk = desk_at_work()
     for path in (None, 5, "relative", "/a\0b"):
         with pytest.raises(ProtocolError, match="path"):
@@ -109,7 +109,7 @@ def test_what_cannot_be_a_path_or_a_number_is_refused() -> None:
             desk.job(number)
 
 
-def test_what_was_asked_for_before_a_restore_is_done_after_it() -> None:
+def test_task_requested_before_a_restore_runs_after_it() -> None:
     jobs: dict[int, Job] = {}
     before = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
     job = before.submit("backup", "r1", "/a/file")
@@ -117,7 +117,7 @@ def test_what_was_asked_for_before_a_restore_is_done_after_it() -> None:
     assert list(after._waiting) == [job]
 
 
-def test_a_job_of_a_life_before_is_not_taken_for_one_of_this() -> None:
+def test_job_id_of_an_earlier_incarnation_is_not_reused() -> None:
     before, after = desk_at_work(), desk_at_work()
     mine = before.submit("backup", "r1", "/a/file")
     after.submit("backup", "r2", "/another/file")

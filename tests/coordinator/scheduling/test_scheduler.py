@@ -32,7 +32,7 @@ from pubsub_cluster.workers import messages as wire
 SETUP = wire.Setup(0, 2, "c", "s", "r", "n", 0, {}, {})
 
 
-def test_partitions_are_dealt_evenly() -> None:
+def test_partitions_are_distributed_evenly() -> None:
     shard_of = assign_partitions([5.0, 4.0, 3.0, 3.0, 3.0], 2)
     loads = [
         sum(cost for cost, shard in zip([5, 4, 3, 3, 3], shard_of, strict=True) if shard == s) for s in (0, 1)
@@ -77,7 +77,7 @@ def test_a_respawn_loop_backs_off() -> None:
     assert spawn.delay_s < 0.1
 
 
-def test_builds_that_fail_again_and_again_are_tried_again() -> None:
+def test_repeatedly_failing_builds_are_retried() -> None:
     desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0))
     for number in range(2_000):
         desk.building = Build(number, "asked for", 0.0)
@@ -118,7 +118,7 @@ def test_live_rows_are_counted_or_estimated() -> None:
     ("event_count", "held", "interval_s"),
     [(1, 0, 1.0), (1, 10_000, 1.0), (1_000, 0, 0.05), (1_000, 10_000, 1.0)],
 )
-def test_samples_are_taken_now_and_then(event_count: int, held: int, interval_s: float) -> None:
+def test_samples_are_taken_periodically(event_count: int, held: int, interval_s: float) -> None:
     desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True)
     desk.policy.sample_count = held
     desk.lend(0, 100.0)
@@ -128,7 +128,7 @@ def test_samples_are_taken_now_and_then(event_count: int, held: int, interval_s:
     assert desk.wants_sample(event_count, 100.0 + 1.1 * interval_s)
 
 
-def test_a_build_that_hung_behind_others_does_not_give_way_to_them_again() -> None:
+def test_build_that_hung_at_low_priority_is_retried_at_normal_priority() -> None:
     catalogue, desk = (
         CatalogueWriter.in_memory(1),
         TunerState(Owner("c0c0c0c0", 1, 1), RebuildPolicy(30.0), ready=True),
@@ -148,7 +148,7 @@ def test_a_build_that_hung_behind_others_does_not_give_way_to_them_again() -> No
     assert waits == [True, False, True]
 
 
-def test_a_new_worker_maps_the_catalogue_of_the_batches_that_wait() -> None:
+def test_new_worker_maps_the_catalogue_of_waiting_batches() -> None:
     """A batch of the empty generation, an epoch, and only then the death of its worker."""
     scheduler = Scheduler(1, 1, 10.0, catalogue="catalogue1")
     scheduler.worker_spawned(0, 0.0)
@@ -166,7 +166,7 @@ def test_a_new_worker_maps_the_catalogue_of_the_batches_that_wait() -> None:
     assert isinstance(attach, wire.AttachLayout) and attach.catalogue_segment == "catalogue2"
 
 
-def test_a_batch_outlives_its_team_and_a_death_in_it() -> None:
+def test_batch_survives_a_resize_and_a_death_in_the_old_pool() -> None:
     """Two shards take over while a batch waits for the old single shard, whose worker dies once."""
     scheduler = Scheduler(1, 1, 10.0)
     scheduler.worker_spawned(0, 0.0)
@@ -202,7 +202,7 @@ def next_task(scheduler: Scheduler, now_s: float) -> int:
     return next(message.task_id for message in sent if isinstance(message, wire.Task))
 
 
-def test_only_deaths_at_a_batch_make_it_poison() -> None:
+def test_only_deaths_while_matching_poison_a_batch() -> None:
     """An undetected dead worker is still sent tasks, and a live one has several at a time."""
     scheduler = Scheduler(1, 1, 10.0)
     first, _ = scheduler.batch_accepted(((), 0, 0), Work(0), 0.0)
@@ -222,7 +222,7 @@ def test_only_deaths_at_a_batch_make_it_poison() -> None:
     assert list(scheduler.batches) == [second]
 
 
-def test_a_group_is_divided_only_when_a_worker_has_begun_it() -> None:
+def test_coalesced_batch_is_split_only_if_a_worker_had_started_it() -> None:
     scheduler = Scheduler(1, 1, 10.0)
     batch_no, _ = scheduler.batch_accepted(((), 0, 0), Work(0, is_group=True), 0.0)
     next_task(scheduler, 1.0)
@@ -286,7 +286,7 @@ def test_a_short_queue_waits_only_for_a_running_small_batch() -> None:
     assert scheduler.has_room(is_short=True), "a parked batch may take seconds"
 
 
-def test_who_had_had_a_turn_comes_first_after_a_death() -> None:
+def test_requeued_tasks_run_first_after_a_worker_death() -> None:
     line = Line()
     first, second, other = line.publish("a"), line.publish("a"), line.publish("b")
     line.take(line.scheduler.worker_died(0, 0, 0.0))
@@ -298,7 +298,7 @@ def test_who_had_had_a_turn_comes_first_after_a_death() -> None:
     assert [line.answer() for _ in range(3)] == [first, second, other]
 
 
-def test_each_worker_of_a_team_has_a_place_of_its_own() -> None:
+def test_each_worker_of_a_pool_has_its_own_place() -> None:
     pool_manager = PoolManager(2, 2)
     assert sorted(worker.place for worker in pool_manager.workers.values()) == [0, 1, 2, 3]
     assert [worker.place for worker in pool_manager.resize(2, 3, [4, 5])] == [4, 5]

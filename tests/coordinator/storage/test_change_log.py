@@ -30,7 +30,7 @@ def wait_for(store: ChangeLog, count: int) -> list[Committed]:
 
 
 @pytest.mark.parametrize("durability", ["full", "normal"])
-def test_what_is_committed_is_replayed_in_order(tmp_path: Path, durability: str) -> None:
+def test_committed_changes_are_replayed_in_order(tmp_path: Path, durability: str) -> None:
     store = ChangeLog(tmp_path, durability)
     store.start()
     groups = [store.commit([change(1), change(2)]), store.commit([change(3)])]
@@ -41,7 +41,7 @@ def test_what_is_committed_is_replayed_in_order(tmp_path: Path, durability: str)
     again.close()
 
 
-def test_closing_commits_what_is_queued(tmp_path: Path) -> None:
+def test_closing_commits_queued_changes(tmp_path: Path) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
     for version in range(1, 101):
@@ -52,7 +52,7 @@ def test_closing_commits_what_is_queued(tmp_path: Path) -> None:
     again.close()
 
 
-def test_after_a_failure_everything_behind_fails_until_resumed(tmp_path: Path) -> None:
+def test_commits_after_a_failure_fail_until_resumed(tmp_path: Path) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
     store.commit([change(1)])
@@ -102,7 +102,7 @@ def test_a_full_disk_is_an_error_and_loses_nothing(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_damaged_file_is_said_at_once(tmp_path: Path) -> None:
+def test_damaged_file_is_reported_on_open(tmp_path: Path) -> None:
     (tmp_path / STORE_FILE).write_bytes(b"this is no database at all" * 100)
     with pytest.raises(StoreError, match="could not be opened"):
         ChangeLog(tmp_path, "full")
@@ -117,7 +117,7 @@ def test_another_format_is_refused(tmp_path: Path) -> None:
         ChangeLog(tmp_path, "full")
 
 
-def test_a_table_of_the_format_before_is_taken_over(tmp_path: Path) -> None:
+def test_log_in_the_previous_format_is_migrated(tmp_path: Path) -> None:
     before_metadata = msgspec.msgpack.encode([tuple(change(1))[:8]])
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID")
@@ -147,7 +147,7 @@ def written(tmp_path: Path, count: int) -> None:
     store.close()
 
 
-def test_a_table_that_has_lost_its_end_is_refused_until_the_loss_is_accepted(tmp_path: Path) -> None:
+def test_log_with_a_lost_tail_is_refused_until_the_loss_is_accepted(tmp_path: Path) -> None:
     written(tmp_path, 5)
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("DELETE FROM changes WHERE first_version > 3")
@@ -161,7 +161,7 @@ def test_a_table_that_has_lost_its_end_is_refused_until_the_loss_is_accepted(tmp
 
 
 @pytest.mark.parametrize("where", [0.3, 0.6, 0.9])
-def test_a_table_that_is_cut_short_or_damaged_is_refused(tmp_path: Path, where: float) -> None:
+def test_truncated_or_damaged_log_is_refused(tmp_path: Path, where: float) -> None:
     written(tmp_path, 50)
     path = tmp_path / STORE_FILE
     whole = path.read_bytes()

@@ -90,7 +90,7 @@ def cut(folder: Path, version: int) -> None:
     (folder / "marks").unlink()
 
 
-def test_a_request_is_carried_out_once_over_two_lives(tmp_path: Path) -> None:
+def test_request_is_applied_once_across_a_restart(tmp_path: Path) -> None:
     (tmp_path / "whole").mkdir()
     whole = Life(tmp_path / "whole").run()
     assert whole.registry.version == 13 and len(whole.answers) == len(REQUESTS)
@@ -109,7 +109,7 @@ def test_a_request_is_carried_out_once_over_two_lives(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["RECALLED_GROUPS_MAX", "RECALLED_SIZE_BYTES_MAX", "REQUEST_SIZE_BYTES_MAX"])
-def test_what_is_remembered_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_remembered_requests_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.setattr(request_origins, name, 1)
     Life(tmp_path).run()
     again = Life(tmp_path).run()
@@ -117,7 +117,7 @@ def test_what_is_remembered_is_bounded(tmp_path: Path, monkeypatch: pytest.Monke
     assert again.answers["made"][0]["handle"] > 9, "made once more"
 
 
-def test_what_follows_a_refused_slice_is_recognised_by_slices_of_another_size(
+def test_retry_after_a_refused_slice_is_recognised_with_another_slice_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     requests = [("mixed", Op.SUBSCRIBE, [{"expr": "x ="}] * 2 + [{"expr": f"x = {n}"} for n in range(3)])]
@@ -129,7 +129,7 @@ def test_what_follows_a_refused_slice_is_recognised_by_slices_of_another_size(
     assert again.registry.version == first.registry.version == 3
 
 
-def test_what_cannot_be_read_is_not_carried_out_again(tmp_path: Path) -> None:
+def test_unreadable_change_is_not_applied_again(tmp_path: Path) -> None:
     Life(tmp_path).run()
     again = Life(tmp_path)
     with contextlib.closing(sqlite3.connect(tmp_path / "catalogue.sqlite")) as connection, connection:

@@ -83,7 +83,7 @@ def test_the_change_log_recovers_without_traffic(volume: Path, caplog: pytest.Lo
     assert [record.fields["event"] for record in caplog.records] == ["writes_failing", "writes_recovered"]
 
 
-def test_a_start_on_a_full_volume_borrows_the_reserve_and_takes_back_what_is_left(volume: Path) -> None:
+def test_start_on_a_full_volume_frees_the_reserve_and_restores_what_fits(volume: Path) -> None:
     reserve = Reserve(volume)
     assert reserve.lacking_bytes(0) == 0
     reserve.release_if_needed()

@@ -50,7 +50,7 @@ def test_batches_that_are_always_slow_do_not_hold_changes_back(seconds: float, h
     assert cluster.run(2, lambda _: 0.1) == pytest.approx(1)
 
 
-def test_delays_beside_a_backlog_are_not_learned_as_usual() -> None:
+def test_delays_during_a_backlog_do_not_raise_the_baseline() -> None:
     cluster = Simulation()
     cluster.control = Backpressure(has_backlog=lambda: True)
     cluster.run(5, lambda _: 0.1, has_changes=False)

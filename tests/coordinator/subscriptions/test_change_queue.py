@@ -41,7 +41,7 @@ class StoppedStore:
 
 
 @pytest.mark.parametrize("kept", [True, False])
-def test_a_refusal_shares_the_fate_of_the_change_that_it_stands_on(kept: bool) -> None:
+def test_refusal_waits_for_the_commit_of_the_change_that_caused_it(kept: bool) -> None:
     store, answers = StoppedStore(), {}
     desk = ChangeQueue(new_registry(), store, lambda key, fields: answers.update({key: fields["results"]}))
     for number in (1, 2):
@@ -70,7 +70,7 @@ def test_connections_take_turns_and_are_bounded() -> None:
         desk._registry.stage_subscribe({"expr": EXPR, "id": "mine"})
 
 
-def test_groups_that_are_durable_at_once_come_into_force_in_their_order() -> None:
+def test_groups_committed_together_are_applied_in_order() -> None:
     together, one_by_one = desk_with_changes(), desk_with_changes()
     store: Any = together._store
     single: Any = one_by_one._store
@@ -84,7 +84,7 @@ def test_groups_that_are_durable_at_once_come_into_force_in_their_order() -> Non
     assert [together._registry._live.find(name) for name in "ab"] == [3, -1]
 
 
-def test_what_is_reported_at_once_comes_into_force_in_goes() -> None:
+def test_committed_groups_are_applied_in_bounded_steps() -> None:
     """The groups have 2, 1, 1, 1, 2 and 1 changes; an oversized group is applied alone."""
     for most, versions in ((3, [3, 5, 8]), (1, [2, 3, 4, 5, 7, 8]), (9, [8])):
         desk = desk_with_changes()
@@ -115,7 +115,7 @@ def desk_with_changes() -> ChangeQueue:
     return desk
 
 
-def test_slices_fit_the_time_that_they_take() -> None:
+def test_slice_size_adapts_to_elapsed_time() -> None:
     desk = ChangeQueue(new_registry(), StoppedStore(), lambda key, fields: None)
     sizes = []
     for took_s in (0.0, 0.0, SLICE_S, 2 * SLICE_S, *[0.0] * 9, *[1.0] * 9):
@@ -127,7 +127,7 @@ def test_slices_fit_the_time_that_they_take() -> None:
 
 
 @pytest.mark.parametrize("kept", [True, False])
-def test_what_waits_for_the_disk_is_bounded(monkeypatch: pytest.MonkeyPatch, kept: bool) -> None:
+def test_uncommitted_changes_are_bounded(monkeypatch: pytest.MonkeyPatch, kept: bool) -> None:
     """The bound holds at any slice size."""
     monkeypatch.setattr(change_queue, "CHANGES_OUTSTANDING_MAX", 5)
     store = StoppedStore()

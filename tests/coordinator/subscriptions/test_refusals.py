@@ -21,7 +21,7 @@ from pubsub_cluster.protocol.messages import Op
         (Op.UNSUBSCRIBE, "unknown"),
     ],
 )
-def test_a_refusal_is_part_of_no_cycle(op: Op, item: Any) -> None:
+def test_refusal_creates_no_reference_cycle(op: Op, item: Any) -> None:
     engine = Engine()
     engine.subscribe("a = 1", id="taken")
     gc.disable()

@@ -97,7 +97,7 @@ def content(registry: Registry) -> list[Any]:
     ]
 
 
-def test_items_as_they_are_received_give_what_items_alone_give() -> None:
+def test_bulk_staging_equals_staging_one_by_one() -> None:
     """The fast path for common items, against the general one."""
     one, many = new_registry(), new_registry()
     expected = told([staged_alone(one, item) for item in ITEMS])
@@ -124,7 +124,7 @@ def staged_alone(registry: Registry, item: Any, op: str = "subscribe") -> tuple[
         return error
 
 
-def test_refused_items_leave_no_room_behind() -> None:
+def test_refused_items_use_no_capacity() -> None:
     registry = new_registry()
     items = as_received(Op.SUBSCRIBE, [{"id": "a", "expr": EXPR}])
     for _ in range(2):
@@ -137,7 +137,7 @@ def test_refused_items_leave_no_room_behind() -> None:
     assert registry._staging.reserved == NO_COUNTS
 
 
-def test_items_that_do_not_fit_together_are_judged_one_by_one() -> None:
+def test_items_that_do_not_fit_together_are_staged_one_by_one() -> None:
     registry = Registry(CatalogueWriter.in_memory(200), EMPTY_SCHEMA, DEFAULT_LIMITS)
     items = as_received(Op.SUBSCRIBE, [{"expr": EXPR, "id": str(number)} for number in range(210)])
     staged = registry.stage_many(Op.SUBSCRIBE, items)
@@ -160,7 +160,7 @@ def test_a_staged_change_is_invisible_until_it_is_applied() -> None:
     assert (registry.catalogue.counts().rows, registry.version, registry.live_count) == (1, 1, 1)
 
 
-def test_later_requests_are_judged_as_if_staged_ones_were_in_force() -> None:
+def test_later_requests_see_staged_changes() -> None:
     registry = new_registry()
     registry.stage_subscribe({"id": "a", "expr": EXPR})
     with pytest.raises(DuplicateIdError):
@@ -188,7 +188,7 @@ def test_update_keeps_handle_and_window_and_replaces_the_row() -> None:
     assert columns.owner[0] == columns.owner[1]
 
 
-def test_metadata_has_no_number_that_json_does_not_have() -> None:
+def test_metadata_with_a_non_json_number_is_refused() -> None:
     registry = new_registry()
     for number in (float("nan"), float("inf")):
         with pytest.raises(ExpressionError, match="NaN or an infinity"):
@@ -203,7 +203,7 @@ def described(registry: Registry, subscription_id: str) -> dict[str, Any]:
     return told
 
 
-def test_metadata_of_before_are_told_as_they_are_stored() -> None:
+def test_previously_stored_metadata_is_returned_unchanged() -> None:
     """It was accepted before metadata was checked for being encodable."""
     registry = new_registry()
     stored = b'{"n":100000000000000000000,"deep":' + b"[" * 260 + b"]" * 260 + b"}"
@@ -255,7 +255,7 @@ def test_bad_metadata_is_refused(metadata: object, error: type[PubSubError]) -> 
         registry.stage_subscribe({"id": "a", "expr": EXPR, "metadata": metadata})
 
 
-def test_rollback_forgets_and_never_gives_a_handle_twice() -> None:
+def test_rollback_discards_changes_and_never_reuses_a_handle() -> None:
     registry = new_registry()
     registry.stage_subscribe({"id": "a", "expr": EXPR})
     registry.apply(1)
@@ -302,7 +302,7 @@ def test_a_bad_item_changes_nothing(item: object, error: type[PubSubError]) -> N
 
 
 @pytest.mark.parametrize("group", [1, 2, 3, 10_000])
-def test_replay_takes_over_what_is_live_and_nothing_else(group: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replay_loads_only_live_subscriptions(group: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_module, "REPLAY_GROUP", group)
     registry = new_registry()
     changes: list[Change] = []
@@ -340,7 +340,7 @@ def test_a_stored_subscription_that_does_not_fit_is_named() -> None:
         small.replay(lambda: [change])
 
 
-def test_a_full_catalogue_says_so_at_its_limit_and_not_before() -> None:
+def test_catalogue_is_full_exactly_at_its_limit() -> None:
     registry = Registry(CatalogueWriter.in_memory(200), EMPTY_SCHEMA, DEFAULT_LIMITS)
     registry.stage_subscribe({"expr": EXPR})
     for _ in range(199):  # one change is always staged

@@ -46,7 +46,7 @@ def test_a_child_that_cannot_be_started_is_tried_again(
     backend.close()
 
 
-def test_a_child_is_behind_from_its_first_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_child_starts_at_lower_priority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "waits.py").write_text("import time; time.sleep(60)")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     mine = os.getpriority(os.PRIO_PROCESS, 0)
@@ -58,7 +58,7 @@ def test_a_child_is_behind_from_its_first_moment(tmp_path: Path, monkeypatch: py
         child.reap()
 
 
-def test_each_worker_has_a_processor_of_its_own_and_more_have_none(
+def test_workers_are_pinned_to_distinct_cpus_while_any_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started: dict[str, list[str]] = {}

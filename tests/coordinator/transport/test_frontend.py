@@ -18,7 +18,7 @@ from tests.support.clusters import wait_until
 
 
 @pytest.mark.parametrize(("work_s", "expected"), [(0.0, 9), (TURN_S / 4, 4), (10.0, 1)])
-def test_a_turn_is_over_when_the_work_has_taken_its_time_and_the_next_goes_on(
+def test_receiving_stops_at_its_time_budget_and_resumes_next_turn(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, work_s: float, expected: int
 ) -> None:
     now_s = [100.0]
@@ -49,7 +49,7 @@ def test_a_turn_is_over_when_the_work_has_taken_its_time_and_the_next_goes_on(
         frontend.close()
 
 
-def test_a_bad_request_among_others_costs_itself_an_answer() -> None:
+def test_bad_request_does_not_affect_others_in_its_message() -> None:
     fields = {"batch": {"format": "json", "event_count": 0}, "batch_id": "b", "publisher": "p"}
     good = request_frames(Op.PUBLISH, "good", fields)
     bad = request_frames(Op.PUBLISH, "bad", {**fields, "unknown": 1})

@@ -30,7 +30,7 @@ def send(unread: SendBacklog, identity: bytes, size_bytes: int) -> Followed | No
     return tracker
 
 
-def test_a_peer_has_its_bound_and_gets_room_again() -> None:
+def test_peer_backlog_is_bounded_and_frees_up() -> None:
     unread = SendBacklog(10 * FOLLOWED_SIZE_BYTES, 100 * FOLLOWED_SIZE_BYTES)
     sent = []
     while (tracker := send(unread, b"slow", FOLLOWED_SIZE_BYTES)) is not None:
@@ -64,7 +64,7 @@ def test_small_messages_are_counted_too_while_others_hold_much() -> None:
     assert count * 1_000 <= 5 * FOLLOWED_SIZE_BYTES
 
 
-def test_what_is_larger_than_the_bound_goes_to_a_peer_that_has_read_everything() -> None:
+def test_oversized_message_goes_to_a_peer_without_backlog() -> None:
     unread = SendBacklog(FOLLOWED_SIZE_BYTES, FOLLOWED_SIZE_BYTES)
     tracker = send(unread, b"a", 50 * FOLLOWED_SIZE_BYTES)
     assert tracker is not None
@@ -73,7 +73,7 @@ def test_what_is_larger_than_the_bound_goes_to_a_peer_that_has_read_everything()
     assert send(unread, b"a", 50 * FOLLOWED_SIZE_BYTES) is not None
 
 
-def test_all_together_have_a_bound_and_readers_do_not_suffer_from_it() -> None:
+def test_total_backlog_is_bounded_without_affecting_fast_readers() -> None:
     unread = SendBacklog(100 * FOLLOWED_SIZE_BYTES, 512 * FOLLOWED_SIZE_BYTES)
     for number in range(60):
         while send(unread, b"slow%d" % number, FOLLOWED_SIZE_BYTES) is not None:
@@ -88,7 +88,7 @@ def test_all_together_have_a_bound_and_readers_do_not_suffer_from_it() -> None:
 @pytest.mark.parametrize(
     ("peers", "size_bytes"), [(1, 1 << 20), (50, 1 << 20), (511, (64 << 20) // 512), (4_000, 64 << 10)]
 )
-def test_the_more_peers_the_more_often_one_is_followed(peers: int, size_bytes: int) -> None:
+def test_messages_are_tracked_more_often_with_more_peers(peers: int, size_bytes: int) -> None:
     """With any number of peers, at most an eighth of the total limit is untracked."""
     unread = SendBacklog(128 << 20, 512 << 20)
     for number in range(peers):
@@ -98,7 +98,7 @@ def test_the_more_peers_the_more_often_one_is_followed(peers: int, size_bytes: i
 
 
 @pytest.mark.parametrize("size_bytes", [2_000, 300_000])
-def test_sockets_that_nobody_reads_stop_at_the_bound(tmp_path: Path, size_bytes: int) -> None:
+def test_sending_to_unread_sockets_stops_at_the_limit(tmp_path: Path, size_bytes: int) -> None:
     frontend = Frontend([f"ipc://{tmp_path}/s"], DEFAULT_LIMITS)
     frontend.unread = SendBacklog(2 << 20, 4 << 20)
     context = zmq.Context()

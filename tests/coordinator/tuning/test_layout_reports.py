@@ -20,7 +20,7 @@ def summary(generation: int = 3) -> dict[str, Any]:
     }
 
 
-def test_shards_add_up_and_each_is_divided_by_its_own_events() -> None:
+def test_shard_costs_are_divided_by_their_own_event_counts_and_summed() -> None:
     reports = LayoutReports()
     reports.observed(0, Observed(3, 10, [10, 5, 20, 0, 0, 0, 0, 10, 30]))
     reports.observed(0, Observed(3, 10, [10, 5, 20, 0, 0, 0, 0, 10, 30]))
@@ -35,7 +35,7 @@ def test_shards_add_up_and_each_is_divided_by_its_own_events() -> None:
     assert found["observed_events"] == 20
 
 
-def test_a_layout_that_nobody_ran_is_shown_as_it_is() -> None:
+def test_layout_without_observations_is_still_reported() -> None:
     reports = LayoutReports()
     reports.observed(0, Observed(2, 10, [1, 1, 1]))
     assert reports.priced(summary()) == summary()
@@ -49,7 +49,7 @@ def test_old_generations_are_forgotten() -> None:
     assert reports.priced(summary(1)) == summary(1)
 
 
-def test_lookups_in_words() -> None:
+def test_encoder_lookups_are_described_in_words() -> None:
     reports = LayoutReports()
     lookups = [
         ("a", "direct", 1_200, "search", 0),

@@ -20,12 +20,12 @@ def reason(policy: RebuildPolicy, now_s: float) -> str | None:
     return policy.reason(now_s, lambda row: policy.rows - row)
 
 
-def test_nothing_to_do() -> None:
+def test_no_rebuild_without_changes() -> None:
     assert reason(built(1_000), 1e6) is None
     assert reason(RebuildPolicy(30.0), 1e6) is None
 
 
-def test_a_delta_is_folded_when_it_rests_costs_or_is_large() -> None:
+def test_delta_is_folded_when_idle_costly_or_large() -> None:
     policy = built(10_000)
     policy.changed(10_000 + DELTA_ROWS_MIN, 10.0)
     assert reason(policy, 10.1) is None
@@ -51,7 +51,7 @@ def test_a_delta_is_folded_when_it_rests_costs_or_is_large() -> None:
     assert reason(policy, 1e6) is None, "a rebuild of a million rows for a few is not worth it"
 
 
-def test_a_delta_that_would_be_there_again_is_not_folded() -> None:
+def test_delta_of_short_lived_rows_is_not_folded() -> None:
     """A thousand rows arrive per second; a build takes 4 s, and each row lives for 3 s or an hour."""
 
     def reasons(stay_s: float, build_cpu_s: float) -> list[str | None]:
@@ -78,7 +78,7 @@ def test_a_delta_that_would_be_there_again_is_not_folded() -> None:
     assert "costly delta" in stays[80:95]
 
 
-def test_dead_rows_are_folded_away() -> None:
+def test_dead_rows_trigger_a_rebuild() -> None:
     policy = built(10_000)
     policy.changed(10_000, 1.0, removed=900)
     assert reason(policy, 100.0) is None
@@ -88,7 +88,7 @@ def test_dead_rows_are_folded_away() -> None:
     assert reason(policy, 100.0) is None
 
 
-def test_dead_rows_are_reclaimed_when_they_are_many_or_nothing_else_is_going_on() -> None:
+def test_dead_rows_are_reclaimed_when_numerous_or_idle() -> None:
     policy = built(30_000)
     policy.changed(30_000, 10.0, dead_rows=9_000)
     assert reason(policy, 10.1) is None
@@ -103,7 +103,7 @@ def test_dead_rows_are_reclaimed_when_they_are_many_or_nothing_else_is_going_on(
     assert policy.reclaims(100.0)
 
 
-def test_statistics_are_renewed_as_long_as_events_come() -> None:
+def test_statistics_are_refreshed_while_events_arrive() -> None:
     policy = built(1_000, sample=0)
     policy.sample_count = 500
     assert reason(policy, 29.0) is None
@@ -121,7 +121,7 @@ def test_statistics_are_renewed_as_long_as_events_come() -> None:
     assert reason(policy, 201.0) == "new statistics"
 
 
-def test_asked_for() -> None:
+def test_requested_rebuild_is_due_at_once() -> None:
     policy = built(1_000)
     policy.asked = True
     assert reason(policy, 0.0) == "asked for"

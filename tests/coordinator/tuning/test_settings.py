@@ -44,7 +44,7 @@ class Parts:
         )
 
 
-def test_what_is_set_holds_at_the_next_start_and_can_be_taken_back(tmp_path: Path) -> None:
+def test_settings_survive_a_restart_and_can_be_reset(tmp_path: Path) -> None:
     first = Parts(tmp_path, self_check_rows=7)
     assert first.knobs.status()["set"] == [] and first.self_check.row_count == 7
     first.knobs.set("bm_max", 5000)
@@ -64,7 +64,7 @@ def test_what_is_set_holds_at_the_next_start_and_can_be_taken_back(tmp_path: Pat
     assert Parts(tmp_path, self_check_rows=5).self_check.row_count == 5
 
 
-def test_groups_and_when_events_go_to_them_are_set(tmp_path: Path) -> None:
+def test_group_count_and_multicast_threshold_can_be_set(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     status = first.knobs.status()
     assert status["multicast_threshold"] == "auto" and status["multicast_groups"] == GROUPS_DEFAULT
@@ -122,7 +122,7 @@ def test_tables_stay_frozen_after_a_start(tmp_path: Path) -> None:
     assert Parts(tmp_path).knobs.status()["frozen"] is False
 
 
-def test_where_there_are_no_tables_yet_those_of_the_first_layout_are_frozen(
+def test_freeze_before_any_layout_applies_to_the_first_layout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     parts = Parts(tmp_path)
@@ -147,7 +147,7 @@ def failing(*_: Any) -> None:
     raise StoreError("the settings could not be saved")
 
 
-def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
+def test_setting_that_cannot_be_stored_is_not_applied(tmp_path: Path) -> None:
     parts = Parts(tmp_path)
     parts.knobs.set("rp_min", 10)
     before = parts.knobs.status()
@@ -174,7 +174,7 @@ def test_what_cannot_be_kept_is_not_set(tmp_path: Path) -> None:
         b'{"is_frozen": true, "tables": [{"attributes": ["a", "b"], "slices": [0]}]}',
     ],
 )
-def test_a_start_goes_on_without_settings_that_it_does_not_understand(tmp_path: Path, content: bytes) -> None:
+def test_start_ignores_invalid_stored_settings(tmp_path: Path, content: bytes) -> None:
     (tmp_path / SETTINGS_FILE).write_bytes(content)
     parts = Parts(tmp_path)
     assert parts.knobs.status()["set"] == [] and not parts.knobs.status()["frozen"]

@@ -226,7 +226,7 @@ def test_a_tenant_sees_only_its_own_until_it_is_revoked(page, cluster, client, e
     screenshot("sign-in")
 
 
-def test_it_reports_a_lost_cluster_and_recovers(page, expect, screenshot):
+def test_console_reports_a_lost_cluster_and_recovers(page, expect, screenshot):
     with Cluster(http=f"127.0.0.1:{free_ports(1)[0]}") as cluster:
         page.goto(new_login_link(cluster.data_dir, cluster.started["http"]["url"]))
         expect(page.get_by_text("Healthy")).to_be_visible()

@@ -117,7 +117,7 @@ def test_a_failure_holds_up_only_its_owner_and_ends_as_a_dead_letter(client, ser
     assert server.take(1)[0].json["event"]["n"] == 0
 
 
-def test_410_suspends_without_using_an_attempt(client, server):
+def test_status_410_suspends_without_using_an_attempt(client, server):
     server.respond = lambda request: 410
     client.queue_put("q", webhook={"url": server.url}, attempts_max=1)
     publish(client, "aa")
@@ -127,7 +127,7 @@ def test_410_suspends_without_using_an_attempt(client, server):
     assert [one.json["event"]["n"] for one in server.take(3)] == [0, 0, 1]
 
 
-def test_a_410_from_before_a_change_suspends_nothing(client, server):
+def test_status_410_from_before_a_change_suspends_nothing(client, server):
     client.queue_put("q", webhook={"url": server.url})
     with pytest.raises(CallerError, match="has changed"):
         run(client._session.ask(Op.QUEUE, {"action": "suspend", "name": "q", "version": 0}))

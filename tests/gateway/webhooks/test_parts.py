@@ -59,7 +59,7 @@ def test_the_default_attempts_take_at_most_a_day():
     ],
     ids=lambda value: str(value)[:30],
 )
-def test_retry_after(header, wait_s):
+def test_retry_after_header_is_parsed(header, wait_s):
     assert retry_after_s(header, 100.0) == wait_s
 
 

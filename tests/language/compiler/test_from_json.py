@@ -35,7 +35,7 @@ def same(compiler: JsonCompiler, obj: Any, schema: Schema, limits: Limits) -> No
 
 
 @given(st.data(), st.sampled_from([Limits(), SMALL]))
-def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
+def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
     compiler = JsonCompiler(schema, limits)
     for _ in range(3):
@@ -44,7 +44,7 @@ def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
         same(compiler, obj, schema, limits)
 
 
-def test_like_the_long_way_on_the_vectors() -> None:
+def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
     compiler = JsonCompiler()
     for vector in load_vectors():
         for step in vector["steps"]:
@@ -73,11 +73,11 @@ def test_like_the_long_way_on_the_vectors() -> None:
         {"not": {"attr": "a", "op": "matches", "value": "("}},
     ],
 )
-def test_errors_are_those_of_the_long_way(obj: Any) -> None:
+def test_fast_path_errors_equal_those_of_the_general_path(obj: Any) -> None:
     same(JsonCompiler(), obj, EMPTY_SCHEMA, Limits())
 
 
-def test_equal_constants_of_other_types_are_told_apart() -> None:
+def test_equal_constants_of_different_types_are_distinguished() -> None:
     compiler = JsonCompiler()
     forms = [compiler.normal_form({"attr": "a", "op": "=", "value": value}) for value in (1, True, 1.0, "1")]
     assert forms[0] == forms[2]
@@ -85,7 +85,7 @@ def test_equal_constants_of_other_types_are_told_apart() -> None:
     assert [form.predicates[0].value_kind for form in forms] == [2, 1, 2, 3]
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_caches_are_bounded() -> None:
     compiler = JsonCompiler()
     for value in range(LITERALS_KEPT_MAX + 10):
         compiler.normal_form({"attr": "a", "op": "=", "value": value})

@@ -94,7 +94,7 @@ def check(reader: ExpressionReader, text: str, schema: Schema, limits: Limits) -
         *[(EMPTY_SCHEMA, Limits(nesting_depth_max=depth)) for depth in range(3)],
     ],
 )
-def test_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
+def test_fast_path_agrees_with_the_parser_on_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
     rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)
     for _ in range(600):
         check(reader, random_text(rng), schema, limits)
@@ -102,7 +102,7 @@ def test_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
 
 @settings(max_examples=40, derandomize=True)
 @given(st.data())
-def test_texts_under_any_schema(data: st.DataObject) -> None:
+def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())
     text = format_text(data.draw(strategies.expressions(schema)))
     check(ExpressionReader(schema), text, schema, DEFAULT_LIMITS)

@@ -68,7 +68,7 @@ def predicate(text: str, schema: Schema = EMPTY_SCHEMA) -> Predicate:
 
 @given(strategies.cases())
 @settings(max_examples=100)
-def test_equals_the_naive_matcher(case: strategies.Case) -> None:
+def test_normal_form_agrees_with_the_naive_matcher(case: strategies.Case) -> None:
     events = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     for expression in case.expressions:
         found = normalise(expression, case.schema)
@@ -79,7 +79,7 @@ def test_equals_the_naive_matcher(case: strategies.Case) -> None:
 
 @given(strategies.cases(max_expressions=3))
 @settings(max_examples=60)
-def test_programs_equal_clauses(case: strategies.Case) -> None:
+def test_programs_agree_with_clauses(case: strategies.Case) -> None:
     events = [flatten_event(event, case.schema, DEFAULT_LIMITS) for event in case.events]
     for expression in case.expressions:
         clauses = normalise(expression, case.schema)
@@ -91,7 +91,7 @@ def test_programs_equal_clauses(case: strategies.Case) -> None:
 
 @given(strategies.cases(max_expressions=3, max_events=1))
 @settings(max_examples=60)
-def test_is_deterministic_and_never_means_never(case: strategies.Case) -> None:
+def test_normalisation_is_deterministic_and_never_is_sound(case: strategies.Case) -> None:
     for expression in case.expressions:
         found = normalise(expression, case.schema)
         assert repr(found) == repr(normalise(expression, case.schema))
@@ -160,7 +160,7 @@ def test_is_deterministic_and_never_means_never(case: strategies.Case) -> None:
         ),
     ],
 )
-def test_undeclared_predicates(text: str, expected: Predicate) -> None:
+def test_undeclared_attributes_give_canonical_predicates(text: str, expected: Predicate) -> None:
     assert predicate(text) == expected
 
 
@@ -185,7 +185,7 @@ def test_undeclared_predicates(text: str, expected: Predicate) -> None:
         ('kind UNDER "x/y"', Predicate(RANGE, "kind", NUMBER, 1, 2)),
     ],
 )
-def test_declared_predicates(text: str, expected: Predicate) -> None:
+def test_declared_attributes_give_canonical_predicates(text: str, expected: Predicate) -> None:
     assert predicate(text, SCHEMA) == expected
 
 
@@ -220,7 +220,7 @@ def test_declared_predicates(text: str, expected: Predicate) -> None:
         "u = 1 AND (u = 2 OR u = 3)",
     ],
 )
-def test_never(text: str) -> None:
+def test_contradictions_fold_to_never(text: str) -> None:
     found = form(text, WITHOUT_S)
     assert never(found)
     assert found == NormalForm((), ())
@@ -230,13 +230,13 @@ WITHOUT_S = Schema(tuple(attribute for attribute in SCHEMA.attributes if attribu
 
 
 @pytest.mark.parametrize("text", ["TRUE", "NOT FALSE", "s = 1 OR NOT s = 1", "NOT s IN ()", "s = 1 OR TRUE"])
-def test_always(text: str) -> None:
+def test_tautologies_fold_to_always(text: str) -> None:
     found = form(text)
     assert found == NormalForm((), ((),))
     assert not never(found)
 
 
-def test_negation_is_of_truth_not_of_the_operator() -> None:
+def test_not_negates_the_literal_and_keeps_the_operator() -> None:
     assert form("NOT s = 5") == NormalForm((Predicate(RANGE, "s", NUMBER, 5, 5),), ((1,),))
     assert form("NOT EXISTS s") == NormalForm((Predicate(PredicateKind.EXISTS, "s"),), ((1,),))
     assert form("NOT NOT EXISTS s").clauses == ((0,),)
@@ -276,7 +276,7 @@ def test_few_clauses_are_multiplied_out_and_many_become_a_program() -> None:
     assert many.program == (*itertools.chain(*((4 * i, 4 * i + 2, -5) for i in range(7))), -14)
 
 
-def test_the_disjunctive_form_is_counted_without_making_it() -> None:
+def test_clause_count_is_computed_without_expansion() -> None:
     found = normalise(pairs(5_000))  # of 2**5000 clauses
     assert found.clauses is None
     assert len(found.program) == 15_001

@@ -63,7 +63,7 @@ def test_constants_must_suit_the_declaration(text: str, attribute: str, seen: An
         "kind > kind",
     ],
 )
-def test_attributes_of_different_meaning_do_not_compare(text: str) -> None:
+def test_attributes_of_incompatible_domains_cannot_be_compared(text: str) -> None:
     with pytest.raises(DomainError):
         form(text, SCHEMA)
 
@@ -81,7 +81,7 @@ def test_attributes_of_different_meaning_do_not_compare(text: str) -> None:
         "a < b",
     ],
 )
-def test_attributes_of_one_meaning_compare(text: str) -> None:
+def test_attributes_of_compatible_domains_can_be_compared(text: str) -> None:
     assert predicate(text, SCHEMA).kind is PredicateKind.COMPARE
 
 
@@ -110,7 +110,7 @@ def test_booleans_have_no_order() -> None:
         expression_from_json({"attr": "a", "op": ">=", "value": False})
 
 
-def test_what_is_no_tree_is_refused() -> None:
+def test_malformed_tree_is_refused() -> None:
     text: Any = "a = 1"
     with pytest.raises(ExpressionError):
         normalise(And((text,)))

@@ -39,7 +39,7 @@ def check(conjunctions: ConjunctionCompiler, data: bytes, schema: Schema, limits
 
 @settings(max_examples=40)
 @given(st.data(), st.sampled_from([DEFAULT_LIMITS, SMALL]))
-def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
+def test_fast_path_agrees_with_the_general_path(data: st.DataObject, limits: Limits) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
     conjunctions = ConjunctionCompiler(schema, limits)
     trees = data.draw(st.lists(strategies.expressions(schema), min_size=1, max_size=2))
@@ -50,7 +50,7 @@ def test_like_the_long_way(data: st.DataObject, limits: Limits) -> None:
             check(conjunctions, spelt, schema, limits)
 
 
-def test_like_the_long_way_on_the_vectors() -> None:
+def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
     conjunctions = ConjunctionCompiler()
     read = [
         check(conjunctions, orjson.dumps(step["expr"]), EMPTY_SCHEMA, DEFAULT_LIMITS)
@@ -62,7 +62,7 @@ def test_like_the_long_way_on_the_vectors() -> None:
 
 
 @pytest.mark.parametrize("blank", [b"", b" "])
-def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
+def test_common_conjunctions_take_the_fast_path(blank: bytes) -> None:
     def spelt(*parts: bytes) -> bytes:
         return b'{"and":%b[%b]}' % (blank, (b"," + blank).join(parts))
 
@@ -99,13 +99,13 @@ def test_the_usual_conjunctions_are_read(blank: bytes) -> None:
         A[:-1],
     ],
 )
-def test_everything_else_is_left_alone(data: bytes) -> None:
+def test_other_expressions_take_the_general_path(data: bytes) -> None:
     conjunctions = ConjunctionCompiler()
     conjunctions.read(b'{"and":[%b,%b]}' % (A, B))
     assert conjunctions.read(data) is None
 
 
-def test_what_may_have_too_many_nodes_is_left_alone() -> None:
+def test_expressions_near_the_node_limit_take_the_general_path() -> None:
     data = b'{"and":[%b,%b]}' % (A, B)
     assert (
         ConjunctionCompiler(EMPTY_SCHEMA, Limits(nodes_per_subscription_max=len(data))).read(data) is not None
@@ -116,13 +116,13 @@ def test_what_may_have_too_many_nodes_is_left_alone() -> None:
     assert ConjunctionCompiler(EMPTY_SCHEMA, Limits(nesting_depth_max=0)).read(data) is None
 
 
-def test_ranges_of_a_unique_attribute_are_left_to_be_intersected() -> None:
+def test_ranges_of_a_unique_attribute_take_the_general_path() -> None:
     data = b'{"and":[{"attr":"a","op":">","value":1},{"attr":"a","op":"<","value":9}]}'
     assert ConjunctionCompiler(UNIQUE).read(data) is None
     assert ConjunctionCompiler().read(data) is not None
 
 
-def test_a_full_vocabulary_is_followed_by_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_vocabulary_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(vocabulary, "SPELLINGS_MAX", 4)
     conjunctions = ConjunctionCompiler()
     found = [
@@ -134,7 +134,7 @@ def test_a_full_vocabulary_is_followed_by_another(monkeypatch: pytest.MonkeyPatc
     assert len({id(one.vocabulary) for one in found if one is not None}) == 5
 
 
-def test_numbers_belong_to_the_one_who_gave_them() -> None:
+def test_literal_numbers_are_kept_per_numbering() -> None:
     found = ConjunctionCompiler().read(A)
     assert found is not None
     one, other = object(), object()

@@ -46,7 +46,7 @@ def answers(dialect, pairs):
 @pytest.mark.parametrize(
     ("file", "dialect"), [("eventbridge", "eventbridge"), ("sns", "sns"), ("jms", "sql")]
 )
-def test_public_cases(file, dialect):
+def test_public_cases_match_as_published(file, dialect):
     valid = []
     for case in map(json.loads, (CASES / f"{file}.ndjson").read_bytes().splitlines()):
         if case["expect"] != "invalid":
@@ -82,7 +82,7 @@ def test_public_cases(file, dialect):
         ('{"d": {"a": [1], "b": [1]}, "d": {"b": [2]}}', {"d": {"a": 1, "b": 2}}, {"d": {"b": 2}}),
     ],
 )
-def test_patterns(pattern, hit, miss):
+def test_eventbridge_patterns_match_and_miss_as_expected(pattern, hit, miss):
     assert answers("eventbridge", [(pattern, hit), (pattern, miss)]) == [True, False]
 
 
@@ -100,7 +100,7 @@ def test_patterns(pattern, hit, miss):
         ("(a > 1) = (a < 3)", 2, 3, None),
     ],
 )
-def test_selectors_have_three_values(selector, true, false, unknown):
+def test_selectors_use_three_valued_logic(selector, true, false, unknown):
     pairs = [(text, {"a": a}) for text in (selector, f"NOT ({selector})") for a in (true, false, unknown)]
     assert answers("sql", pairs) == [True, False, False, False, True, False]
 
@@ -167,12 +167,12 @@ def test_unusable_filters_are_refused():
             engine.subscribe(given, dialect=dialect)
 
 
-def test_lint_knows_sql():
+def test_linter_checks_sql_selectors():
     assert [each.code for each in lint(in_dialect("color = red", "sql"))] == ["bare_word"]
     assert not lint(in_dialect("a = [b] AND c LIKE '5!%' ESCAPE '!'", "sql"))
 
 
-def test_sns_messages_in_every_wrapping():
+def test_sns_messages_are_read_in_every_envelope():
     typed = {
         "n": ("Number", "1.5"),
         "l": ("String.Array", '["x"]'),

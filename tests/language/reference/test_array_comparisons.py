@@ -37,7 +37,7 @@ MISSES = [
 
 
 @pytest.mark.parametrize("operator", COMPARE)
-def test_the_result_is_that_of_trying_every_pair(operator: Operator) -> None:
+def test_array_comparison_agrees_with_trying_every_pair(operator: Operator) -> None:
     rng, results = random.Random(44), set()
     for _ in range(5_000):
         pool = rng.sample(VALUES, rng.randint(1, 8))

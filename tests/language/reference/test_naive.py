@@ -125,7 +125,9 @@ SCHEMA = Schema(
         ('kind = "furniture"', {"kind": "furniture/bed"}, False),
     ],
 )
-def test_rules(text: str, event: dict[str, Any], expected: bool) -> None:
+def test_each_semantic_rule_gives_the_expected_result(
+    text: str, event: dict[str, Any], expected: bool
+) -> None:
     expression = parse_text(text, SCHEMA)
     assert holds(expression, flatten_event(event, SCHEMA), SCHEMA) is expected
     matcher = NaiveMatcher(SCHEMA)
@@ -155,14 +157,14 @@ def test_rules(text: str, event: dict[str, Any], expected: bool) -> None:
         Atom("b", Operator.LT, other="b"),
     ],
 )
-def test_what_a_schema_refuses(atom: Atom) -> None:
+def test_events_that_violate_the_schema_are_refused(atom: Atom) -> None:
     with pytest.raises(DomainError):
         NaiveMatcher(SCHEMA).subscribe("it", atom)
     with pytest.raises(DomainError):
         normalise(atom, SCHEMA)
 
 
-def test_a_closed_schema() -> None:
+def test_closed_schema_refuses_undeclared_attributes() -> None:
     matcher = NaiveMatcher(Schema(SCHEMA.attributes, closed=True))
     with pytest.raises(DomainError):
         matcher.subscribe("it", Atom("z", Operator.EXISTS))
@@ -183,7 +185,7 @@ def test_a_closed_schema() -> None:
         Atom(None, Operator.EXISTS),
     ],
 )
-def test_atoms_that_are_refused_change_nothing(atom: Atom) -> None:
+def test_refused_expressions_change_nothing(atom: Atom) -> None:
     matcher = NaiveMatcher()
     matcher.subscribe("it", Atom("a", Operator.EQ, 1))
     with pytest.raises(ExpressionError):
@@ -194,7 +196,7 @@ def test_atoms_that_are_refused_change_nothing(atom: Atom) -> None:
     assert matcher.match({"a": 1}) == ["it"]
 
 
-def test_ids_and_order() -> None:
+def test_ids_are_unique_and_matches_are_ordered() -> None:
     matcher = NaiveMatcher()
     for name in ("z", "a", "m"):
         matcher.subscribe(name, And(()))
@@ -212,7 +214,7 @@ def test_ids_and_order() -> None:
     assert matcher.match({}) == ["a", "m", "z"]
 
 
-def test_windows() -> None:
+def test_subscription_matches_only_within_its_window() -> None:
     matcher = NaiveMatcher()
     matcher.subscribe("it", And(()), valid_from=10, valid_until=20)
     matcher.subscribe("always", And(()))
@@ -234,7 +236,7 @@ def test_windows() -> None:
         matcher.subscribe("it", And(()))
 
 
-def test_limits() -> None:
+def test_limits_are_enforced() -> None:
     matcher = NaiveMatcher(limits=Limits(nesting_depth_max=2, nodes_per_subscription_max=4))
     matcher.subscribe("deep", Not(Not(Atom("a", Operator.EXISTS))))
     with pytest.raises(LimitError):
@@ -245,7 +247,7 @@ def test_limits() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_laws(data: st.DataObject) -> None:
+def test_boolean_laws_hold(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())
     first = data.draw(strategies.expressions(schema))
     second = data.draw(strategies.expressions(schema))
@@ -262,7 +264,7 @@ def test_laws(data: st.DataObject) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_decoded_events_match_as_given_ones(data: st.DataObject) -> None:
+def test_decoded_events_match_like_the_originals(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())
     matcher = NaiveMatcher(schema)
     for at, expression in enumerate(data.draw(st.lists(strategies.expressions(schema), max_size=4))):
@@ -282,7 +284,7 @@ def test_decoded_events_match_as_given_ones(data: st.DataObject) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.data())
-def test_refuses_what_normalising_refuses(data: st.DataObject) -> None:
+def test_naive_matcher_refuses_what_normalisation_refuses(data: st.DataObject) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), strategies.schemas()))
     expression = data.draw(strategies.expressions())  # suits no schema in particular
     outcomes = []

@@ -90,7 +90,7 @@ def without(event: dict[str, Any], name: str) -> dict[str, Any]:
     return {each: value for each, value in event.items() if each != name}
 
 
-def test_furniture_of_the_paper() -> None:
+def test_furniture_example_of_the_paper_is_validated() -> None:
     several = {**TABLE, "price": [1.0, 2.0]}
     found = refusals(
         FURNITURE,
@@ -122,7 +122,7 @@ def test_furniture_of_the_paper() -> None:
     ]
 
 
-def test_view_mandatory_and_multiple_win() -> None:
+def test_mandatory_and_multiple_take_precedence_in_a_view() -> None:
     types = EventTypes(
         (
             EventType("a", (TypeAttribute("x", True, False), TypeAttribute("y", True), TypeAttribute("z"))),
@@ -145,7 +145,7 @@ def test_view_mandatory_and_multiple_win() -> None:
     assert refused.value.fields["attribute"] == "x"
 
 
-def test_language_on_types_and_trees() -> None:
+def test_expressions_match_on_event_types_and_hierarchies() -> None:
     """`contains` on the event's types is equality with one of them, `under` is 'is a kind of'."""
     matcher = NaiveMatcher(FURNITURE)
     dining = 'event_type = "furniture" AND kind UNDER "dining"'
@@ -158,7 +158,7 @@ def test_language_on_types_and_trees() -> None:
     assert list(matcher.match(period_item)) == []  # no value of `kind` makes it true
 
 
-def test_schema_text_goes_round_and_untyped_schemas_are_as_they_were() -> None:
+def test_schema_text_round_trips_and_untyped_schemas_are_unchanged() -> None:
     assert Schema.from_json(orjson.loads(orjson.dumps(FURNITURE.to_json()))) == FURNITURE
     assert FURNITURE.closed and FURNITURE.names[0] == "event_type"
     plain = Schema((Attribute("x", DomainKind.INTEGER),))
@@ -203,7 +203,7 @@ def test_schema_text_goes_round_and_untyped_schemas_are_as_they_were() -> None:
         ({"types": [{"name": "t", "attributes": [{"name": "x", "unique": True}]}]}, "unknown members"),
     ],
 )
-def test_impossible_declarations(schema: dict[str, Any], condition: str) -> None:
+def test_invalid_declarations_are_refused(schema: dict[str, Any], condition: str) -> None:
     with pytest.raises(CallerError, match=condition):
         Schema.from_json(schema)
 
@@ -235,7 +235,7 @@ def test_conflicts_are_refused(rule: str, definition: dict[str, Any], condition:
         extended(Schema(), rule, {**definition, "name": "new"} if rule != "extend_type" else definition)
 
 
-def test_what_is_no_rule() -> None:
+def test_malformed_extension_rule_is_refused() -> None:
     for rule, definition in (
         ("remove_type", {"name": "furniture"}),
         (None, {}),
@@ -324,7 +324,7 @@ def test_extensions_keep_valid_events_valid(
 
 
 @given(st.lists(STEPS, max_size=8))
-def test_an_extension_is_told_from_another_schema(steps: list[tuple[str, dict[str, Any]]]) -> None:
+def test_extension_is_distinguished_from_an_unrelated_schema(steps: list[tuple[str, dict[str, Any]]]) -> None:
     stricter = {"name": "period", "optional": False}
     body = FURNITURE.to_json()
     body["types"][1]["attributes"].append(stricter)

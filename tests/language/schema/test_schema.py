@@ -55,7 +55,7 @@ ATTRIBUTES = {
         ("hierarchical", "q", 5),
     ],
 )
-def test_canonical_values(domain: str, value: Any, expected: Any) -> None:
+def test_values_are_converted_to_canonical_form(domain: str, value: Any, expected: Any) -> None:
     found = ATTRIBUTES[domain].canonical_value(value)
     assert found == expected and type(found) is type(expected)
     assert ATTRIBUTES[domain].canonical_constant(value) == expected
@@ -88,7 +88,7 @@ def test_canonical_values(domain: str, value: Any, expected: Any) -> None:
         ("hierarchical", ""),
     ],
 )
-def test_values_outside_the_domain(domain: str, value: Any) -> None:
+def test_values_outside_the_domain_are_refused(domain: str, value: Any) -> None:
     for convert in (ATTRIBUTES[domain].canonical_value, ATTRIBUTES[domain].canonical_constant):
         with pytest.raises(DomainError) as refused:
             convert(value)
@@ -98,18 +98,18 @@ def test_values_outside_the_domain(domain: str, value: Any) -> None:
 
 
 @pytest.mark.parametrize("value", [1.5, INF, -INF, 2.0**63, 1e300])
-def test_an_integer_may_be_compared_with_numbers_it_cannot_be(value: float) -> None:
+def test_integer_attribute_accepts_non_integer_constants(value: float) -> None:
     assert ATTRIBUTES["integer"].canonical_constant(value) == value
     with pytest.raises(DomainError):
         ATTRIBUTES["integer"].canonical_value(value)
 
 
-def test_near_misses_are_named() -> None:
+def test_near_misses_get_a_suggestion() -> None:
     with pytest.raises(DomainError, match="Did you mean 'f/d/table'"):
         ATTRIBUTES["hierarchical"].canonical_value("f/d/tabel")
 
 
-def test_kinds_and_orders() -> None:
+def test_each_domain_has_its_value_kind_and_ordering() -> None:
     kinds = {domain: attribute.value_kind for domain, attribute in ATTRIBUTES.items()}
     assert kinds.pop("string") is ValueKind.TEXT
     assert kinds.pop("boolean") is ValueKind.BOOLEAN
@@ -176,7 +176,7 @@ def test_a_deep_tree_is_numbered() -> None:
         ("9999-12-31T23:59:59-01:00", 253_402_304_399_000_000),
     ],
 )
-def test_timestamps(text: str, expected: int) -> None:
+def test_timestamps_are_parsed(text: str, expected: int) -> None:
     assert timestamp_us(text) == expected
 
 
@@ -205,12 +205,12 @@ def test_timestamps(text: str, expected: int) -> None:
         "19700101T000000Z",
     ],
 )
-def test_texts_that_are_no_timestamp(text: str) -> None:
+def test_invalid_timestamps_are_refused(text: str) -> None:
     assert timestamp_us(text) is None
 
 
 @given(st.datetimes(datetime(1, 1, 3), datetime(9999, 12, 29)), st.integers(-1439, 1439))
-def test_timestamps_equal_datetime(local: datetime, offset_minutes: int) -> None:
+def test_timestamp_parsing_agrees_with_datetime(local: datetime, offset_minutes: int) -> None:
     moment = local.replace(tzinfo=timezone(timedelta(minutes=offset_minutes)))
     expected_us = (moment - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1)
     assert timestamp_us(moment.isoformat()) == expected_us
@@ -236,17 +236,17 @@ def test_timestamps_equal_datetime(local: datetime, offset_minutes: int) -> None
         ({"name": "x", "domain": "hierarchical", "values": ("",)}, "empty segment"),
     ],
 )
-def test_impossible_declarations(arguments: dict[str, Any], said: str) -> None:
+def test_invalid_declarations_are_refused(arguments: dict[str, Any], said: str) -> None:
     with pytest.raises(CallerError, match=said):
         Attribute(**arguments)
 
 
-def test_a_name_is_declared_once() -> None:
+def test_duplicate_name_is_refused() -> None:
     with pytest.raises(CallerError, match="twice"):
         Schema((Attribute("x", "integer"), Attribute("x", "float")))
 
 
-def test_looking_up() -> None:
+def test_attributes_are_looked_up_by_name() -> None:
     price = Attribute("price", DomainKind.FLOAT)
     schema = Schema((price,))
     assert schema.get("price") is price and schema.resolve("price") is price
@@ -260,7 +260,7 @@ def test_looking_up() -> None:
 
 
 @given(strategies.schemas(), st.booleans())
-def test_json_and_pickle_keep_a_schema(schema: Schema, closed: bool) -> None:
+def test_schema_round_trips_through_json_and_pickle(schema: Schema, closed: bool) -> None:
     schema = Schema(schema.attributes, closed)
     assert Schema.from_json(json.loads(json.dumps(schema.to_json()))) == schema
     copy = pickle.loads(pickle.dumps(schema))
@@ -284,13 +284,13 @@ def test_json_and_pickle_keep_a_schema(schema: Schema, closed: bool) -> None:
         {"closed": "yes"},
     ],
 )
-def test_malformed_json_declarations(obj: Any) -> None:
+def test_malformed_json_declarations_are_refused(obj: Any) -> None:
     with pytest.raises(CallerError):
         Schema.from_json(obj)
 
 
 @pytest.mark.parametrize("wrong", ["price", 5, {"attributes": []}, ["price"], [("price", "float")]])
-def test_a_schema_of_wrong_types_says_what_it_takes(wrong: Any) -> None:
+def test_wrong_argument_types_name_the_expected_type(wrong: Any) -> None:
     with pytest.raises(CallerError, match="sequence of Attribute") as caught:
         Schema(wrong)
     assert "Schema((Attribute(" in str(caught.value.remedy)
@@ -310,7 +310,7 @@ def test_a_schema_of_wrong_types_says_what_it_takes(wrong: Any) -> None:
         ),
     ],
 )
-def test_a_wrong_declaration_names_its_attribute_and_suggests(
+def test_invalid_declaration_names_its_attribute_and_suggests_a_fix(
     declaration: dict[str, Any], said: str, remedy: str
 ) -> None:
     with pytest.raises(CallerError, match=said) as caught:
@@ -318,7 +318,7 @@ def test_a_wrong_declaration_names_its_attribute_and_suggests(
     assert remedy in str(caught.value.remedy)
 
 
-def test_a_constant_on_an_integer_is_told_what_constants_may_be() -> None:
+def test_invalid_integer_constant_error_names_the_allowed_values() -> None:
     declared = Attribute("n", "integer")
     assert declared.canonical_constant(2.5) == 2.5
     with pytest.raises(DomainError, match="takes a number"):

@@ -61,7 +61,7 @@ def test_like_equals_its_definition(pattern: str, text: str) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.text("aAßİ\u017f*?", max_size=6), st.text("aAßİsSẞ", max_size=6))
-def test_like_ignoring_case(pattern: str, text: str) -> None:
+def test_like_can_ignore_case(pattern: str, text: str) -> None:
     assert compile_like(pattern, ignore_case=True)(text) == like_oracle(fold(pattern), fold(text))
 
 
@@ -83,13 +83,13 @@ def test_like_ignoring_case(pattern: str, text: str) -> None:
         (".", "a", False),
     ],
 )
-def test_like_cases(pattern: str, text: str, holds: bool) -> None:
+def test_like_gives_the_expected_result_on_examples(pattern: str, text: str, holds: bool) -> None:
     assert text_test("like", pattern)(text) is holds
 
 
 @settings(max_examples=200, deadline=None)
 @given(st.text("ab*??*", max_size=12), st.text("ab\n", max_size=14))
-def test_like_with_runs_of_both_wildcards(pattern: str, text: str) -> None:
+def test_like_handles_runs_of_both_wildcards(pattern: str, text: str) -> None:
     assert compile_like(pattern)(text) == like_oracle(pattern, text)
 
 
@@ -140,7 +140,7 @@ def test_regular_expressions_with_too_many_steps_are_refused(monkeypatch: pytest
 
 @settings(max_examples=100, deadline=None)
 @given(st.text("abAB", max_size=4), st.text("abAB", max_size=8), st.booleans())
-def test_affixes(pattern: str, text: str, ignore_case: bool) -> None:
+def test_prefix_suffix_and_contains_match(pattern: str, text: str, ignore_case: bool) -> None:
     left, right = (text.lower(), pattern.lower()) if ignore_case else (text, pattern)
     assert text_test("prefix", pattern, ignore_case=ignore_case)(text) == left.startswith(right)
     assert text_test("suffix", pattern, ignore_case=ignore_case)(text) == left.endswith(right)
@@ -149,7 +149,7 @@ def test_affixes(pattern: str, text: str, ignore_case: bool) -> None:
     assert text_test("!=", pattern, ignore_case=ignore_case)(text) == (left != right)
 
 
-def test_lists() -> None:
+def test_string_lists_match_with_and_without_case() -> None:
     assert text_test("in", "JFK", "lax", ignore_case=True)("LAX")
     assert not text_test("in", "JFK", "lax")("LAX")
     assert text_test("not in", "JFK", "lax", ignore_case=True)("SFO")
@@ -180,18 +180,20 @@ def test_lists() -> None:
         ("\\pL+", "é", False, True),
     ],
 )
-def test_matches(pattern: str, text: str, ignore_case: bool, holds: bool) -> None:
+def test_regular_expressions_match_as_expected(
+    pattern: str, text: str, ignore_case: bool, holds: bool
+) -> None:
     assert text_test("matches", pattern, ignore_case=ignore_case)(text) is holds
 
 
 @settings(max_examples=100, deadline=None)
 @given(st.text("ab", max_size=8), st.sampled_from(["a*b", "a+", "(a|b)b", "^a.b$", "a{2}", "[^a]", "b?$"]))
-def test_matches_equals_another_library_on_common_syntax(text: str, pattern: str) -> None:
+def test_matches_agrees_with_another_library_on_common_syntax(text: str, pattern: str) -> None:
     assert compile_matches(pattern)(text) == (re.search(pattern, text) is not None)
 
 
 @pytest.mark.parametrize("pattern", ["(a", "(?=a)", "(a)\\1", "a{1001}", "((a{100}){100}){100}", "[", "*"])
-def test_patterns_that_are_refused(pattern: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_invalid_patterns_are_refused(pattern: str, capfd: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(ExpressionError, match="does not compile"):
         text_test("matches", pattern)
     assert capfd.readouterr() == ("", "")
@@ -220,17 +222,17 @@ def test_a_catastrophic_pattern_is_harmless() -> None:
         ("10.0.0.0/8", "\u0661\u0660.1.2.3", False),
     ],
 )
-def test_in_network(network: str, text: str, holds: bool) -> None:
+def test_in_network_matches_addresses(network: str, text: str, holds: bool) -> None:
     assert text_test("in_network", network)(text) is holds
 
 
 @pytest.mark.parametrize("network", ["", "10.0.0.0/33", "x", "10.0.0/8", "::/129"])
-def test_networks_that_are_refused(network: str) -> None:
+def test_invalid_networks_are_refused(network: str) -> None:
     with pytest.raises(ExpressionError, match="not a CIDR network"):
         text_test("in_network", network)
 
 
-def test_other_predicates_are_not_ours() -> None:
+def test_non_string_predicates_raise_value_error() -> None:
     with pytest.raises(ValueError):
         compile_text(Predicate(PredicateKind.EXISTS, "a"))
     with pytest.raises(ValueError):

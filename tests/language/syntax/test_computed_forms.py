@@ -40,7 +40,7 @@ from tests.support import computed
         ("end-start > 5", "`end-start` > 5"),
     ],
 )
-def test_equivalent_spellings(habit, plain):
+def test_equivalent_spellings_parse_alike(habit, plain):
     assert parse_text(habit) == parse_text(plain)
     assert TextCompiler(EMPTY_SCHEMA, DEFAULT_LIMITS).normal_form(habit) in (
         None,
@@ -99,7 +99,7 @@ def test_forms_and_fast_paths_agree():
         ("g WITHIN -5 m OF (1, 2)", "not a distance"),
     ],
 )
-def test_text_errors(text, message):
+def test_invalid_text_is_refused(text, message):
     with pytest.raises(TextSyntaxError, match=message):
         parse_text(text)
 
@@ -117,7 +117,7 @@ def test_text_errors(text, message):
         {"op": "contains words", "attr": "a", "value": "--"},
     ],
 )
-def test_json_errors(wrong):
+def test_invalid_json_is_refused(wrong):
     with pytest.raises(ExpressionError):
         JsonCompiler().normal_form(wrong)
 

@@ -36,7 +36,7 @@ def same(left: Expression, right: Expression) -> bool:
 
 @given(strategies.schemas().flatmap(strategies.expressions))
 @settings(max_examples=100)
-def test_round_trip(expression: Expression) -> None:
+def test_json_form_round_trips(expression: Expression) -> None:
     text = json.dumps(expression_to_json(expression), allow_nan=False)
     assert same(expression_from_json(json.loads(text)), expression)
     check_tree(expression)
@@ -73,7 +73,7 @@ def test_round_trip(expression: Expression) -> None:
         (atom({"$seq": {"from": 0, "count": 0, "step": 1}}, "in"), Atom("a", Operator.IN, ())),
     ],
 )
-def test_reading(obj: Any, expected: Expression) -> None:
+def test_json_is_parsed_to_the_expected_tree(obj: Any, expected: Expression) -> None:
     before = copy.deepcopy(obj)
     assert same(expression_from_json(obj), expected)
     assert obj == before
@@ -154,7 +154,7 @@ def test_reading(obj: Any, expected: Expression) -> None:
         ({**atom("10.0.0.0/8", "in_network"), "ignore_case": True}, "cannot ignore case"),
     ],
 )
-def test_refusals_say_what_was_seen(obj: Any, said: str) -> None:
+def test_errors_quote_the_invalid_input(obj: Any, said: str) -> None:
     with pytest.raises(ExpressionError, match=said) as refused:
         expression_from_json(obj)
     assert refused.value.caller_fault
@@ -253,7 +253,7 @@ json_values = st.recursive(
 
 @given(json_values)
 @settings(max_examples=200)
-def test_garbage_is_refused_in_our_own_words(obj: Any) -> None:
+def test_garbage_raises_only_typed_errors(obj: Any) -> None:
     try:
         expression = expression_from_json(obj)
     except CallerError:
@@ -262,7 +262,7 @@ def test_garbage_is_refused_in_our_own_words(obj: Any) -> None:
     assert same(expression_from_json(expression_to_json(expression)), expression)
 
 
-def test_text_or_json() -> None:
+def test_expression_is_read_from_text_or_json() -> None:
     assert expression_from_any("a = 1") == expression_from_any(atom(1)) == Atom("a", EQ, 1)
 
 

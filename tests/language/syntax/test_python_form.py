@@ -60,7 +60,7 @@ a, b = attr("a"), attr("b")
         (a < datetime(2013, 1, 1, tzinfo=timezone(-timedelta(hours=5))), "a < '2013-01-01T05:00:00+00:00'"),
     ],
 )
-def test_same_trees_as_the_text_form(condition: Condition, text: str) -> None:
+def test_python_form_builds_the_same_trees_as_text(condition: Condition, text: str) -> None:
     expected = parse_text(text)
     assert condition.expression == expected
     assert repr(condition.expression) == repr(expected)
@@ -75,7 +75,7 @@ def test_chains_are_flat() -> None:
     assert isinstance(((a == 1) & ((a == 2) | (a == 3))).expression, And)
 
 
-def test_there_is_no_truth_value() -> None:
+def test_expression_cannot_be_used_as_a_bool() -> None:
     for ask in (
         lambda: bool(a == 1),
         lambda: (a == 1) and (b == 2),
@@ -88,14 +88,14 @@ def test_there_is_no_truth_value() -> None:
 
 
 @pytest.mark.parametrize("other", [1, True, None, "b = 2", a])
-def test_only_conditions_combine(other: Any) -> None:
+def test_only_conditions_can_be_combined(other: Any) -> None:
     with pytest.raises(TypeError):
         (a == 1) & other
     with pytest.raises(TypeError):
         (a == 1) | other
 
 
-def test_attributes_find_no_keys() -> None:
+def test_attributes_are_unhashable() -> None:
     with pytest.raises(TypeError, match="unhashable"):
         hash(a)
     assert repr(a) == "attr('a')"

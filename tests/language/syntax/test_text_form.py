@@ -28,7 +28,7 @@ def same(left: Expression, right: Expression) -> bool:
 
 @given(strategies.schemas().flatmap(strategies.expressions))
 @settings(max_examples=150)
-def test_round_trip(expression: Expression) -> None:
+def test_text_form_round_trips(expression: Expression) -> None:
     assert same(parse_text(format_text(expression)), expression)
 
 
@@ -36,7 +36,7 @@ texts = st.text(st.characters(exclude_categories=["Cs"]), max_size=6)
 
 
 @given(texts.filter(bool), texts, st.floats(allow_nan=False), st.integers(INT64_MIN, -(INT64_MIN + 1)))
-def test_any_name_and_constant_survives(name: str, text: str, number: float, whole: int) -> None:
+def test_any_name_and_constant_round_trips(name: str, text: str, number: float, whole: int) -> None:
     expression = Or(
         (
             Atom(name, Operator.IN, (text, number, whole)),
@@ -110,7 +110,7 @@ def test_any_name_and_constant_survives(name: str, text: str, number: float, who
         ("\n a\t=\n1 ", A1),
     ],
 )
-def test_reading(text: str, expected: Expression | None) -> None:
+def test_text_is_parsed_to_the_expected_tree(text: str, expected: Expression | None) -> None:
     if expected is None:
         with pytest.raises(TextSyntaxError):
             parse_text(text)
@@ -118,7 +118,7 @@ def test_reading(text: str, expected: Expression | None) -> None:
         assert same(parse_text(text), expected)
 
 
-def test_writing_is_readable() -> None:
+def test_formatted_text_is_readable() -> None:
     text = 'origin = "JFK" AND dest IN ("LAX", "SFO") AND dep_delay > 60 AND NOT carrier = "UA"'
     assert format_text(parse_text(text)) == text
     assert format_text(parse_text("(a=1 or b!=2) and c in [1,2)")) == "(a = 1 OR b != 2) AND c IN [1, 2["
@@ -173,7 +173,7 @@ def test_writing_is_readable() -> None:
         ("€ = 1", 0, "unexpected character"),
     ],
 )
-def test_errors_point_at_the_place(text: str, position: int, said: str) -> None:
+def test_errors_point_at_the_position(text: str, position: int, said: str) -> None:
     with pytest.raises(TextSyntaxError, match=said) as refused:
         parse_text(text)
     error = refused.value
@@ -186,7 +186,7 @@ def test_errors_point_at_the_place(text: str, position: int, said: str) -> None:
 
 
 @pytest.mark.parametrize(("text", "position"), [('a = "\udced"', 5), ("a\ud800 = 1", 1), ("\udced", 0)])
-def test_half_a_character_is_refused_and_the_error_can_be_printed_and_sent(text: str, position: int) -> None:
+def test_lone_surrogate_is_refused_with_a_printable_error(text: str, position: int) -> None:
     with pytest.raises(TextSyntaxError, match=r"not valid Unicode.*Send UTF-8") as refused:
         parse_text(text)
     error = refused.value
@@ -196,7 +196,7 @@ def test_half_a_character_is_refused_and_the_error_can_be_printed_and_sent(text:
     assert str(error).isascii() and orjson.dumps(error.to_dict())
 
 
-def test_the_picture_shows_one_line_and_not_all_of_it() -> None:
+def test_error_excerpt_shows_part_of_one_line() -> None:
     text = "a = 1 AND\n" + "b = 2 AND " * 50 + "c = = 3 AND d = 4" + " AND e = 5" * 50 + "\nAND f = 6"
     with pytest.raises(TextSyntaxError) as refused:
         parse_text(text)
@@ -207,7 +207,7 @@ def test_the_picture_shows_one_line_and_not_all_of_it() -> None:
 
 @given(st.text(st.sampled_from("a1\"'`\\ ()[],=<>!-.é\nu") | st.characters(), max_size=20))
 @settings(max_examples=200)
-def test_garbage_is_refused_in_our_own_words(text: str) -> None:
+def test_garbage_raises_only_typed_errors(text: str) -> None:
     with contextlib.suppress(CallerError):
         check_tree(parse_text(text))
 
@@ -238,7 +238,7 @@ WORDS = [
     st.lists(st.sampled_from([*WORDS, "ANY", "ATTRIBUTE", "IGNORE", "CASE", "TRUE", "FALSE"]), max_size=14)
 )
 @settings(max_examples=300)
-def test_words_in_any_order_parse_or_are_refused(words: list[str]) -> None:
+def test_random_token_sequences_parse_or_are_refused(words: list[str]) -> None:
     try:
         expression = parse_text(" ".join(words))
     except TextSyntaxError as refused:
@@ -261,7 +261,7 @@ def test_a_misspelt_attribute_is_suggested() -> None:
     assert parse_text("`orgin` = 1 AND price < 5", SCHEMA) == parse_text("orgin = 1 AND price < 5")
 
 
-def test_a_closed_schema_knows_all_names() -> None:
+def test_closed_schema_refuses_unknown_names() -> None:
     closed = Schema(SCHEMA.attributes, closed=True)
     for text in ("price < 5", "`orgin` = 1", "origin = JFK"):
         with pytest.raises(TextSyntaxError, match="closed"):
@@ -271,7 +271,7 @@ def test_a_closed_schema_knows_all_names() -> None:
 # -- limits
 
 
-def test_limits() -> None:
+def test_limits_are_enforced() -> None:
     deep = "NOT " * 128 + "a = 1"
     check_tree(parse_text(deep))
     nested = "a = 1"
@@ -301,20 +301,20 @@ def test_limits() -> None:
         ("a IN (LAX)", 'in quotes: "LAX"'),
     ],
 )
-def test_advice_for_those_who_come_from_elsewhere(text: str, advice: str) -> None:
+def test_syntax_of_other_languages_gets_a_hint(text: str, advice: str) -> None:
     with pytest.raises(TextSyntaxError) as refused:
         parse_text(text)
     assert advice in str(refused.value.remedy)
 
 
-def test_without_advice_there_is_no_remedy_but_a_picture() -> None:
+def test_error_without_a_hint_has_an_excerpt_and_no_remedy() -> None:
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("(a = 1")
     assert refused.value.remedy is None
     assert str(refused.value).splitlines()[1:] == ["  (a = 1", "        ^"]
 
 
-def test_an_undeclared_name_on_the_right_may_be_a_text() -> None:
+def test_undeclared_name_on_the_right_suggests_quoting() -> None:
     closed = Schema((Attribute("origin", "string"),), closed=True)
     with pytest.raises(TextSyntaxError) as refused:
         parse_text("origin = JFK", closed)

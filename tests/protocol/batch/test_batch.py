@@ -133,7 +133,7 @@ def test_columns_decode_as_their_events_flatten(
 
 @settings(max_examples=100, deadline=None)
 @given(events_lists)
-def test_one_event_comes_back_as_it_was_given(events: list[dict[str, Any]]) -> None:
+def test_single_event_round_trips(events: list[dict[str, Any]]) -> None:
     payload = payload_from_dicts(events)
     raw = decode_payload(payload.header, payload.buffers)
     for event_idx, event in enumerate(events):
@@ -145,7 +145,7 @@ def test_one_event_comes_back_as_it_was_given(events: list[dict[str, Any]]) -> N
 
 @settings(max_examples=100, deadline=None)
 @given(st.one_of(column_batches(), events_lists), settings_of_cluster, st.data())
-def test_some_of_a_batch_is_what_it_is_in_the_whole(
+def test_selected_events_decode_as_in_the_whole_batch(
     batch: Any, cluster: tuple[Schema, Limits], draw: st.DataObject
 ) -> None:
     if isinstance(batch, list):
@@ -173,7 +173,7 @@ def _spelt(value: Any) -> Any:
     return [_spelt(inner) for inner in value] if isinstance(value, list) else value
 
 
-def test_columns_from_arrays_and_lists() -> None:
+def test_columns_are_built_from_arrays_and_lists() -> None:
     columns = {
         "i": np.array([1, 2, 3], dtype=np.int16),
         "u": np.array([1, 2, 3], dtype=np.uint64),
@@ -210,7 +210,7 @@ def test_columns_from_arrays_and_lists() -> None:
         ([{1}, b"x", object()], [1, 2]),
     ],
 )
-def test_columns_that_only_rows_can_carry(column: Any, refused: list[int]) -> None:
+def test_irregular_columns_fall_back_to_rows(column: Any, refused: list[int]) -> None:
     payload = payload_from_columns({"a": column, "b": [0, 1, 2]})
     raw = decode_payload(payload.header, payload.buffers)
     assert sorted(raw.refused) == refused
@@ -221,7 +221,7 @@ def test_columns_that_only_rows_can_carry(column: Any, refused: list[int]) -> No
 
 @pytest.mark.parametrize("unit", ["Y", "M", "W", "D", "h", "m", "s", "ms", "us", "ns"])
 @given(counts=st.lists(st.integers(-(2**63) + 1, 2**63 - 1) | st.integers(-(10**7), 10**7), min_size=1))
-def test_instants_that_microseconds_do_not_hold_are_refused(unit: str, counts: list[int]) -> None:
+def test_datetimes_not_representable_in_microseconds_are_refused(unit: str, counts: list[int]) -> None:
     column = np.array(counts).view(f"datetime64[{unit}]")
     payload = payload_from_columns({"t": column})
     days = {"Y": 365.2425, "M": 365.2425 / 12, "W": 7.0, "D": 1.0}
@@ -236,7 +236,7 @@ def test_instants_that_microseconds_do_not_hold_are_refused(unit: str, counts: l
             assert event in raw.refused
 
 
-def test_bytes_in_the_other_order_are_the_same_numbers() -> None:
+def test_byte_swapped_arrays_give_the_same_numbers() -> None:
     wide = [2**63 + 1, 5]
     for order in "<>":
         payload = payload_from_columns({"a": np.array(wide, dtype=f"{order}u8")})
@@ -253,12 +253,12 @@ def test_bytes_in_the_other_order_are_the_same_numbers() -> None:
         {"a": np.array([b"x"])},
     ],
 )
-def test_columns_that_are_refused(columns: dict[str, Any]) -> None:
+def test_invalid_columns_are_refused(columns: dict[str, Any]) -> None:
     with pytest.raises(CallerError):
         payload_from_columns(columns)
 
 
-def test_empty_batches() -> None:
+def test_empty_batches_decode() -> None:
     for payload in (
         payload_from_dicts([]),
         payload_from_json(b""),
@@ -272,7 +272,7 @@ def test_empty_batches() -> None:
 
 @pytest.mark.parametrize("separator", [b"\n", b"\r\n", b"\n\n", b" \n "])
 @pytest.mark.parametrize("end", [b"", b"\n", b"\r\n\r\n"])
-def test_long_json_lines(separator, end):
+def test_long_json_lines_decode(separator, end):
     lines = [b'{"a":"%b"}' % (b"x" * 600), b'{"a":', b'{"a":2}']
     header, buffers, _ = payload_from_json(separator.join(lines) + end)
     check_payload(header, buffers)
@@ -283,7 +283,7 @@ def test_long_json_lines(separator, end):
     assert payload_from_json(one_object).header["event_count"] == 1
 
 
-def test_json_lines() -> None:
+def test_json_lines_decode() -> None:
     text = b'\xef\xbb\xbf{"a": 1}\r\n\n  {"a": 12345678901234567890}\nnonsense\n{"a":NaN}\n{"a":1e400}\n'
     payload = payload_from_json(
         text + b'{"a":1,"a":2}\n{"a":"\\ud800"}\n{"a":"\xff"}\n[1]\n{"a":[1, null, {"b":-0.0}]}'
@@ -311,7 +311,7 @@ def test_json_lines() -> None:
         b"\xdd\xff\xff\xff\xff", b"\x81\xa1a\xd4\x01x", b"\x81\x80\x01",
     ],
 )  # fmt: skip
-def test_messagepack_that_is_no_event(document: bytes) -> None:
+def test_messagepack_that_is_not_an_event_is_refused(document: bytes) -> None:
     good = msgspec.msgpack.encode({"a": 1})
     offsets = np.cumsum([0, len(good), len(document), len(good)], dtype=np.int64).tobytes()
     header, buffers = {"format": "msgpack", "event_count": 3}, [offsets, good + document + good]
@@ -321,7 +321,7 @@ def test_messagepack_that_is_no_event(document: bytes) -> None:
     assert event_values(raw, 0) == event_values(raw, 2) == {"a": (1,)}
 
 
-def test_limits_of_a_batch() -> None:
+def test_batch_limits_are_enforced() -> None:
     events = [{"a": "x" * 10}] * 10
     payload = payload_from_dicts(events)
     for limits, limit_name in (
@@ -342,7 +342,7 @@ def test_limits_of_a_batch() -> None:
 @pytest.mark.parametrize(
     "event", [{"cpu": 99}, {"s": "x"}, {"n": None}, {"o": {"x": 1}}, {"many": [1, 2], "f": np.float64(1.5)}]
 )
-def test_one_event_instead_of_a_list_says_so(event: dict[str, Any]) -> None:
+def test_single_event_instead_of_a_list_gets_a_hint(event: dict[str, Any]) -> None:
     with pytest.raises(CallerError, match="looks like one event") as found:
         payload_from_columns(event)
     assert str(found.value).endswith("Wrap the event in a list: `[event]`.")
@@ -355,7 +355,7 @@ class Moment(datetime.datetime):
     """A datetime subclass, like that of pandas."""
 
 
-def test_instants_travel_to_attributes_that_are_timestamps() -> None:
+def test_datetimes_are_encoded_for_timestamp_attributes() -> None:
     moments = [kind(1970, 1, 1, 0, 0, 1, 5, datetime.UTC) for kind in (datetime.datetime, Moment)]
     at = {"t": (1_000_005,)}
     for payload in (

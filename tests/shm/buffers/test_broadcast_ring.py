@@ -71,7 +71,7 @@ ENTRIES = st.dictionaries(
 
 
 @given(ENTRIES, st.sets(st.integers(0, 50), max_size=10))
-def test_each_owner_finds_its_own_in_a_record(entries: list[Entry], mine: set[int]) -> None:
+def test_each_owner_finds_its_entries_in_a_record(entries: list[Entry], mine: set[int]) -> None:
     head = {"publisher": "p", "batch_id": "b", "event_index": 3, "event": {"ä": [1.5, "x"]}}
     record = Record(b"".join(encode_record(head, columns_of(entries))))
     assert record.head() == head
@@ -80,7 +80,7 @@ def test_each_owner_finds_its_own_in_a_record(entries: list[Entry], mine: set[in
 
 
 @pytest.mark.parametrize("cut", [0, 10, -1])
-def test_other_bytes_are_no_record(cut: int) -> None:
+def test_foreign_bytes_are_not_a_record(cut: int) -> None:
     data = b"".join(encode_record({"event": 1}, columns_of([Entry(1, 2, (3,), ("s",))])))
     with pytest.raises(ProtocolError, match="malformed multicast record"):
         Record(data[:cut] if cut >= 0 else data + b"\0")
@@ -89,7 +89,7 @@ def test_other_bytes_are_no_record(cut: int) -> None:
 @given(
     st.lists(st.tuples(st.integers(0, RING_SIZE_BYTES // 5), st.integers(0, 4), st.booleans()), max_size=40)
 )
-def test_a_reader_gets_what_was_written_for_its_groups_or_knows_that_it_was_lapped(
+def test_reader_gets_its_records_or_detects_an_overrun(
     writes: list[tuple[int, int, bool]],
 ) -> None:
     ring = BroadcastRing.create(current_owner("0123abcd"), RING_SIZE_BYTES)
@@ -125,7 +125,7 @@ def test_a_record_that_is_too_large_is_refused_and_nothing_is_written(ring: Broa
     )
 
 
-def test_what_was_overwritten_under_the_reader_is_not_taken(ring: BroadcastRing) -> None:
+def test_record_overwritten_during_a_read_is_discarded(ring: BroadcastRing) -> None:
     """The position is valid but the bytes are not, as if the writer were midway through the next lap."""
     reader = RingReader(ring.facts)
     end = ring.write([b"x" * 100], 1, 0)
@@ -135,7 +135,7 @@ def test_what_was_overwritten_under_the_reader_is_not_taken(ring: BroadcastRing)
     assert reader.read(end, ALL) == [b"y" * 100]
 
 
-def test_records_beyond_the_last_message_are_read_as_far_as_they_are_whole(ring: BroadcastRing) -> None:
+def test_complete_records_beyond_the_last_message_are_read(ring: BroadcastRing) -> None:
     reader = RingReader(ring.facts)
     first, second, _ = (ring.write([letter * 100], 1, 0) for letter in (b"x", b"y", b"z"))
     ring._data[second + FRAME.size] ^= 1  # not yet visible to this CPU
@@ -144,7 +144,7 @@ def test_records_beyond_the_last_message_are_read_as_far_as_they_are_whole(ring:
     assert reader.read(first, ALL) == [b"z" * 100] and reader.lapped_count == 0
 
 
-def test_facts_that_are_none_are_refused(ring: BroadcastRing) -> None:
+def test_invalid_ring_description_is_refused(ring: BroadcastRing) -> None:
     for change in ({"segment": "../etc/passwd"}, {"size_bytes": 1 << 40}, {"size_bytes": None}):
         with pytest.raises(ProtocolError):
             RingReader({**ring.facts, **change})
@@ -177,7 +177,7 @@ def _read_all(facts: dict[str, Any], pipe: Connection) -> None:
     pipe.send((wrong, read, reader.lapped_count))
 
 
-def test_a_writer_that_laps_another_process_is_never_mistaken() -> None:
+def test_overrun_by_another_process_is_always_detected() -> None:
     ring = BroadcastRing.create(current_owner("0123abcd"), RING_SIZE_BYTES)
     here, there = multiprocessing.Pipe()
     process = multiprocessing.get_context("fork").Process(target=_read_all, args=(ring.facts, there))

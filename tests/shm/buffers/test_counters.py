@@ -26,7 +26,7 @@ def counters() -> Iterator[CounterSegment]:
     made.unlink()
 
 
-def test_an_outsider_needs_only_the_name(counters: CounterSegment) -> None:
+def test_other_process_attaches_by_name(counters: CounterSegment) -> None:
     writer = counters.writer(1)
     writer.add("tasks")
     writer.add("events", 1000)
@@ -40,7 +40,7 @@ def test_an_outsider_needs_only_the_name(counters: CounterSegment) -> None:
     assert reader.pids() == [0, os.getpid()]
 
 
-def test_a_process_that_takes_over_goes_on(counters: CounterSegment) -> None:
+def test_successor_process_continues_the_counts(counters: CounterSegment) -> None:
     code = """
 import os, signal, sys
 from pubsub_cluster.shm.buffers.counters import CounterWriter
@@ -69,7 +69,7 @@ def test_every_counter_has_a_cache_line_of_its_own(counters: CounterSegment) -> 
 
 
 @pytest.mark.parametrize("names", [("a", "a"), ("",), ("x" * 65,)])
-def test_names_that_cannot_be_told_apart_are_refused(names: tuple[str, ...]) -> None:
+def test_ambiguous_names_are_refused(names: tuple[str, ...]) -> None:
     with pytest.raises(SegmentError):
         CounterSegment.create(current_owner("0123abcd"), names, 1)
 

@@ -48,7 +48,7 @@ def slab(owner: Owner) -> BatchSlab:
     st.dictionaries(st.text(max_size=5), st.integers(-5, 5), max_size=3),
     st.lists(st.binary(max_size=40), max_size=20),
 )
-def test_payloads_come_back(slab: BatchSlab, header: dict[str, int], buffers: list[bytes]) -> None:
+def test_payloads_round_trip(slab: BatchSlab, header: dict[str, int], buffers: list[bytes]) -> None:
     chunk_idx = slab.place(orjson.dumps(header), buffers)
     assert chunk_idx is not None
     for reader in (slab, SlabReader.attach(slab.name)):
@@ -77,7 +77,7 @@ def test_blocks_of_columns_become_one_payload(
     slab.release(chunk_idx)
 
 
-def test_payloads_that_lie_alike_share_their_header(slab: BatchSlab) -> None:
+def test_payloads_with_equal_layout_share_their_header(slab: BatchSlab) -> None:
     chunks = [slab.place(b'{"n": 1}', [text]) for text in (b"ab", b"cd", b"e")]
     headers = [slab.read(chunk)[0] for chunk in chunks if chunk is not None]
     assert headers[0] is headers[1] and headers[0] is not headers[2]
@@ -89,7 +89,7 @@ def test_payloads_that_lie_alike_share_their_header(slab: BatchSlab) -> None:
     assert [bytes(view) for view in slab.read(0)[1][:]] == [bytes(slab.read(0)[1][0])]
 
 
-def test_buffers_of_any_kind_lie_aligned(slab: BatchSlab) -> None:
+def test_buffers_of_any_kind_are_aligned(slab: BatchSlab) -> None:
     numbers = np.arange(6.0).reshape(2, 3)
     chunk_idx = slab.place(b"{}", [b"x", numbers, np.empty(0), memoryview(b"abc"), bytearray(b"de")])
     assert chunk_idx is not None
@@ -101,7 +101,7 @@ def test_buffers_of_any_kind_lie_aligned(slab: BatchSlab) -> None:
             assert np.frombuffer(buffer, np.uint8).ctypes.data % 8 == 0
 
 
-def test_a_full_slab_says_so_and_a_released_chunk_is_used_next(slab: BatchSlab) -> None:
+def test_full_slab_refuses_and_reuses_a_released_chunk(slab: BatchSlab) -> None:
     chunks = [slab.place(b"{}", [bytes([idx])]) for idx in range(3)]
     assert sorted(chunks) == [0, 1, 2]
     assert slab.free_count == 0
@@ -126,7 +126,7 @@ def test_the_largest_batch_fits_and_a_larger_one_is_refused(slab: BatchSlab) -> 
     assert slab.free_count == 2
 
 
-def test_memory_is_taken_as_batches_need_it(slab: BatchSlab) -> None:
+def test_memory_is_allocated_on_demand(slab: BatchSlab) -> None:
     path = Path("/dev/shm") / slab.name
     slab.place(b"{}", [b"small"])
     assert path.stat().st_blocks * 512 < 3 << 20
@@ -134,7 +134,7 @@ def test_memory_is_taken_as_batches_need_it(slab: BatchSlab) -> None:
     assert path.stat().st_blocks * 512 >= BATCH_BYTES
 
 
-def test_no_memory_changes_nothing(slab: BatchSlab, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_allocation_failure_changes_nothing(slab: BatchSlab, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise SegmentError("no room")
 

@@ -45,7 +45,7 @@ def columns_of(rows: list[list[list[int]]], first_id: int = 1) -> RowColumns:
 
 @settings(max_examples=50, deadline=None)
 @given(before=ROWS, rows=ROWS)
-def test_columns_are_rows(before: list[list[list[int]]], rows: list[list[list[int]]]) -> None:
+def test_bulk_append_equals_append_many(before: list[list[list[int]]], rows: list[list[list[int]]]) -> None:
     one, other = CatalogueWriter.in_memory(64), CatalogueWriter.in_memory(64)
     for writer in (one, other):
         writer.append_many(
@@ -70,7 +70,7 @@ def test_columns_are_rows(before: list[list[list[int]]], rows: list[list[list[in
 
 
 @pytest.mark.parametrize("first,count", [(1, 0), (1, 12), (98, 5), (999, 3), (0, 1)])
-def test_decimal_ids(first: int, count: int) -> None:
+def test_decimal_ids_are_encoded_as_text(first: int, count: int) -> None:
     sizes, text = decimal_ids(first, count)
     ids = [str(number) for number in range(first, first + count)]
     assert sizes.tolist() == [len(text_id) for text_id in ids] and text.tobytes() == "".join(ids).encode()

@@ -152,7 +152,7 @@ def contents(writer: CatalogueWriter) -> dict[str, list[Any]]:
 
 @settings(max_examples=80)
 @given(st.lists(forms(), max_size=8), st.integers(0, 8))
-def test_forms_read_back(all_forms: list[NormalForm], split: int) -> None:
+def test_normal_forms_round_trip(all_forms: list[NormalForm], split: int) -> None:
     writer = CatalogueWriter.in_memory(100)
     rows = [row(number + 1, form) for number, form in enumerate(all_forms)]
     assert writer.append_many(rows[:split]) == 0
@@ -187,7 +187,7 @@ def test_equal_predicates_are_stored_once(found: list[Predicate]) -> None:
     assert [reader.predicate(idx) for idx in range(len(found))] == found
 
 
-def test_the_columns_of_a_row(make: Callable[[int], CatalogueWriter]) -> None:
+def test_row_columns_hold_the_appended_values(make: Callable[[int], CatalogueWriter]) -> None:
     writer = make(50)
     predicate = Predicate(PredicateKind.RANGE, "price", ValueKind.NUMBER, 1, 2.5, True, False)
     other = Predicate(PredicateKind.TEXT, None, constants=((ValueKind.TEXT, b"x"),), text_operator="like")
@@ -208,7 +208,7 @@ def test_the_columns_of_a_row(make: Callable[[int], CatalogueWriter]) -> None:
     assert writer.counts() == CatalogueCounts(2, 1, 8, 3, 5, 2, 1, 11, 1, 1)
 
 
-def test_owners_and_ids(make: Callable[[int], CatalogueWriter]) -> None:
+def test_owners_and_ids_round_trip(make: Callable[[int], CatalogueWriter]) -> None:
     writer = make(50)
     ids = ["", "ä€😀", "plain", "x" * 1000]
     writer.append_many(
@@ -264,7 +264,7 @@ def test_a_row_that_cannot_be_stored_changes_nothing(
     assert reader.owner_name(1) == "other owner"
 
 
-def test_no_memory_changes_nothing(owner: Owner, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_allocation_failure_changes_nothing(owner: Owner, monkeypatch: pytest.MonkeyPatch) -> None:
     writer = CatalogueWriter.create(owner, SMALL)
 
     def refuse(*_: object) -> None:
@@ -279,7 +279,7 @@ def test_no_memory_changes_nothing(owner: Owner, monkeypatch: pytest.MonkeyPatch
     assert CatalogueReader.of(writer).normal_form(0) == exists("b")
 
 
-def test_a_full_pool_refuses_what_needs_more_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_pool_refuses_rows_that_need_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "CAPACITY_MIN", CatalogueCounts(*[64] * 10))
     writer = CatalogueWriter.in_memory(5)
     clause = tuple(range(0, 2 * 52, 2))
@@ -312,7 +312,7 @@ def test_readers_cannot_write(make: Callable[[int], CatalogueWriter]) -> None:
     assert not any(column.flags.writeable for column in columns)
 
 
-def test_the_segment_grows_as_rows_come(owner: Owner) -> None:
+def test_segment_grows_with_the_rows(owner: Owner) -> None:
     writer = CatalogueWriter.create(owner, DEFAULT_LIMITS)
     path = Path("/dev/shm") / writer.name
     assert path.stat().st_size > 1 << 30
@@ -327,7 +327,7 @@ def test_the_segment_grows_as_rows_come(owner: Owner) -> None:
     assert reader.capacity == capacity_for(DEFAULT_LIMITS.subscriptions_max)
 
 
-def test_another_process_reads_what_it_is_told_of(owner: Owner) -> None:
+def test_other_process_reads_up_to_the_given_counts(owner: Owner) -> None:
     writer = CatalogueWriter.create(owner, SMALL)
     writer.append_many([row(1, exists("a")), row(2, exists("ä"))])
     code = """
@@ -360,7 +360,7 @@ for line in sys.stdin:
     assert (output, errors) == ("'late' id-3\n", "")
 
 
-def test_counts_are_the_length_symbols() -> None:
+def test_count_fields_equal_the_length_symbols() -> None:
     assert CatalogueCounts._fields == length_symbols("catalogue")
     with pytest.raises(LimitError):
         capacity_for(1 << 31)

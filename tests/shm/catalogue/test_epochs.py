@@ -61,7 +61,7 @@ def loads(draw: st.DrawFn) -> list[tuple[NewRow, bool]]:
 
 @settings(max_examples=60, deadline=None)
 @given(loads(), st.integers(0, 10))
-def test_a_copy_is_what_a_fresh_load_would_be(load: list[tuple[NewRow, bool]], now_us: int) -> None:
+def test_copy_equals_a_fresh_load(load: list[tuple[NewRow, bool]], now_us: int) -> None:
     writer = CatalogueWriter.in_memory(ROWS_MAX)
     writer.append_many([row for row, _ in load])
     for idx, (_, is_dead) in enumerate(load):
@@ -256,7 +256,7 @@ class TestEpochs(EpochMachine.TestCase):
         monkeypatch.setattr(rows_module, "BLOCK_ROWS", 3)
 
 
-def test_what_changes_while_a_copy_is_made_is_carried_over() -> None:
+def test_changes_during_a_copy_are_carried_over() -> None:
     registry = Registry(CatalogueWriter.in_memory(64), EMPTY_SCHEMA, DEFAULT_LIMITS)
     for name in ("kept", "removed", "changed", "dead"):
         registry.stage_subscribe({"id": name, "expr": f"{name} = 1", "owner": name})
@@ -282,7 +282,7 @@ def test_what_changes_while_a_copy_is_made_is_carried_over() -> None:
     assert registry.live("added")[2].owner == "late"
 
 
-def test_only_live_subscriptions_count() -> None:
+def test_only_live_subscriptions_count_against_the_limit() -> None:
     registry = Registry(CatalogueWriter.in_memory(64), EMPTY_SCHEMA, Limits(subscriptions_max=2))
     for number in range(5):
         registry.stage_subscribe({"id": f"x{number}", "expr": "a = 1"})
@@ -298,7 +298,7 @@ def test_only_live_subscriptions_count() -> None:
     registry.stage_subscribe({"id": "w", "expr": "a = 1"})
 
 
-def test_subscriptions_of_an_earlier_life_count() -> None:
+def test_recovered_subscriptions_count_against_the_limit() -> None:
     changes = [
         Change(number, SUBSCRIBE, number, f"x{number}", "o", b'"a = 1"', None, None) for number in (1, 2)
     ]

@@ -101,7 +101,7 @@ class IdIndexMachine(RuleBasedStateMachine):
         (0, 2, 1),
     ],
 )
-def test_the_index_is_a_dictionary(
+def test_index_behaves_like_a_dictionary(
     tag_mask: int, slots: int, load: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(id_index, "_TAG_MASK", tag_mask)

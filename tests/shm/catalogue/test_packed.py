@@ -34,7 +34,7 @@ def again(packed: PackedCatalogue) -> CatalogueWriter:
 
 @settings(max_examples=60)
 @given(st.lists(forms(), max_size=8), st.data())
-def test_live_rows_come_back_by_handle_and_nothing_else(found: list[NormalForm], data: st.DataObject) -> None:
+def test_packing_keeps_only_live_rows_in_handle_order(found: list[NormalForm], data: st.DataObject) -> None:
     handles = data.draw(st.permutations(range(1, len(found) + 1)))
     dead = data.draw(st.sets(st.integers(0, max(len(found) - 1, 0)))) if found else set()
     writer = CatalogueWriter.in_memory(1 << 10)
@@ -86,7 +86,7 @@ def test_an_empty_catalogue_packs_to_nothing() -> None:
     assert pack_catalogue(writer.columns, writer.counts(), 2).counts == NO_COUNTS
 
 
-def test_ids_of_a_packed_catalogue_are_entered_at_once() -> None:
+def test_ids_of_a_packed_catalogue_are_indexed_in_bulk() -> None:
     texts = [f"id{number}" for number in range(5_000)]
     index = IdIndex(lambda number: texts[number].encode())
     index.fill(texts)

@@ -50,7 +50,7 @@ def write_generation(root: Path) -> LayoutGeneration:
     return made
 
 
-def test_a_mapped_part_matches_as_the_catalogue_that_it_was_made_of(tmp_path: Path) -> None:
+def test_mapped_part_matches_like_its_source_catalogue(tmp_path: Path) -> None:
     write_generation(tmp_path)
     found = open_folder(tmp_path)
     assert (found.generation, found.subscriptions, found.facts) == (1, len(EXPRESSIONS), {"by": "test"})
@@ -69,7 +69,7 @@ def test_a_mapped_part_matches_as_the_catalogue_that_it_was_made_of(tmp_path: Pa
     assert ids == [["s1", "s2", "s4"], ["s3"], ["s3"], []]
 
 
-def test_the_last_generations_are_kept_and_the_newest_is_in_force(tmp_path: Path) -> None:
+def test_last_generations_are_kept_and_the_newest_is_current(tmp_path: Path) -> None:
     for _ in range(GENERATIONS_KEPT + 2):
         write_generation(tmp_path)
     assert open_folder(tmp_path).generation == GENERATIONS_KEPT + 2
@@ -90,7 +90,7 @@ def test_a_damaged_part_is_refused(tmp_path: Path) -> None:
         map_part(path)
 
 
-def test_a_part_of_another_version_needs_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_part_of_another_version_needs_change_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write_generation(tmp_path).paths[0]
     monkeypatch.setattr(layout_folder, "part_versions", lambda: [0, 0])
     with pytest.raises(StoreError, match="another version"):
@@ -105,6 +105,6 @@ def test_a_damaged_folder_is_refused(tmp_path: Path, body: str) -> None:
         open_folder(tmp_path)
 
 
-def test_what_is_no_folder_is_refused(tmp_path: Path) -> None:
+def test_path_that_is_not_a_layout_folder_is_refused(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="not a layout folder"):
         open_folder(tmp_path / "nothing")

@@ -13,7 +13,7 @@ import pytest
 from pubsub_cluster.shm.files.packed_file import STEP_SIZE_BYTES, PackedWriter, opened, write_atomically
 
 
-def test_nobody_waits_behind_more_than_a_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_is_synced_in_bounded_steps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The bytes written between two syncs are bounded for any column sizes."""
     sizes: list[int] = []
     synchronise = os.fsync
@@ -38,7 +38,7 @@ def test_nobody_waits_behind_more_than_a_step(tmp_path: Path, monkeypatch: pytes
             assert np.array_equal(packed.column(name), column)
 
 
-def test_a_file_that_finds_no_room_leaves_nothing(tmp_path: Path) -> None:
+def test_full_disk_leaves_no_file(tmp_path: Path) -> None:
     most = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, most[1]))
     try:

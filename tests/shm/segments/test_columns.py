@@ -37,7 +37,7 @@ def plans(draw: st.DrawFn) -> tuple[str, dict[str, int], Plan]:
 
 @settings(max_examples=100)
 @given(plans())
-def test_columns_are_aligned_and_apart(case: tuple[str, dict[str, int], Plan]) -> None:
+def test_columns_are_aligned_and_disjoint(case: tuple[str, dict[str, int], Plan]) -> None:
     family, lengths, found = case
     frame = FRAMES[family]
     directory = lengths_span(family)
@@ -55,7 +55,7 @@ def test_columns_are_aligned_and_apart(case: tuple[str, dict[str, int], Plan]) -
     assert found.size_bytes >= end_bytes
 
 
-def test_length_forms() -> None:
+def test_length_expressions_are_evaluated() -> None:
     lengths = dict.fromkeys(length_symbols("layout"), 5)
     spans = plan("layout", lengths).spans
     assert spans["number_start"].item_count == 6
@@ -69,14 +69,14 @@ def test_lengths_that_do_not_fit_are_refused(wrong: dict[str, int]) -> None:
         plan("result_slot", wrong)
 
 
-def test_every_column_says_who_writes_and_who_reads() -> None:
+def test_every_column_names_its_writer_and_readers() -> None:
     for family in FAMILIES.values():
         names = [column.name for column in family]
         assert len(set(names)) == len(names)
         assert all(column.writer and column.readers and column.ordered_by for column in family)
 
 
-def test_the_page_is_current(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shared_memory_page_is_current(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert columns_page.main(["--check"]) == 0
     page = tmp_path / "shm-layout.md"
     monkeypatch.setattr(columns_page, "PAGE_PATH", page)

@@ -57,7 +57,7 @@ def test_each_field_is_checked_at_attach(segment: Segment, offset_bytes: int, sa
     assert str(error_from_dict(caught.value.to_dict())) == str(caught.value)
 
 
-def test_another_layout_version_is_refused_unless_any_will_do(segment: Segment) -> None:
+def test_other_layout_version_is_refused_unless_allowed(segment: Segment) -> None:
     with pytest.raises(SegmentError, match="layout version"):
         Segment.attach(segment.name, layout_version=2)
     assert Segment.attach(segment.name, layout_version=None).stamp == segment.stamp
@@ -74,7 +74,7 @@ def test_a_renamed_segment_is_refused(segment: Segment) -> None:
             unlink_segment(str(other))
 
 
-def test_a_half_written_stamp_is_no_stamp() -> None:
+def test_half_written_stamp_is_refused() -> None:
     buffer = memoryview(bytearray(128))
     write_stamp(buffer, Stamp("test", 1, 1, 1, 1, 64))
     buffer[:8] = bytes(8)

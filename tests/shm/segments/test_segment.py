@@ -77,7 +77,7 @@ def test_attach_reads_what_the_creator_wrote(owner: Owner) -> None:
     assert (other.stamp.kind, other.stamp.generation, other.stamp.owner_pid) == ("test", 3, os.getpid())
 
 
-def test_views_are_read_only_for_good_unless_writable(owner: Owner) -> None:
+def test_views_stay_read_only_unless_writable(owner: Owner) -> None:
     segment = Segment.create("test", 1, 4096, owner)
     view = Segment.attach(segment.name).array("i8", 64, 4)
     assert not view.flags.writeable
@@ -95,7 +95,7 @@ def test_a_segment_is_private_to_its_user(owner: Owner) -> None:
 
 @pytest.mark.usefixtures("small_heap")
 @pytest.mark.parametrize("order", list(itertools.permutations(["segment", "view", "slice", "close"])))
-def test_views_and_segment_go_in_any_order(owner: Owner, order: tuple[str, ...]) -> None:
+def test_views_and_segment_can_be_released_in_any_order(owner: Owner, order: tuple[str, ...]) -> None:
     segment = Segment.create("test", 1, 1 << 20, owner)
     view = segment.array("i8", 64, 1000)
     held = {"segment": segment, "view": view, "slice": view[10:20]}
@@ -130,7 +130,7 @@ segment.unlink()
 
 
 @pytest.mark.parametrize("kill", [False, True])
-def test_a_process_that_attached_and_ended_leaves_the_segment(owner: Owner, kill: bool) -> None:
+def test_segment_outlives_a_process_that_attached_it(owner: Owner, kill: bool) -> None:
     segment = Segment.create("test", 1, 4096, owner)
     segment.array("i8", 64, 4)[:] = 9
     done = run_python(ATTACH + "\nsys.stdout.flush()", segment.name, kill=kill)
@@ -140,7 +140,7 @@ def test_a_process_that_attached_and_ended_leaves_the_segment(owner: Owner, kill
     assert Segment.attach(segment.name).array("i8", 64, 4).tolist() == [9] * 4
 
 
-def test_a_forked_child_leaves_the_segment(owner: Owner) -> None:
+def test_segment_outlives_a_forked_child(owner: Owner) -> None:
     code = """
 import os, sys
 from pubsub_cluster.shm.segments.segment import Segment, current_owner, list_segments
@@ -197,14 +197,14 @@ for kind in ("first", "second"):
     assert sweep_dead(owner.cluster_id) == []
 
 
-def test_a_pid_in_use_again_does_not_protect_a_leftover(owner: Owner) -> None:
+def test_reused_pid_does_not_protect_a_leftover(owner: Owner) -> None:
     former = owner._replace(start_time_ticks=owner.start_time_ticks - 1)
     segment = Segment.create("test", 1, 4096, former)
     assert not owner_is_alive(former) and owner_is_alive(owner)
     assert sweep_dead(owner.cluster_id) == [segment.name]
 
 
-def test_a_zombie_is_dead() -> None:
+def test_zombie_owner_counts_as_dead() -> None:
     child = subprocess.Popen([sys.executable, "-c", ""])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert process_start_ticks(child.pid) is None
@@ -267,7 +267,7 @@ def test_a_cluster_id_is_eight_hexadecimal_digits(cluster_id: str) -> None:
         current_owner(cluster_id)
 
 
-def test_a_name_is_taken_once_and_missing_after_unlink(owner: Owner) -> None:
+def test_name_is_exclusive_and_missing_after_unlink(owner: Owner) -> None:
     segment = Segment.create("test", 1, 4096, owner)
     with pytest.raises(SegmentError, match="exists"):
         Segment.create("test", 1, 4096, owner)
@@ -288,7 +288,7 @@ def test_a_failed_attach_does_not_remove_the_name(owner: Owner, size_bytes: int)
 
 
 @pytest.mark.parametrize("make", ["shared", "private"])
-def test_a_view_stays_inside_and_aligned(owner: Owner, make: str) -> None:
+def test_view_must_be_in_bounds_and_aligned(owner: Owner, make: str) -> None:
     segment = Segment.create("test", 1, 4096, owner) if make == "shared" else PrivateSegment(4096)
     assert segment.array("i4", 4092, 1).tolist() == [0]
     assert len(segment.array("i8", 4096, 0)) == 0
@@ -300,7 +300,7 @@ def test_a_view_stays_inside_and_aligned(owner: Owner, make: str) -> None:
         segment.array("i4", 64, 1)
 
 
-def test_private_memory_is_virtual() -> None:
+def test_private_memory_is_allocated_lazily() -> None:
     segment = PrivateSegment(1 << 36)
     segment.reserve(0, 1 << 36)
     view = segment.array("i8", 1 << 35, 10)

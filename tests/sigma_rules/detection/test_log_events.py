@@ -28,7 +28,7 @@ from tests.support.vectors import load_vectors
 
 
 @pytest.mark.parametrize("line", [b"{", b"[1]", b"17", b'{"a": NaN}', b'{"a": 1e400}', b'{"a": "\xff"}'])
-def test_a_line_that_is_no_event_says_why(line: bytes) -> None:
+def test_invalid_line_gets_a_reason(line: bytes) -> None:
     with pytest.raises(EventError, match="the line is"):
         parse_line(line)
 
@@ -40,7 +40,7 @@ def sieve(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
     return compile_line_filter(Atom(None, operator, literal, ignore_case=True) for literal in literals)
 
 
-def test_the_sieve_folds_as_predicates_do() -> None:
+def test_prefilter_folds_case_like_predicates() -> None:
     same = {chr(point) for point in range(128, 0x110000) if not 0xD800 <= point < 0xE000}
     folding = {char: fold(char) for char in same if fold(char).isascii()}
     assert folding  # the Kelvin sign and the long s
@@ -51,7 +51,7 @@ def test_the_sieve_folds_as_predicates_do() -> None:
 
 
 @pytest.mark.parametrize("literal", ["1.5", "-3", "1e5", '"\\', ""])
-def test_the_sieve_says_when_it_is_useless(literal: str) -> None:
+def test_unselective_prefilter_is_not_built(literal: str) -> None:
     assert sieve(literal) is None
     assert compile_line_filter([Atom(None, Operator.MATCHES, "abc")]) is None
 
@@ -59,7 +59,7 @@ def test_the_sieve_says_when_it_is_useless(literal: str) -> None:
 @given(
     st.text(max_size=6), st.text(max_size=20), st.text(max_size=6), st.booleans(), st.sampled_from(["", "*"])
 )
-def test_the_sieve_lets_every_holder_pass(
+def test_prefilter_passes_every_line_with_a_literal(
     literal: str, before: str, after: str, as_ascii: bool, star: str
 ) -> None:
     test = sieve(literal + star, operator=Operator.LIKE if star else Operator.CONTAINS)
@@ -127,7 +127,7 @@ def lines_of(*events: Any) -> list[bytes]:
     return [json.dumps(event).encode() for event in events]
 
 
-def test_gates_are_found_and_projections_leave_out_what_nobody_reads() -> None:
+def test_gates_are_found_and_projections_omit_unread_fields() -> None:
     projection = Projection(RULES, EventForm().values, {})
     assert projection.gate_attributes == ("channel", "id")
     kind = projection.class_of(("s", 1))
@@ -140,7 +140,7 @@ def test_gates_are_found_and_projections_leave_out_what_nobody_reads() -> None:
     assert projection.class_of(("p", 0)).anywhere.passing(lines) == [True, True, False]
 
 
-def test_each_projection_is_asked_about_once() -> None:
+def test_each_projection_is_matched_once() -> None:
     events = [
         {"channel": "s", "id": 1, "image": "x.exe", "time": 1},
         {"channel": "s", "id": 1, "image": "x.exe", "time": 2, "user": None},
@@ -164,7 +164,7 @@ def test_each_projection_is_asked_about_once() -> None:
     assert detector.tally.event_count == 8
 
 
-def test_bad_lines_are_told_and_cost_themselves_only() -> None:
+def test_bad_lines_are_reported_and_do_not_affect_others() -> None:
     long = b'{"channel": "p", "n": "%b"}' % (b"x" * (2**20 + 1))
     lines = [b"{", b"", b" \r", *lines_of({"channel": "p", "n": 6}), long, b'{"a": {"b": 2]}', long]
     found, bad, _, detector = run(RULES, lines)
@@ -175,7 +175,7 @@ def test_bad_lines_are_told_and_cost_themselves_only() -> None:
     assert (tally.event_count, tally.blank_count, tally.bad_count) == (1, 2, 4)
 
 
-def test_integers_beyond_64_bits_are_told_apart() -> None:
+def test_integers_beyond_64_bits_are_distinguished() -> None:
     """Also in the attributes of gates."""
     rules = [parse_text(f'id = "{number}" AND n = "{number}"') for number in (2**65, 2**65 + 1, 2**65 + 2)]
     events = [{"id": n, "n": m} for n in (2**65, 2**65 + 1, 2**65 + 2) for m in (n, n, 2**65 + 3)]
@@ -183,7 +183,7 @@ def test_integers_beyond_64_bits_are_told_apart() -> None:
     assert found == [(1, (0,)), (2, (0,)), (4, (1,)), (5, (1,)), (7, (2,)), (8, (2,))]
 
 
-def test_only_objects_that_hold_something_read_are_looked_into() -> None:
+def test_only_objects_with_read_fields_are_visited() -> None:
     projection = Projection(
         [parse_text("a.b.c = 1"), parse_text('d = "x"')], EventForm().values, {"d": ("e.f",)}
     )
@@ -198,7 +198,7 @@ def test_only_objects_that_hold_something_read_are_looked_into() -> None:
     assert run(rules, lines_of(*nested))[0] == [(1, (0,)), (2, (0,)), (3, (0,)), (4, (1,))]
 
 
-def test_a_batch_that_is_too_much_is_asked_in_parts() -> None:
+def test_batch_over_a_limit_is_split() -> None:
     bad: list[BadLine] = []
     naive = NaiveRules(RULES)
 
@@ -216,7 +216,7 @@ def test_a_batch_that_is_too_much_is_asked_in_parts() -> None:
     assert detector.tally.event_count == 5
 
 
-def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_projection_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pubsub_cluster.sigma_rules.detection.detector.REMEMBERED_MAX", 2)
     events = [{"channel": "p", "n": n} for n in (1, 2, 3, 4, 5, 6, 1, 6)]
     found, _, naive, detector = run(RULES, lines_of(*events), per_block=1)
@@ -225,7 +225,7 @@ def test_what_is_remembered_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(detector._newer) + len(detector._older) <= 4
 
 
-def test_fields_are_renamed_where_the_event_has_none_of_the_new_name() -> None:
+def test_fields_are_renamed_unless_the_new_name_exists() -> None:
     form = EventForm(None, {"Event.Channel": "channel", "Event.Id": "id"})
     events = [{"Event": {"Channel": "p", "Id": 4}}, {"Event": {"Channel": "p", "Id": 4}, "channel": "x"}]
     assert run(RULES, lines_of(*events), form)[0] == [(1, (4,))]
@@ -256,13 +256,13 @@ EVENTS = st.dictionaries(st.sampled_from(["channel", "id", "image", "user", "n",
 
 
 @given(st.lists(EVENTS, max_size=12), st.integers(1, 5))
-def test_matches_are_those_of_the_whole_event(events: list[Any], per_block: int) -> None:
+def test_projection_does_not_change_matches(events: list[Any], per_block: int) -> None:
     found, _, _, _ = run(RULES, lines_of(*events), per_block=per_block)
     whole = NaiveRules(RULES)(events).matches
     assert found == [(i, tuple(rules)) for i, rules in enumerate(whole, start=1) if rules]
 
 
-def test_vectors_hold_through_projections() -> None:
+def test_detector_passes_the_vectors() -> None:
     """On every vector without removals, the detector gives the expected matches."""
     checked = 0
     for vector in load_vectors():

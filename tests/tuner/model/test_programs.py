@@ -41,7 +41,9 @@ def run(steps: list[list[int]], truth: list[int]) -> tuple[bool, list[int]]:
     truth=st.lists(st.integers(0, 1), min_size=PREDICATES, max_size=PREDICATES),
     likely=st.lists(st.floats(0.0, 1.0), min_size=PREDICATES, max_size=PREDICATES),
 )
-def test_steps_say_what_the_code_says(codes: list[list[int]], truth: list[int], likely: list[float]) -> None:
+def test_steps_are_equivalent_to_the_postfix_code(
+    codes: list[list[int]], truth: list[int], likely: list[float]
+) -> None:
     """In any order, for several consecutive programs."""
     start = np.cumsum([0, *map(len, codes)])
     code = np.array([item for one in codes for item in one], np.int32)
@@ -54,7 +56,7 @@ def test_steps_say_what_the_code_says(codes: list[list[int]], truth: list[int], 
 
 
 @pytest.mark.parametrize(("connective", "likely"), [(-6, [0.9, 0.5, 0.1]), (-7, [0.1, 0.5, 0.9])])
-def test_what_decides_comes_first(connective: int, likely: list[float]) -> None:
+def test_most_decisive_operand_comes_first(connective: int, likely: list[float]) -> None:
     """The least likely operand of a conjunction, the likeliest of a disjunction."""
     code = np.array([0, 2, 4, connective], np.int32)
     _, steps = step_programs(code, np.array([0, 4]), np.array(likely))

@@ -56,7 +56,7 @@ def built(writer: CatalogueWriter, owners: list[int], **options: Any) -> BuiltGr
 # The grid
 
 
-def test_an_attribute_is_divided_by_if_it_tells_owners_apart() -> None:
+def test_grid_uses_attributes_that_distinguish_owners() -> None:
     stripes = [(f"o{at}", f"x > {at - 1} AND x <= {at} AND z >= 0") for at in range(SIDE)]
     grid = grid_of(owned_catalogue(stripes), EVENTS, list(range(SIDE)))
     assert grid is not None
@@ -65,13 +65,13 @@ def test_an_attribute_is_divided_by_if_it_tells_owners_apart() -> None:
     )
 
 
-def test_attributes_are_divided_together() -> None:
+def test_grid_combines_several_attributes() -> None:
     boxes = [(f"o{x}-{y}", f"x <= {4 * x} AND y <= {4 * y}") for x in range(4) for y in range(4)]
     grid = grid_of(owned_catalogue(boxes), EVENTS, list(range(16)))
     assert grid is not None and {one.attribute for one in grid.dimensions} == {"x", "y"}
 
 
-def test_only_owners_who_are_listened_to_count() -> None:
+def test_only_listening_owners_count() -> None:
     writer = owned_catalogue(
         [("a", "x < 4"), ("b", "x >= 12"), *[(f"o{at}", f"y = {at}") for at in range(SIDE)]]
     )
@@ -79,7 +79,7 @@ def test_only_owners_who_are_listened_to_count() -> None:
     assert grid is not None and [one.attribute for one in grid.dimensions] == ["x"]
 
 
-def test_cells_are_no_more_than_can_be_grouped(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cell_count_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_grid, "OCCUPIED_CELLS_MAX", 8)
     boxes = [(f"o{at}", f"x = {at} AND y = {at}") for at in range(SIDE)]
     grid = grid_of(owned_catalogue(boxes), EVENTS, list(range(SIDE)))
@@ -87,7 +87,7 @@ def test_cells_are_no_more_than_can_be_grouped(monkeypatch: pytest.MonkeyPatch) 
     assert len(np.unique(grid.locate(raw_batch(EVENTS)))) <= 8
 
 
-def test_there_is_no_grid_where_nothing_tells_owners_apart() -> None:
+def test_no_grid_if_nothing_distinguishes_owners() -> None:
     everything = [(f"o{at}", "x >= 0") for at in range(4)]
     assert grid_of(owned_catalogue(everything), EVENTS, [0, 1, 2, 3]) is None
     unknown = [(f"o{at}", f"w = {at}") for at in range(4)]
@@ -97,7 +97,7 @@ def test_there_is_no_grid_where_nothing_tells_owners_apart() -> None:
 # Weights of cells
 
 
-def test_cells_that_were_missed_by_chance_have_some_weight() -> None:
+def test_unsampled_cells_have_some_weight() -> None:
     grid = make_grid([Dimension("x", np.array([0.0])), Dimension("y", np.array([0.0]))])
     corner: dict[str, Any] = {"x": (0,), "y": (1,)}
     other: dict[str, Any] = {"x": (1,), "y": (0,)}
@@ -121,7 +121,7 @@ def test_cells_that_were_missed_by_chance_have_some_weight() -> None:
     chosen=st.sets(st.integers(0, 7), min_size=2),
     group_count=st.integers(1, 5),
 )
-def test_whoever_is_interested_is_a_member(
+def test_every_interested_owner_is_a_member(
     boxes: list[tuple[str, tuple[int, int], tuple[int, int]]], chosen: set[int], group_count: int
 ) -> None:
     """RIABOV-11, for the owners that were asked for and no others."""
@@ -151,7 +151,7 @@ def test_whoever_is_interested_is_a_member(
         assert group == CATCH_ALL or interested <= members[group]
 
 
-def test_interests_of_chosen_owners_are_theirs_among_all() -> None:
+def test_interests_of_selected_owners_equal_those_among_all() -> None:
     forms = ["x > 1", "NOT (x > 3 OR y = 2)", "(x = 1 AND y = 2) OR (y = 4 AND z != 1)", "z = 2"]
     writer = owned_catalogue([(f"o{at % 5}", forms[at % len(forms)]) for at in range(20)] + [(None, "x = 1")])
     reader, counts = CatalogueReader.of(writer), writer.counts()
@@ -174,7 +174,7 @@ def test_groups_need_owners_and_events() -> None:
 # The coordinator's copy
 
 
-def test_groups_reach_the_coordinator_by_places_among_the_owners_asked_for() -> None:
+def test_group_map_indexes_the_requested_owners() -> None:
     quarters = [f"x > {4 * quarter - 1} AND x <= {4 * quarter + 3}" for quarter in range(4)]
     writer = owned_catalogue([(f"o{at}", quarters[at % 4]) for at in range(8)])
     counts = tuple(writer.counts())
@@ -198,7 +198,7 @@ def test_groups_reach_the_coordinator_by_places_among_the_owners_asked_for() -> 
     assert summary["expected_waste"] == 0.0 and summary["owners"] == 4
 
 
-def test_no_segment_is_made_where_there_is_nothing_to_form_groups_of() -> None:
+def test_no_segment_is_created_without_groups() -> None:
     writer = owned_catalogue([("a", "x >= 0"), ("b", "x >= 0")])
     request = FormGroups(1, tuple(writer.counts()), 0, "", [0, 1], 10)
     me = current_owner(CLUSTER)

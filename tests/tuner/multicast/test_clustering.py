@@ -53,7 +53,7 @@ def test_the_corrected_recursion_is_the_expected_waste(cells: list[PlainCell]) -
     assert found.tolist() == [float(waste_by_definition(cells))]
 
 
-def test_the_printed_recursion_is_another_one() -> None:
+def test_printed_recursion_differs_from_the_expected_waste() -> None:
     """RIABOV-23, erratum: it differs for most groups, because its first joins cost the old cells nothing."""
     rng = random.Random(1)
     groups = [
@@ -79,7 +79,7 @@ MEASURED = st.sampled_from(group_forming.MEASURES)
     start=st.sampled_from(("heaviest", "growing", "pairs")),
     passes_max=st.sampled_from((0, 20)),
 )
-def test_forgy_is_as_defined(
+def test_forgy_follows_its_definition(
     cells: list[PlainCell], count: int, measure: Measure, renewal: Renewal, start: Start, passes_max: int
 ) -> None:
     """RIABOV-21: passes until convergence or a limit; 0 passes gives the initial assignment."""
@@ -96,12 +96,14 @@ def test_forgy_is_as_defined(
 
 @settings(max_examples=150)
 @given(cells=cell_lists(), count=st.integers(1, 5), measure=MEASURED)
-def test_pairwise_grouping_is_as_defined(cells: list[PlainCell], count: int, measure: Measure) -> None:
+def test_pairwise_grouping_follows_its_definition(
+    cells: list[PlainCell], count: int, measure: Measure
+) -> None:
     found = form("pairwise", *arrays_of(cells), count, measure)
     assert found.group.tolist() == plain_groups.plain_pairwise(cells, count, measure)
 
 
-def test_a_joined_pair_as_close_as_another_comes_in_the_order_of_first_cells() -> None:
+def test_equally_close_pairs_are_joined_in_order_of_first_cells() -> None:
     owners = ([0, 3], [0, 2], [0, 1, 3], [0, 1, 3], [0, 2, 3], [0], [3])
     cells = list(zip((2, 1, 3, 3, 1, 3, 2), map(frozenset, owners), strict=True))
     found = form("pairwise", *arrays_of(cells), 3)
@@ -110,13 +112,13 @@ def test_a_joined_pair_as_close_as_another_comes_in_the_order_of_first_cells() -
 
 @settings(max_examples=150)
 @given(cells=cell_lists(), count=st.integers(1, 5), measure=MEASURED)
-def test_the_spanning_tree_is_as_defined(cells: list[PlainCell], count: int, measure: Measure) -> None:
+def test_spanning_tree_follows_its_definition(cells: list[PlainCell], count: int, measure: Measure) -> None:
     found = form("spanning-tree", *arrays_of(cells), count, measure)
     assert found.group.tolist() == plain_groups.plain_spanning_tree(cells, count, measure)
 
 
 @given(cells=cell_lists(), count=st.integers(1, 4))
-def test_forgy_rests_in_a_local_optimum(cells: list[PlainCell], count: int) -> None:
+def test_forgy_ends_in_a_local_optimum(cells: list[PlainCell], count: int) -> None:
     """RIABOV-21, A.2: no cell of a group of several could waste less in another one."""
     found = form("forgy", *arrays_of(cells), count)
     group = found.group.tolist()

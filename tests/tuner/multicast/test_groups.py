@@ -66,7 +66,7 @@ def test_cells_are_open_below_and_closed_above() -> None:
     assert cells.tolist() == [1, 1, 2, 2, 2, 3, 4, 4, 4]
 
 
-def test_an_event_that_is_no_point_lies_outside() -> None:
+def test_event_that_is_not_a_point_is_outside_the_grid() -> None:
     grid = make_grid([Dimension("x", CUTS), Dimension("kind", None, (b"a", b"b"), True)])
     events: list[dict[str, tuple[Any, ...]]] = [
         {"x": (1,), "kind": ("a",)},
@@ -110,7 +110,7 @@ def test_a_grid_suits_its_sample() -> None:
     assert again.locate(raw_batch(events)).tolist() == grid.locate(raw_batch(events)).tolist()
 
 
-def test_a_grid_that_cannot_be_is_refused() -> None:
+def test_invalid_grid_is_refused() -> None:
     with pytest.raises(CallerError, match="'z' has no value in the sampled events"):
         grid_of_sample([raw_batch([{"x": (1,)}])], ["z"])
     with pytest.raises(CallerError, match="each once"):
@@ -159,7 +159,7 @@ def test_interests_of_rectangles_are_exact(rectangles: list[Any], draw: st.DataO
     assert interests_of(owned_catalogue(texts), grid) == expected
 
 
-def test_what_one_literal_lets_through() -> None:
+def test_single_literal_selects_the_expected_cells() -> None:
     grid = make_grid([Dimension("x", CUTS, (b"ab", b"b"), True)])
     rows = {
         "x exists": "1 2 3 4 ab b other false true",
@@ -198,7 +198,7 @@ def test_what_one_literal_lets_through() -> None:
 @given(
     case=cases(max_events=12), draw=st.data(), limits=st.sampled_from((DEFAULT_LIMITS, Limits(clauses_max=0)))
 )
-def test_whoever_is_interested_in_an_event_is_in_its_group(
+def test_every_interested_owner_is_in_the_events_group(
     case: Any, draw: st.DataObject, limits: Limits
 ) -> None:
     """RIABOV-11, for any expressions and events, rows stored as clauses or as programs, every method."""
@@ -236,7 +236,7 @@ def test_an_owner_may_have_several_programs() -> None:
     assert interests_of(programs, SQUARE) == interests_of(owned_catalogue(texts), SQUARE)
 
 
-def test_numbers_that_doubles_cannot_tell_apart_are_in_one_cell() -> None:
+def test_numbers_equal_as_doubles_share_a_cell() -> None:
     """The end of a range beyond 2**53 is not taken as exact: 2**53 + 1 is above it, and in the cell below."""
     grid = make_grid([Dimension("x", np.array([2.0**53]))])
     (cell,) = grid.locate(raw_batch([{"x": (2**53 + 1,)}])).tolist()
@@ -249,7 +249,7 @@ def test_numbers_that_doubles_cannot_tell_apart_are_in_one_cell() -> None:
     }
 
 
-def test_owners_may_be_divided_and_come_in_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_owners_can_be_split_and_processed_in_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Removed subscriptions and those without an owner are left out."""
     subscriptions = [(f"o{n % 7}", f"x > {n % 5} AND y <= {n % 3}") for n in range(40)]
     writer = owned_catalogue([*subscriptions, (None, "x > 0"), ("gone", "x > 0")])
@@ -281,7 +281,7 @@ def line(*cells: str) -> tuple[Interests, Grid]:
     return Interests(tuple(owners), grid.pack(is_in).reshape(len(owners), grid.word_count)), grid
 
 
-def test_cells_of_the_same_members_are_one() -> None:
+def test_cells_with_equal_members_are_merged() -> None:
     interests, grid = line("", "ab", "b", "ab", "abc", "")
     weight = np.array([9.0, 1, 2, 3, 1, 9])
     totals = cell_totals(interests, grid)
@@ -294,14 +294,14 @@ def test_cells_of_the_same_members_are_one() -> None:
     assert alone.of_cell.tolist() == [CATCH_ALL, 2, 3, 0, 1, CATCH_ALL], "as in the paper's appendix"
 
 
-def test_what_is_not_kept_is_in_the_catch_all_set() -> None:
+def test_dropped_cells_go_to_the_catch_all_set() -> None:
     """Step 0 of A.2: the T of greatest p(g) * #l(g); ties by cell."""
     interests, grid = line("", "ab", "b", "c", "abc", "a")
     kept = keep_cells(np.array([5.0, 1, 2, 2, 0, 3]), cell_totals(interests, grid), GroupOptions(2, 3))
     assert kept.of_cell.tolist() == [CATCH_ALL, 1, 2, CATCH_ALL, CATCH_ALL, 0]
 
 
-def test_groups_say_what_they_cost() -> None:
+def test_groups_report_their_cost() -> None:
     interests, grid = line("", "ab", "abc", "d", "")
     formed = form_groups(interests, grid, np.array([0.0, 3, 1, 4, 2]), 20, GroupOptions(2))
     groups = formed.groups
@@ -317,7 +317,7 @@ def test_groups_say_what_they_cost() -> None:
     assert body["groups"][0] == {"cell_count": 2, "size": 3, "probability": 0.2, "waste": 0.75}
 
 
-def test_nobody_makes_no_groups() -> None:
+def test_no_owners_give_no_groups() -> None:
     interests, grid = line("", "", "")
     for method in METHODS:
         formed = form_groups(interests, grid, np.ones(3), 3, GroupOptions(2, 5, method))

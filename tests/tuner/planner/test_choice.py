@@ -47,7 +47,7 @@ def shown(catalogue: Case, layout: LayoutArrays) -> dict[str, Any]:
     return found
 
 
-def test_cheap_probes_make_tables_and_dear_ones_none(catalogue: Case) -> None:
+def test_tables_are_built_only_if_probes_are_cheap(catalogue: Case) -> None:
     cheap = shown(catalogue, build(catalogue, constants=CHEAP_PROBES))
     assert {tuple(sorted(table["attributes"])) for table in cheap["tables"]} >= {("a", "b")}
     assert sum(table["clauses"] for table in cheap["tables"]) >= 400
@@ -56,7 +56,7 @@ def test_cheap_probes_make_tables_and_dear_ones_none(catalogue: Case) -> None:
     assert shown(catalogue, dear)["tables"] == []
 
 
-def test_no_space_no_tables(catalogue: Case) -> None:
+def test_no_tables_are_built_without_space(catalogue: Case) -> None:
     assert shown(catalogue, build(catalogue, constants=CHEAP_PROBES, max_bytes=0))["table_count"] == 0
 
 
@@ -78,7 +78,7 @@ def test_labels_of_sampled_events_are_kept() -> None:
     assert (events > 0).tolist() == [[name in event for name in names] for event in ("a", "b", "ab")]
 
 
-def test_measurement_that_fails_leaves_the_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_measurement_keeps_the_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
     def says(text: str) -> Measurement:
         monkeypatch.setattr(constants_module.sys, "executable", "/bin/echo")
         monkeypatch.setattr(constants_module, "MEASURE_MODULE", text)
@@ -91,7 +91,7 @@ def test_measurement_that_fails_leaves_the_defaults(monkeypatch: pytest.MonkeyPa
     assert np.all(np.array(CostConstants()) > 0.0)
 
 
-def test_measurement_is_taken_from_its_process(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_measurement_is_read_from_its_process(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     known = DEFAULT_CONSTANTS._replace(entry_ns=7.0)
     script = tmp_path / "measure"
     script.write_text(f"#!/bin/sh\necho '{json.dumps(known._asdict())}'\n")
@@ -100,7 +100,7 @@ def test_measurement_is_taken_from_its_process(monkeypatch: pytest.MonkeyPatch, 
     assert Measurement().result() == known
 
 
-def test_measurement_is_not_waited_for(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_build_does_not_wait_for_the_measurement(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     script, go_on = tmp_path / "measure", tmp_path / "go_on"
     script.write_text(f"#!/bin/sh\nuntil [ -e {go_on} ]; do sleep 0.01; done\n")
     script.chmod(0o700)

@@ -60,9 +60,7 @@ class Recorder(Clustering):
 
 @given(steps, st.booleans())
 @settings(max_examples=100, deadline=None)
-def test_whatever_happens_everybody_is_in_one_cluster_and_metrics_are_a_plain_recomputation(
-    steps: list, is_adaptive: bool
-) -> None:
+def test_random_changes_keep_clusters_and_metrics_consistent(steps: list, is_adaptive: bool) -> None:
     books = Recorder(*_statistics([1 / DOMAIN] * 12))
     dynamic = DynamicClustering(books, thresholds=Thresholds() if is_adaptive else EAGER)
     expected: dict[int, frozenset[int]] = {}
@@ -117,7 +115,7 @@ def _is_best(dynamic: DynamicClustering, number: int) -> bool:
 
 @given(st.lists(subscription, min_size=1, max_size=40), st.lists(chance, min_size=12, max_size=12))
 @settings(max_examples=100, deadline=None)
-def test_redistribution_leaves_nobody_in_an_excessive_cluster_who_would_be_better_off(
+def test_redistribution_empties_excessive_clusters_of_movable_subscriptions(
     subscriptions: list, nu: list
 ) -> None:
     books = make_books(ATTRIBUTES)
@@ -133,7 +131,7 @@ def test_redistribution_leaves_nobody_in_an_excessive_cluster_who_would_be_bette
     assert dynamic.maintain() == [], "a second time nobody would move"
 
 
-def test_of_many_subscriptions_a_sample_has_the_powers_and_leaves_nothing_behind(
+def test_sampled_powers_return_to_zero_after_removal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(reparation, "COUNTED_MAX", 1_000)
@@ -156,7 +154,7 @@ def test_of_many_subscriptions_a_sample_has_the_powers_and_leaves_nothing_behind
     assert np.abs(sums.saved).max() < 1e-6 and np.abs(sums.checked).max() < 1e-6
 
 
-def test_statistics_that_stay_leave_nothing_to_be_done_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unchanged_statistics_cause_no_further_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """New atoms are appended; the sums restart with a larger sampling step once they cover too many."""
     monkeypatch.setattr(reparation, "COUNTED_MAX", 1_000)
     dynamic = DynamicClustering(make_books(ATTRIBUTES), thresholds=Thresholds(0.0, 0.0, 1e9))
@@ -182,7 +180,7 @@ def test_statistics_that_stay_leave_nothing_to_be_done_again(monkeypatch: pytest
         assert abs(dynamic.power(books.schema(ways)) - power) < 5.0 * np.sqrt(8.0 * power)
 
 
-def test_tables_are_asked_again_when_others_have_come(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_table_losses_are_recomputed_after_enough_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """The loss from dropping a table depends on its current subscriptions, not only on their number."""
     books = make_books(ATTRIBUTES)
     table = books.schema((0, 2))
@@ -200,7 +198,7 @@ def test_tables_are_asked_again_when_others_have_come(monkeypatch: pytest.Monkey
     assert not dynamic._changes[table]
 
 
-def test_the_metrics_of_the_report_approximate_the_exact_ones() -> None:
+def test_report_metrics_approximate_the_exact_ones() -> None:
     """RR-48: within nu/(1 - nu) for B, nu(P(s))/(nu(p) - nu(P(s))) for BM, which is never below."""
     books = make_books(ATTRIBUTES, [0.01, 0.1, 0.3] * ATTRIBUTES)
     table = books.schema((0, 2))
@@ -261,7 +259,7 @@ def test_reparation_power_accumulates_over_calls_until_it_is_sufficient() -> Non
     assert not dynamic.to_repair[decision.left].any()
 
 
-def test_rp_counts_equal_tables_but_nobody_moves_to_one() -> None:
+def test_rp_counts_equal_tables_but_causes_no_move() -> None:
     books = make_books(2, [1 / 3, 1 / 3, 1 / 3, 1.0, 1.0, 1.0])
     dynamic = DynamicClustering(books, thresholds=Thresholds(0.1, 0.0, 1.0))
     insert(dynamic, [(atom(0, 0), atom(1, 0))] * 9)
@@ -281,7 +279,7 @@ def test_clusters_by_all_of_their_equalities_do_not_loop() -> None:
     assert books.schema_count[EMPTY] == 5
 
 
-def test_situation_2_removes_the_table_and_its_subscriptions_go_to_the_best_of_the_others() -> None:
+def test_situation_2_removes_the_table_and_reassigns_its_subscriptions() -> None:
     books = make_books(ATTRIBUTES)
     small, other = books.schema((0, 2, 4)), books.schema((0, 2))
     books.add_table(small)
@@ -313,7 +311,7 @@ def test_slots_are_never_removed() -> None:
 
 
 @pytest.mark.parametrize("name", ["bm_max", "rp_min", "b_min"])
-def test_what_each_threshold_governs(name: str) -> None:
+def test_each_threshold_has_a_monotonic_effect(name: str) -> None:
     """RR-51: candidates fall with BMmax, tables created fall with RPmin, tables removed grow with Bmin."""
     rng = np.random.default_rng(7)
     drawn = rng.integers(0, DOMAIN, (400, ATTRIBUTES)) + DOMAIN * np.arange(ATTRIBUTES)
@@ -360,7 +358,7 @@ def test_adaptive_thresholds_create_a_table_when_it_saves_its_price_and_drop_it_
     assert books.tables == []
 
 
-def test_atoms_are_the_most_selective_ones_one_per_way() -> None:
+def test_most_selective_atom_of_each_key_component_is_kept() -> None:
     count = 2 * ATOMS_MAX
     books = Clustering(
         2 * (np.arange(count, dtype=np.int32) // 2), np.linspace(0.9, 0.1, count), np.ones(ATOMS_MAX)
@@ -371,7 +369,7 @@ def test_atoms_are_the_most_selective_ones_one_per_way() -> None:
     assert books.ways(int(books.cluster_schema[books.cluster[0]])) == (2 * (ATOMS_MAX - 1),)
 
 
-def test_a_table_by_cell_of_one_attribute_is_a_table_and_no_slot() -> None:
+def test_single_attribute_cell_table_is_not_a_slot() -> None:
     books = Clustering(np.array([1, 0], np.int32), np.array([0.2, 0.5]), np.ones(1))
     dynamic = DynamicClustering(books, thresholds=Thresholds(1.0, 0.0, 10.0))
     insert(dynamic, [(0,)] * 10)
@@ -383,6 +381,6 @@ def test_a_table_by_cell_of_one_attribute_is_a_table_and_no_slot() -> None:
 @pytest.mark.parametrize(
     "values", [{"bm_max": -1.0}, {"rp_min": float("nan")}, {"b_min": 3.0, "rp_min": 2.0}]
 )
-def test_thresholds_that_make_no_sense_are_refused(values: dict[str, float]) -> None:
+def test_invalid_thresholds_are_refused(values: dict[str, float]) -> None:
     with pytest.raises(LimitError):
         Thresholds(**values)

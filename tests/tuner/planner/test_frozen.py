@@ -57,7 +57,7 @@ def test_frozen_tables_stay_while_everything_changes(monkeypatch: pytest.MonkeyP
     changing.check(layout, WORKLOAD.events(3, False))
 
 
-def test_after_a_thaw_what_came_and_went_meanwhile_is_followed() -> None:
+def test_thaw_catches_up_with_changes_made_while_frozen() -> None:
     changing, live = Changing(SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
     for turn in range(6):
@@ -74,7 +74,7 @@ def test_after_a_thaw_what_came_and_went_meanwhile_is_followed() -> None:
     assert live._dynamic is not None and len(live._dynamic.clustering.numbers) == SIZE
 
 
-def test_frozen_tables_outlive_an_epoch_and_rest_while_their_attributes_are_gone() -> None:
+def test_frozen_tables_survive_an_epoch_and_missing_attributes() -> None:
     writer = CatalogueWriter.in_memory(4 * SIZE)
     domains = tuple(Domain(name) for name in ("gone", "b", "a"))
     random = np.random.default_rng(5)
@@ -114,7 +114,7 @@ def test_frozen_tables_outlive_an_epoch_and_rest_while_their_attributes_are_gone
     assert any(expected)
 
 
-def test_frozen_cells_keep_their_slices_while_labels_come_and_go() -> None:
+def test_frozen_cells_keep_their_slices_when_labels_change() -> None:
     domains = tuple(Domain(name) for name in "abc")
     random = np.random.default_rng(7)
     writer = CatalogueWriter.in_memory(4 * SIZE)

@@ -73,7 +73,7 @@ class TestExample31:
     C1: ClassVar = [labels(A), labels(B), labels(C)]
     C2: ClassVar = [labels(A), labels(B), labels(C), labels(A, B), labels(B, C)]
 
-    def test_populations(self) -> None:
+    def test_cluster_populations_equal_the_papers(self) -> None:
         problem = example_3_1()
         first = np.bincount(place(problem, self.C1)[1]) * problem.weight
         assert first == pytest.approx([7e6 / 3] * 3)
@@ -86,7 +86,7 @@ class TestExample31:
         ("event", "first", "second"),
         [({A, B}, (2, 46_666.67), (3, 25_150.0)), ({A, B, C}, (3, 70_000.0), (5, 40_300.0))],
     )
-    def test_cost_of_an_event(
+    def test_event_cost_equals_the_papers(
         self, event: set[int], first: tuple[int, float], second: tuple[int, float]
     ) -> None:
         problem = example_3_1()
@@ -148,7 +148,7 @@ def cost_with(problem: Problem, tables: tuple[TableSchema, ...]) -> float:
 
 @settings(max_examples=40, deadline=None)
 @given(tiny_problems())
-def test_tiny_cases_against_all_configurations(problem: Problem) -> None:
+def test_greedy_is_near_the_optimum_on_tiny_cases(problem: Problem) -> None:
     """RR-44, RR-45: never worse than singles, a local optimum, near the best of few or maximal tables."""
     choices = groups(problem)
     assert math.prod(map(len, choices)) == math.prod(
@@ -171,7 +171,7 @@ def test_tiny_cases_against_all_configurations(problem: Problem) -> None:
     assert search.evaluated_count <= 8 * (len(candidates) + 1) ** 2
 
 
-def test_a_local_optimum_may_be_dearer_than_maximal_conjunctions() -> None:
+def test_local_optimum_may_cost_more_than_maximal_conjunctions() -> None:
     """RR-45 is no theorem: the pair serves both clauses, and neither triple is worth a table beside it."""
     predicates = [(attribute, value, value) for attribute in range(4) for value in range(2)]
     problem = make_problem([20, 25, 2, 2], predicates, [[0, 4, 8], [0, 4, 12], [0]])._replace(weight=1e4)
@@ -212,7 +212,7 @@ def test_space_bound_is_kept() -> None:
         assert bounded.total_cost >= cost * 0.9
 
 
-def test_few_dear_clauses_are_not_left_to_chance() -> None:
+def test_cost_weighted_sample_covers_rare_expensive_clauses() -> None:
     """The sample estimates the total cost even if 1% of the clauses cause most of it."""
     predicates = [(0, value, value) for value in range(10_000)] + [(1, 0, 0)]
     clauses = [[2 * (n % 10_000)] for n in range(99_000)] + [[20_000]] * 1_000
@@ -226,20 +226,20 @@ def test_few_dear_clauses_are_not_left_to_chance() -> None:
         assert float(sampled.block.cost @ sampled.weight) == pytest.approx(expected, rel=0.1)
 
 
-def test_nothing_to_choose() -> None:
+def test_no_clauses_or_only_tautologies_give_no_tables() -> None:
     assert choose_configuration(make_problem([3], [(0, 1, 1)], [])) == EMPTY_CONFIGURATION
     always = make_problem([3, 3], [(0, 1, 1), (1, 0, 0)], [[], [1], [1, 3]])
     assert choose_configuration(always).tables == ()
     assert assign_clauses(always, EMPTY_CONFIGURATION) == ()
 
 
-def test_same_input_same_choice() -> None:
+def test_choice_is_deterministic() -> None:
     problem = w0_problem(60_000)
     assert choose_configuration(problem) == choose_configuration(problem)
 
 
 @pytest.mark.parametrize("problem", [w0_problem(5_000), ht_problem(3_000)], ids=["W0", "HT"])
-def test_members_have_what_their_table_asks_for(problem: Problem) -> None:
+def test_members_have_the_attributes_of_their_table(problem: Problem) -> None:
     chosen = choose_configuration(problem)
     check_configuration(chosen, np.diff(problem.label_start))
     members = assign_clauses(problem, chosen)
@@ -273,7 +273,7 @@ def test_ranges_of_a_tenth_get_ten_slices() -> None:
     assert cells.probability[cells.cell >= 0] == pytest.approx(0.2, abs=0.03)
 
 
-def test_formula_8() -> None:
+def test_formula_8_gives_the_papers_slice_counts() -> None:
     """HTREE-09, and fewer slices where space counts."""
     assert formula_8(0.5, 0.5, 4, 10, 8) == pytest.approx(6.325, abs=1e-3)
     assert formula_8(0.5, 0.5, 5, 10, 8) == pytest.approx(7.071, abs=1e-3)
@@ -282,7 +282,7 @@ def test_formula_8() -> None:
     assert {len(first) for first in choose_slices(problem, 0.5)} == {6}
 
 
-def test_attributes_that_never_meet_make_no_table() -> None:
+def test_attributes_that_never_occur_together_get_no_table() -> None:
     """Joint presence comes from the sampled events."""
     predicates = [(attribute, value, value) for attribute in range(2) for value in range(10)]
     clauses = [[2 * (n % 10), 2 * (10 + n // 10 % 10)] for n in range(100)]

@@ -97,7 +97,7 @@ def check_sums(dynamic: DynamicClustering) -> None:
         assert first == pytest.approx(second, abs=1e-9), name
 
 
-def test_tables_follow_what_changes_and_every_layout_answers_right() -> None:
+def test_tables_follow_changes_and_every_layout_matches_correctly() -> None:
     changing, live = Changing(3 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
     kinds, first = [], 0
@@ -143,7 +143,7 @@ def atoms_with(nu: list[float], present: list[float], used: list[bool] | None = 
     return _Atoms(chance > 0.0, way, np.where(chance > 0.0, chance, 1.0), is_used, np.array(present))
 
 
-def test_what_chance_explains_is_no_news() -> None:
+def test_sampling_noise_does_not_count_as_drift() -> None:
     before = atoms_with([0.1, 0.2, 0.0], [0.9, 0.5])
     near = atoms_with([0.11, 0.19, 0.3, 0.4], [0.91, 0.5, 0.7])
     known = _merge_if_stable(before, near, 1_000)
@@ -153,7 +153,7 @@ def test_what_chance_explains_is_no_news() -> None:
     assert _merge_if_stable(before, atoms_with([0.1, 0.2, 0.0], [0.5, 0.5]), 1_000) is None
 
 
-def test_atoms_that_nobody_has_any_more_stay_known() -> None:
+def test_unused_atoms_stay_known() -> None:
     before = atoms_with([0.1, 0.2], [0.9, 0.5])
     gone = atoms_with([0.1, 0.0], [0.9, 1.0], [True, False])
     known = _merge_if_stable(before, gone, 1_000)
@@ -163,7 +163,7 @@ def test_atoms_that_nobody_has_any_more_stay_known() -> None:
     assert again is None, "it comes back with another probability"
 
 
-def test_the_greedy_chooses_anew_where_most_is_new() -> None:
+def test_greedy_replans_when_most_clauses_are_new() -> None:
     changing, live = Changing(2 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
 
@@ -202,7 +202,7 @@ class Builds:
         return {tuple(sorted(table["attributes"])) for table in found}
 
 
-def test_tables_that_nothing_is_followed_from_stay_until_much_is_new(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_untracked_tables_stay_until_many_clauses_are_new(monkeypatch: pytest.MonkeyPatch) -> None:
     """As with cells, or with more than two million clauses."""
     monkeypatch.setattr(live_module, "CLAUSES_MAX", SIZE // 2)
     builds = Builds(LiveTables())
@@ -269,7 +269,7 @@ def test_an_empty_catalogue_has_no_tables() -> None:
     assert len(layout.table_mode) == 0 and np.all(layout.partition_cost == 0)
 
 
-def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_build_leaves_consistent_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """An error while applying changes must not recur in every generation."""
     loop = process.TunerLoop("inproc://nobody")
     said: list[Any] = []
@@ -295,7 +295,7 @@ def test_a_build_that_failed_leaves_nothing_half_changed(monkeypatch: pytest.Mon
     assert loop._live is not before
 
 
-def test_constants_are_measured_by_no_gentle_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constants_are_not_measured_from_a_low_priority_thread(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process started by such a thread inherits its priority, and the kernel ends it with the thread."""
     loop = process.TunerLoop("inproc://nobody")
     threads: list[int] = []
@@ -320,7 +320,7 @@ def test_constants_are_measured_by_no_gentle_thread(monkeypatch: pytest.MonkeyPa
     assert threads[0] == threading.get_ident() != threads[1]
 
 
-def test_constants_are_measured_once_there_are_subscriptions_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_constants_are_measured_once_there_are_enough_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = process.TunerLoop("inproc://nobody")
     told_of: list[Any] = []
     monkeypatch.setattr(process, "Measurement", lambda: SimpleNamespace(**MEASURED))

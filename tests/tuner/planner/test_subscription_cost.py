@@ -38,7 +38,7 @@ def sample_of(events: list[dict[str, object]]) -> EventSample:
     return sample
 
 
-def test_what_is_often_looked_at_is_dear() -> None:
+def test_frequently_checked_subscription_costs_more() -> None:
     sample = sample_of([{"a": 1, "t": "0123456789"}] * 999 + [{"a": 2, "b": 5, "t": "x"}])
     often, seldom, two, never, program = costs(
         ["a = 1", "a = 2", "a = 1 OR a = 2", "a = 1 AND b = 7", PROGRAM], sample
@@ -49,7 +49,7 @@ def test_what_is_often_looked_at_is_dear() -> None:
     assert costs([PROGRAM], sample_of([{"a": 1}] * 1_000))[0] < program / 10
 
 
-def test_without_events_values_are_alike_and_time_scales() -> None:
+def test_cost_without_a_sample_is_uniform_and_scales_with_the_constants() -> None:
     texts = ["a = 1", "a = 2", PROGRAM]
     found = costs(texts)
     assert found[0] == pytest.approx(found[1])
@@ -63,7 +63,7 @@ def test_many_clauses_share_tables() -> None:
     assert len(found) == 600 and min(found) > 0
 
 
-def test_a_constant_that_a_small_sample_missed_is_not_next_to_impossible() -> None:
+def test_constant_missing_from_a_small_sample_keeps_a_plausible_probability() -> None:
     """256 events may well miss one of 35 equally likely values, which is then rare but possible."""
     expressions = [f"a = {value}" for value in range(35)]
     rng = np.random.default_rng(1)

@@ -88,7 +88,7 @@ def canonical(value: Any) -> tuple[str, Any]:
 
 @settings(max_examples=60)
 @given(events=EVENTS)
-def test_counts_are_those_of_a_plain_loop(events: list[Event]) -> None:
+def test_counts_agree_with_a_plain_loop(events: list[Event]) -> None:
     found = counted(events, CountLimits())
     assert found.event_count == len(events)
     for name in "abc":
@@ -206,7 +206,7 @@ def rows_sorted(found: LabelStatistics) -> list[Any]:
 
 @settings(max_examples=60)
 @given(events=EVENTS)
-def test_exact_counts_say_what_a_sample_of_all_these_events_says(events: list[Event]) -> None:
+def test_exact_counts_agree_with_a_full_sample(events: list[Event]) -> None:
     spaces, names = spaces_of(EXPRESSIONS)
     sample = EventSample(16 * max(len(events), 1))
     sample.add(raw_batch(events))
@@ -221,7 +221,7 @@ def test_exact_counts_say_what_a_sample_of_all_these_events_says(events: list[Ev
         assert exact.texts(name) == by_sample.texts(name) == sample.texts(name)
 
 
-def test_values_that_only_a_sample_knows_are_scaled_to_their_number() -> None:
+def test_sampled_values_are_scaled_to_the_event_count() -> None:
     spaces, names = spaces_of(EXPRESSIONS)
     events: list[Event] = [{"b": (number % 4,)} if number % 2 else {} for number in range(4_000)]
     found = counted(events, CountLimits(distinct=1, events=1_000)).statistics(spaces, names)
@@ -261,9 +261,7 @@ def test_texts_have_one_hash_if_and_only_if_they_are_equal(texts: list[bytes]) -
 
 
 @given(events=EVENTS, data=st.data())
-def test_events_are_picked_in_the_order_in_which_they_are_asked_for(
-    events: list[Event], data: st.DataObject
-) -> None:
+def test_events_are_picked_in_the_requested_order(events: list[Event], data: st.DataObject) -> None:
     raw = raw_batch(events)
     number = st.integers(0, max(len(events) - 1, 0))
     picked = data.draw(st.lists(number, max_size=6 if events else 0))
@@ -303,7 +301,7 @@ def test_frequencies_under_different_limits_do_not_merge() -> None:
 
 @settings(max_examples=60)
 @given(events=EVENTS)
-def test_frequencies_come_back_as_they_were_written(
+def test_frequencies_round_trip_through_a_file(
     events: list[Event], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     path = tmp_path_factory.mktemp("statistics") / "statistics.packed"

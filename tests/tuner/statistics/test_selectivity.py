@@ -39,7 +39,7 @@ def spaces_of(expressions: list[str]) -> tuple[CodeSpaces, list[str]]:
     return spaces, [reader.attribute_name(number) for number in range(spaces.attribute_count)]
 
 
-def test_batches_of_one_event_say_what_one_batch_says(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_single_event_batches_give_the_same_statistics_as_one_batch(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each attribute's constants are also scanned once, not once per batch."""
     spaces, names = spaces_of(EXPRESSIONS)
     together, one_by_one = EventSample(16 * len(EVENTS)), EventSample(16 * len(EVENTS))
@@ -62,7 +62,7 @@ def test_batches_of_one_event_say_what_one_batch_says(monkeypatch: pytest.Monkey
     assert len(np.unique(expected.events)) > 5
 
 
-def test_a_sample_fills_with_what_there_is_and_forgets_evenly() -> None:
+def test_sample_fills_up_and_evicts_evenly() -> None:
     """One batch takes half of the remaining room, but at least a sixteenth of the total."""
     payload = payload_from_dicts([{"a": number} for number in range(1_000)])
     raw = decode_payload(payload.header, payload.buffers)
@@ -77,7 +77,7 @@ def test_a_sample_fills_with_what_there_is_and_forgets_evenly() -> None:
     assert min(held[-20:]) >= 1_400  # batches of a hundred replace each other
 
 
-def test_what_is_told_of_a_batch_is_what_was_taken_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sample_report_counts_the_events_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise one large batch would seem to replace the whole sample, and trigger a build."""
     payload = payload_from_dicts([{"a": number} for number in range(4_000)])
     loop = process.TunerLoop("inproc://nobody")

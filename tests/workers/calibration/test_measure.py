@@ -11,13 +11,13 @@ from pubsub_cluster.workers.calibration.measure import measure_steps
 from pubsub_cluster.workers.kernels.matching import calibration as kernels
 
 
-def test_constants_are_complete() -> None:
+def test_all_constants_are_measured() -> None:
     found = measure_steps(scale=0.01)
     constants = CostConstants(**found)
     assert all(math.isfinite(value) and value > 0.0 for value in constants)
 
 
-def test_timed_kernels_find_what_is_there() -> None:
+def test_timed_kernels_find_the_expected_matches() -> None:
     part, code = np.array([0, 2, 4], np.int32), np.array([0, 1, 1, 2], np.int32)
     digit = np.array([[3, 1, -1], [0, -1, 2]], np.int32)
     assert kernels.skip_tables(digit.reshape(-1), 3, part, code) == 2 + 1 + 1

@@ -83,7 +83,7 @@ def test_churn_agrees_with_the_naive_matcher(case: Any, draw: st.DataObject) -> 
         assert [sorted(rows) for rows in found] == expected
 
 
-def test_rows_by_key_grow_and_choose_pairs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keyed_delta_grows_and_chooses_pairs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every array grows, pairs are chosen, and the answer is that of brute force."""
     monkeypatch.setattr(delta_keyed, "REVIEW_FIRST", 20)
     rng = np.random.default_rng(1)
@@ -134,7 +134,7 @@ def test_rows_by_key_grow_and_choose_pairs(monkeypatch: pytest.MonkeyPatch) -> N
     ],
     ids=str,
 )
-def test_what_keys_cannot_hold_is_left_to_bitmaps(expression: dict[str, Any]) -> None:
+def test_rows_without_a_key_use_bitmaps(expression: dict[str, Any]) -> None:
     """No equality, unknown constants and attributes, text, one clause without a key."""
     catalogue = Case([equals(a=value, b=value) for value in range(6)])
     engine = engine_with(catalogue)
@@ -148,7 +148,7 @@ def test_what_keys_cannot_hold_is_left_to_bitmaps(expression: dict[str, Any]) ->
     assert any(6 in rows for rows in found)
 
 
-def test_output_grows_and_events_have_many_values() -> None:
+def test_output_grows_for_multi_valued_events() -> None:
     """The pairs overflow the output, from single-valued and multi-valued events."""
     catalogue = Case([equals(a=1), equals(a=2)])
     engine = engine_with(catalogue)
@@ -181,7 +181,7 @@ def test_removed_rows_are_dropped_once_they_are_many(monkeypatch: pytest.MonkeyP
     ]
 
 
-def test_predicates_that_only_removed_rows_had_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_predicates_of_removed_rows_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each row has a new constant and is soon removed."""
     monkeypatch.setattr(delta, "PRUNE_CLAUSES_MIN", 8)
     monkeypatch.setattr(delta, "PRUNE_INTERVAL", 2)
@@ -202,7 +202,7 @@ def test_predicates_that_only_removed_rows_had_go(monkeypatch: pytest.MonkeyPatc
     assert keyed._tables.used[PREDICATES] < 300, "and not 599"
 
 
-def test_too_many_matches_by_key() -> None:
+def test_match_limit_applies_to_keyed_rows() -> None:
     """The batch's match limit includes keyed rows."""
     from pubsub_cluster.base.errors import LimitError
 
@@ -217,7 +217,7 @@ def test_too_many_matches_by_key() -> None:
     ]
 
 
-def test_choose_pairs() -> None:
+def test_only_common_pairs_are_chosen() -> None:
     """A pair that most clauses have is chosen; a rare one is not."""
     clause = np.repeat(np.arange(300, dtype=np.int32), 3)
     attribute = np.array([(0, 1, 2 + n % 30) for n in range(300)], np.int32).reshape(-1)

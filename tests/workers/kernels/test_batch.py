@@ -169,7 +169,7 @@ def test_columns_encode_as_their_decoded_values(
 
 
 @pytest.mark.parametrize("kind", ["int8", "int16", "int32", "int64"])
-def test_columns_are_read_where_they_lie(kind: str) -> None:
+def test_columns_are_read_in_place(kind: str) -> None:
     """A chunk's columns of integers of any width, in any order and place, give the labels of their values."""
     fast, _, _ = compiled(Case([parse_text(text) for text in SUBSCRIPTIONS]))
     column_reader, names = ColumnReader(EMPTY_SCHEMA, DEFAULT_LIMITS), NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
@@ -192,9 +192,7 @@ def test_columns_are_read_where_they_lie(kind: str) -> None:
 
 
 @pytest.mark.parametrize("joined_max", [0, 1 << 20])
-def test_columns_are_brought_together_for_batch_after_batch(
-    monkeypatch: pytest.MonkeyPatch, joined_max: int
-) -> None:
+def test_column_buffers_are_reused_across_batches(monkeypatch: pytest.MonkeyPatch, joined_max: int) -> None:
     """With and without a kept buffer, for alternating batch sizes, with and without gaps."""
     monkeypatch.setattr(dense, "_JOINED_MAX_BYTES", joined_max)
     fast, _, _ = compiled(Case([parse_text(text) for text in SUBSCRIPTIONS]))
@@ -216,7 +214,7 @@ def test_columns_are_brought_together_for_batch_after_batch(
 
 
 @pytest.mark.parametrize("picked", [[], [1]])
-def test_places_of_columns_are_forgotten(monkeypatch: pytest.MonkeyPatch, picked: list[int]) -> None:
+def test_column_position_cache_is_bounded(monkeypatch: pytest.MonkeyPatch, picked: list[int]) -> None:
     """Text offsets differ in each batch, so the cache must be bounded for any selection of columns."""
     monkeypatch.setattr(dense, "_KNOWN_NUMBERS_MAX", 100)
     plan = ColumnPlan([{"name": name, "type": "utf8"} for name in "abcdefgh"])
@@ -230,7 +228,7 @@ def test_places_of_columns_are_forgotten(monkeypatch: pytest.MonkeyPatch, picked
         assert len(columns._known) <= 6
 
 
-def test_plain_columns_are_used_as_they_are() -> None:
+def test_plain_columns_are_not_decoded() -> None:
     """A NaN, a list or a foreign type sends the batch through the general path."""
     columns = {
         "i": np.arange(3),
@@ -244,7 +242,7 @@ def test_plain_columns_are_used_as_they_are() -> None:
         assert (batch.dense is not None) == is_plain
 
 
-def test_numbers_of_names_survive_new_names() -> None:
+def test_encoder_follows_a_growing_or_reset_name_table() -> None:
     """The table first grows and is then reset."""
     names = NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
     names.numbers_of([f"n{at}" for at in range(5_000)])
@@ -252,7 +250,7 @@ def test_numbers_of_names_survive_new_names() -> None:
 
 
 @pytest.mark.parametrize("form", ["json", "columns"])
-def test_empty_batches(form: str) -> None:
+def test_empty_batches_encode(form: str) -> None:
     """No events, and events without attributes."""
     fast, _, _ = compiled(Case([]))
     for events in ([], [{}, {}]):

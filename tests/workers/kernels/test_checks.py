@@ -48,7 +48,7 @@ class Matchers:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_random_documents(seed):
+def test_checks_agree_with_the_naive_matcher_on_random_documents(seed):
     random = Random(seed)
     matchers = Matchers([computed.expression(random) for _ in range(200)], 1 if seed == 3 else 64)
     events = [computed.event(random, is_odd=number % 2) for number in range(50)]
@@ -56,7 +56,7 @@ def test_random_documents(seed):
     matchers.compare(events, payload_from_dicts(events), generation=0)
 
 
-def test_random_columns():
+def test_checks_agree_with_the_naive_matcher_on_random_columns():
     random = Random(0)
     pools = {
         "a": [0.5, 1.0],
@@ -73,19 +73,19 @@ def test_random_columns():
     assert Matchers([computed.expression(random) for _ in range(300)]).compare(events, payload) > 1_000
 
 
-def test_arithmetic_on_every_pair_of_numbers():
+def test_arithmetic_agrees_with_the_naive_matcher_on_edge_values():
     numbers = computed.NUMBERS + computed.EXTREMES
     tests = ("> 0", "= a", "< b", "= 1", "<= 9007199254740993")
     matchers = Matchers([f"a {sign} b {test}" for sign in "+-*/%" for test in tests])
     assert matchers.compare([{"a": a, "b": b} for a in numbers for b in numbers]) > 1_000
 
 
-def test_casts():
+def test_casts_agree_with_the_naive_matcher():
     matchers = Matchers([f"NUMBER(a) {test}" for test in ("= 2", "> 2", "< 2", "* 2 = 5")])
     assert matchers.compare([{"a": text} for text in computed.TEXTS + computed.ODD_TEXTS]) == 9
 
 
-def test_words_in_random_texts():
+def test_word_search_agrees_with_the_naive_matcher():
     random = Random(0)
 
     def text(size):
@@ -111,7 +111,7 @@ def destination(latitude, longitude, meters, bearing):
     "centre", [(52.5, 13.4), (90, 0), (-89.99, 7), (88, -179.9), (0, 180), (-17, 179.99)]
 )
 @pytest.mark.parametrize("meters", [5, 5_000, 120_000, 9_000_000, 19_000_000])
-def test_points_on_either_side_of_a_circle(centre, meters):
+def test_distance_separates_points_on_either_side_of_a_circle(centre, meters):
     matchers = Matchers([f"POINT(lat, lon) WITHIN {meters} m OF {centre}"])
     for factor in (0.999, 0.99999, 1.00001, 1.001):
         events = [destination(*centre, meters * factor, step * math.pi / 12) for step in range(24)]

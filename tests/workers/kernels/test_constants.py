@@ -27,7 +27,7 @@ def parts(random: np.random.Generator, width: int) -> tuple[np.ndarray, np.ndarr
     return np.arange(0, width * TABLES + 1, width, dtype=np.int32), code.astype(np.int32)
 
 
-def test_skip_tables(random: np.random.Generator) -> None:
+def test_skip_tables_stops_at_the_first_missing_part(random: np.random.Generator) -> None:
     """Parts are looked at up to the first missing one."""
     part, code = parts(random, 3)
     digit = random.integers(-1, 3, (EVENTS, WAYS)).astype(np.int32)
@@ -36,7 +36,7 @@ def test_skip_tables(random: np.random.Generator) -> None:
     assert kernels.skip_tables(digit.reshape(-1), WAYS, part, code) == expected > 0
 
 
-def test_probe_tables(random: np.random.Generator) -> None:
+def test_probe_tables_agrees_with_numpy(random: np.random.Generator) -> None:
     """Keys are sums of digits times multipliers, cut to the table's area."""
     part, code = parts(random, 2)
     digit = random.integers(0, 9, (EVENTS, WAYS)).astype(np.int32)
@@ -53,7 +53,7 @@ def test_probe_tables(random: np.random.Generator) -> None:
     assert found == expected > 0
 
 
-def test_probe_cells(random: np.random.Generator) -> None:
+def test_probe_cells_tries_every_cell_combination(random: np.random.Generator) -> None:
     """All combinations of the two cells of each part are probed."""
     digit = random.integers(1, 5, (TABLES, 2)).astype(np.int32)
     multiplier = np.array([1, 5])
@@ -66,7 +66,7 @@ def test_probe_cells(random: np.random.Generator) -> None:
     assert kernels.probe_cells(digit.reshape(-1), 2, multiplier, area, np.zeros(4, np.int64)) == expected > 0
 
 
-def test_visit_clusters(random: np.random.Generator) -> None:
+def test_visit_clusters_counts_non_empty_flagged_clusters(random: np.random.Generator) -> None:
     """A cluster counts when it has entries and its literal's flag is set."""
     blob = random.integers(0, 8, 256).astype(np.int32)
     start = random.integers(0, 255, 24)
@@ -76,7 +76,9 @@ def test_visit_clusters(random: np.random.Generator) -> None:
 
 
 @pytest.mark.parametrize("column_count", [1, 3])
-def test_check_columns(random: np.random.Generator, column_count: int) -> None:
+def test_check_columns_keeps_entries_whose_literals_hold(
+    random: np.random.Generator, column_count: int
+) -> None:
     """Entries survive whose literals all hold, in order."""
     blob = random.integers(0, 8, (column_count, 40)).astype(np.int32)
     flag = random.integers(0, 2, 8).astype(np.uint8)
@@ -86,7 +88,7 @@ def test_check_columns(random: np.random.Generator, column_count: int) -> None:
     assert survivor[:count].tolist() == expected.tolist() != []
 
 
-def test_check_sections(random: np.random.Generator) -> None:
+def test_check_sections_keeps_entries_whose_intervals_hold(random: np.random.Generator) -> None:
     """Entries survive whose interval holds the label, mixed (or does not, when negated) or in a column."""
     lo = random.integers(0, 50, 40)
     code = random.integers(0, 2 * WAYS, 40)

@@ -47,7 +47,7 @@ def bitmaps(run: ModuleType, found: list, spans: list, set_bits: list) -> list:
 
 @settings(max_examples=60)
 @given(found=entries, spans=intervals, set_bits=bits)
-def test_bitmaps(found: list, spans: list, set_bits: list) -> None:
+def test_bitmaps_agree_with_the_reference(found: list, spans: list, set_bits: list) -> None:
     """A bit is set for every event with a label in one of the predicate's intervals, or with its bit."""
     assert bitmaps(delta, found, spans, set_bits) == bitmaps(reference, found, spans, set_bits)
 
@@ -75,7 +75,9 @@ def programs(draw: st.DrawFn) -> list[int]:
     event_count=st.integers(65, 128) | st.just(100),
     row_stop=st.integers(0, 14),
 )
-def test_rows(rows: list[list[int]], words: list[int], event_count: int, row_stop: int) -> None:
+def test_match_rows_agrees_with_the_reference(
+    rows: list[list[int]], words: list[int], event_count: int, row_stop: int
+) -> None:
     """Programs over bitmaps, including overflow and resumption."""
     start = np.cumsum([0, *map(len, rows)])
     table = (
@@ -104,7 +106,7 @@ def test_rows(rows: list[list[int]], words: list[int], event_count: int, row_sto
 
 
 @modules
-def test_merge(run: ModuleType) -> None:
+def test_merge_puts_layout_rows_before_delta_rows(run: ModuleType) -> None:
     """Layout rows come first, as catalogue rows; then the pairs, in their order."""
     start, rows = np.zeros(4, np.int64), np.zeros(6, np.int32)
     base = (frozen(np.array([0, 2, 2, 3], np.int64)), frozen(np.array([1, 0, 2], np.int32)))

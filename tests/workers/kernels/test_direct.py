@@ -81,7 +81,7 @@ class Checked:
 
 @settings(max_examples=60, derandomize=True)
 @given(case=cases(), limits=st.sampled_from((DEFAULT_LIMITS, PROGRAMS)))
-def test_any_rule_under_any_schema(case: Any, limits: Limits) -> None:
+def test_direct_matcher_agrees_with_the_naive_matcher_under_any_schema(case: Any, limits: Limits) -> None:
     for expression in case.expressions:  # one by one, so that a rule that needs bitmaps hides no other
         Checked(expression, schema=case.schema, limits=limits).match(*case.events)
 
@@ -98,7 +98,9 @@ def test_operators_and_their_combinations_need_no_bitmaps(limits: Limits) -> Non
 
 
 @pytest.mark.parametrize("has_layout", [False, True])
-def test_churn_across_all_matchers(has_layout: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_churn_across_all_delta_matchers_stays_correct(
+    has_layout: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Small budgets move rows between the matchers; some batches are bound to an earlier moment."""
     monkeypatch.setattr(delta, "PART_MATCH_STEPS", 300)
     monkeypatch.setattr(delta, "PART_BUILD_STEPS", 1_000)
@@ -143,7 +145,7 @@ def test_a_part_is_built_only_when_batches_have_paid_for_it() -> None:
     ],
     ids=["comparison", "values", "operands", "questions", "pairs", "pairs after answers"],
 )
-def test_what_does_not_fit_goes_to_bitmaps(rule: str, events: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_that_do_not_fit_use_bitmaps(rule: str, events: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delta_direct, "SCRATCH_ITEMS", 4)
     monkeypatch.setattr(pairs, "PAIRS_MIN", 3)
     checked = Checked(rule, limits=PROGRAMS)
@@ -151,7 +153,7 @@ def test_what_does_not_fit_goes_to_bitmaps(rule: str, events: Any, monkeypatch: 
     assert checked.part_sizes == [1]
 
 
-def test_names_that_share_a_bucket_or_get_new_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_colliding_and_renumbered_names_match_correctly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(names, "LEARNED_NAMES_MAX", 8)
     checked = Checked("a = 1")
     others = {f"n{number}": 1 for number in range(BUCKETS + 10)}

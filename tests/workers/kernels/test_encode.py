@@ -73,7 +73,7 @@ dense = st.integers(-40, 40)
     values=st.lists(numbers | dense | st.floats(-40, 40), max_size=8),
     draw=st.data(),
 )
-def test_numbers(
+def test_number_labels_give_the_position_among_the_constants(
     run: ModuleType, test: np.ndarray | None, constants: list, values: list, draw: st.DataObject
 ) -> None:
     """Labels say exactly where a number lies among the constants."""
@@ -101,7 +101,7 @@ def test_numbers(
 @orders
 @settings(max_examples=60)
 @given(constants=st.lists(texts, max_size=12), values=st.lists(texts, max_size=8), more=st.data())
-def test_texts(
+def test_text_labels_give_the_position_among_the_constants(
     run: ModuleType, test: np.ndarray | None, constants: list[str], values: list[str], more: st.DataObject
 ) -> None:
     """Labels say exactly where a text lies among the constants, by bytes."""
@@ -129,7 +129,7 @@ def test_texts(
     assert repeats == len(event) - len(set(event.tolist()))
 
 
-def test_the_way_of_lookup_follows_the_constants() -> None:
+def test_lookup_method_depends_on_the_constants() -> None:
     """Close integers by table, equality by hash, the rest, few constants and crafted ones by search."""
     equality = np.zeros(0, np.int32)
     fractions = [at + 0.5 for at in range(9)]
@@ -143,7 +143,7 @@ def test_the_way_of_lookup_follows_the_constants() -> None:
     assert choices_of(build_lookup(spaces_of(far)))[1].numbers == "search"
 
 
-def test_a_table_has_all_integers_of_one_byte_where_it_is_near_them() -> None:
+def test_direct_table_covers_the_byte_range_when_close_to_it() -> None:
     """Byte columns then need no bounds check; other tables are not enlarged."""
     for constants, low, size in (
         ([1, 35], -128, 256),
@@ -172,7 +172,9 @@ def test_tables_of_many_attributes_are_not_made_larger(monkeypatch: pytest.Monke
     ),
     st.permutations([-1, 0, 1, -1]),
 )
-def test_entries(events: list[list[tuple[int, int, int]]], attribute_of: list[int]) -> None:
+def test_entries_agree_with_the_reference(
+    events: list[list[tuple[int, int, int]]], attribute_of: list[int]
+) -> None:
     """Entries become sorted labels, each once."""
     words = [f"w{at}" for at in range(10)]
     lookup = build_lookup(spaces_of([0, 2, 4, *words[::2]]))
@@ -201,7 +203,7 @@ def test_entries(events: list[list[tuple[int, int, int]]], attribute_of: list[in
     assert results[0] == results[1]
 
 
-def test_entries_in_any_order_around_the_mask_width() -> None:
+def test_entries_are_sorted_around_the_mask_width() -> None:
     rng = np.random.default_rng(1)
     events = [
         rng.choice(width, size, replace=repeats)
@@ -270,7 +272,7 @@ def payload_of(
     event_count=st.sampled_from([0, 1, 3, columns.BLOCK_EVENTS + 2]),
     draw=st.data(),
 )
-def test_columns(
+def test_columns_agree_with_the_reference(
     test: np.ndarray | None, constants: list, kinds: list[int], event_count: int, draw: st.DataObject
 ) -> None:
     """Some events of dense columns of all types become entries; what has no value leaves none."""
@@ -296,7 +298,7 @@ def test_columns(
 
 
 @modules
-def test_booleans(run: ModuleType) -> None:
+def test_booleans_get_labels_1_and_2(run: ModuleType) -> None:
     """False is 1, true is 2, any byte but 0 is true."""
     out = outputs(3)
     event = np.array([0, 2, 2], np.int32)
@@ -305,7 +307,7 @@ def test_booleans(run: ModuleType) -> None:
 
 
 @given(text=texts)
-def test_prefix(text: str) -> None:
+def test_prefixes_order_like_texts(text: str) -> None:
     """Prefixes order as texts do, up to eight bytes."""
     data = np.frombuffer(b"x" + text.encode(), np.uint8)
     assert int(lookup_kernels.prefix_of(data, 1, len(data))) == reference.prefix_of(data, 1, len(data))
@@ -313,7 +315,7 @@ def test_prefix(text: str) -> None:
 
 @settings(max_examples=50)
 @given(columns=st.lists(st.lists(st.integers(0, 4), max_size=6), max_size=5))
-def test_arrange(columns: list[list[int]]) -> None:
+def test_arrange_agrees_with_the_reference(columns: list[list[int]]) -> None:
     """Entries become event-major and keep the order of the columns."""
     first = np.cumsum([0, *map(len, columns)])
     rows = np.array([event for column in columns for event in sorted(column)], np.int32)

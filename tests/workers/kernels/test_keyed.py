@@ -47,7 +47,7 @@ def made_of(catalogue: Case, predicate_count: int) -> tuple[KeyedRows, Encoder, 
 
 @settings(max_examples=60)
 @given(case=cases(max_expressions=12), draw=st.data())
-def test_tests_keys_and_pairs(case: Any, draw: st.DataObject) -> None:
+def test_keyed_tables_and_matches_agree_with_the_reference(case: Any, draw: st.DataObject) -> None:
     """Tests match the labels, no clause is lost or changed, and every pair is found once."""
     cut = draw.draw(st.integers(0, len(case.expressions)), "known")
     catalogue = Case(case.expressions[:cut], case.schema)

@@ -52,13 +52,13 @@ def all_words(letters: str, size_max: int) -> list[str]:
 
 
 @pytest.mark.parametrize("ignore_case", [False, True])
-def test_all_short_patterns(ignore_case: bool) -> None:
+def test_like_agrees_with_the_naive_matcher_on_all_short_patterns(ignore_case: bool) -> None:
     assert check(all_words("k\u212a*?\\", 4), all_words("k\u212a*", 3), ignore_case) == 0
 
 
 @pytest.mark.parametrize("ignore_case", [False, True])
 @pytest.mark.parametrize("seed", range(20))
-def test_patterns_derived_from_texts(seed: int, ignore_case: bool) -> None:
+def test_like_agrees_with_the_naive_matcher_on_derived_patterns(seed: int, ignore_case: bool) -> None:
     rng = random.Random(seed)
     letters = rng.sample(LETTERS, rng.choice((2, 4, 12)))
     texts = ["".join(rng.choices(letters, k=rng.randrange(16))) for _ in range(20)]

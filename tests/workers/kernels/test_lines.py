@@ -84,7 +84,7 @@ def written(draw: st.DrawFn) -> bytes:
 
 
 @given(st.lists(written(), max_size=4))
-def test_a_projection_is_the_event_cut_to_its_fields(lines: list[bytes]) -> None:
+def test_projection_keeps_only_the_read_fields(lines: list[bytes]) -> None:
     for line, found in zip(lines, projected(lines), strict=True):
         if found is not None:
             expected = projected_plainly(line)
@@ -141,16 +141,16 @@ SPECIAL = [
 ]
 
 
-def test_ordinary_lines_are_not_special() -> None:
+def test_ordinary_lines_are_projected_in_the_kernel() -> None:
     assert projected(ORDINARY) == [projected_plainly(line) for line in ORDINARY]
 
 
 @pytest.mark.parametrize("line", SPECIAL)
-def test_special_lines_are(line: bytes) -> None:
+def test_special_lines_are_left_to_python(line: bytes) -> None:
     assert projected([ORDINARY[0], line, ORDINARY[0]])[1] is None
 
 
-def test_more_classes_than_fit_are_special_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_classes_beyond_the_capacity_are_special_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(line_projector, "CLASSES_MAX", 4)
     some = projector()
     lines = [b'{"id":%d}' % number for number in range(6)]
@@ -159,7 +159,7 @@ def test_more_classes_than_fit_are_special_once(monkeypatch: pytest.MonkeyPatch)
     assert [source and source.gate[1] for source in found] == ["4", "5"]
 
 
-def test_no_lines_and_no_gates() -> None:
+def test_empty_input_and_missing_gates_are_handled() -> None:
     assert projector().project([]).sources == []
     everything: LineProjector[Read] = LineProjector((), ("a",), (), lambda line: Read((), ("a",)))
     found = everything.project([b'{"a":1,"b":2}', b"{}", b'{"b":2}'])

@@ -26,7 +26,7 @@ SET_START, SET_LABEL = frozen(np.array([0, 2], np.int32)), frozen(np.array([2, 5
 
 
 @given(label=st.integers(0, 8), predicate=st.integers(0, 2))
-def test_label_passes(label: int, predicate: int) -> None:
+def test_label_test_handles_intervals_sets_and_exclusions(label: int, predicate: int) -> None:
     """Interval, set and except."""
     expected = 2 <= label <= 6 and (True, label in (2, 5), label not in (2, 5))[predicate]
     plain = getattr(check.label_passes, "py_func", check.label_passes)
@@ -51,7 +51,7 @@ def engine_parts(case: Any) -> tuple[Any, Any, Any]:
     mine=st.lists(st.integers(0, 1), min_size=3, max_size=3),
     room=st.integers(0, 6),
 )
-def test_match_events(case: Any, mine: list[int], room: int) -> None:
+def test_match_events_agrees_with_the_reference(case: Any, mine: list[int], room: int) -> None:
     """Same rows, same answers on overflow; scratch is clean afterwards."""
     tables, events, scratch = engine_parts(case)
     tables = tables._replace(partition_mine=frozen(np.array(mine, np.uint8)))

@@ -21,7 +21,7 @@ from tests.workers.kernels import reference_match
 
 @settings(max_examples=40)
 @given(case=cases(), data=st.data())
-def test_counts_are_those_of_the_places_that_the_reference_finds(case: Any, data: st.DataObject) -> None:
+def test_observed_counts_agree_with_the_reference(case: Any, data: st.DataObject) -> None:
     """Clusters met and candidates agree, of tables and slots; a table's cluster takes a probe."""
     catalogue = Case(case.expressions, case.schema)
     counts = catalogue.writer.counts()

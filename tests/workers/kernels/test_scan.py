@@ -195,7 +195,7 @@ def check(payload, schema, limits):
     return names
 
 
-def test_seeded_random_documents():
+def test_scanner_agrees_with_the_decoder_on_random_documents():
     total, scanned = np.sum([run_seed(seed) for seed in range(200)], axis=0)
     assert total / 3 < scanned < total
 
@@ -203,13 +203,13 @@ def test_seeded_random_documents():
 @pytest.mark.parametrize(
     "schema, limits", [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, TIGHT)]
 )
-def test_json_documents_by_hand(schema: Schema, limits: Limits) -> None:
+def test_scanner_agrees_with_the_decoder_on_json_examples(schema: Schema, limits: Limits) -> None:
     check(rows_payload("json", DOCUMENTS), schema, limits)
 
 
 @settings(max_examples=80, deadline=None)
 @given(events_lists, clusters, st.booleans(), st.sampled_from([(",", ":"), (" , ", " : ")]))
-def test_json_of_events(
+def test_scanner_agrees_with_the_decoder_on_json_events(
     events: list[dict[str, Any]], cluster: tuple[Schema, Limits], is_ascii: bool, marks: tuple[str, str]
 ) -> None:
     texts = [json.dumps(event, ensure_ascii=is_ascii, separators=marks) for event in events]
@@ -218,7 +218,7 @@ def test_json_of_events(
 
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(DOCUMENTS), st.integers(0, 60), st.binary(max_size=3), st.integers(0, 2), clusters)
-def test_damaged_json(
+def test_scanner_agrees_with_the_decoder_on_damaged_json(
     document: bytes, at: int, inserted: bytes, removed: int, cluster: tuple[Schema, Limits]
 ) -> None:
     """A few bytes changed anywhere: the scanner takes nothing that the decoder refuses."""
@@ -278,14 +278,16 @@ PACKED = [
 @pytest.mark.parametrize(
     "schema, limits", [(EMPTY_SCHEMA, DEFAULT_LIMITS), (SCHEMA, DEFAULT_LIMITS), (CLOSED, TIGHT)]
 )
-def test_msgpack_by_hand(schema: Schema, limits: Limits) -> None:
+def test_scanner_agrees_with_the_decoder_on_msgpack_examples(schema: Schema, limits: Limits) -> None:
     for document in PACKED:
         check(rows_payload("msgpack", [document, b"\x81\xa1a\x01"]), schema, limits)
 
 
 @settings(max_examples=80, deadline=None)
 @given(events_lists, clusters)
-def test_msgpack_of_events(events: list[dict[str, Any]], cluster: tuple[Schema, Limits]) -> None:
+def test_scanner_agrees_with_the_decoder_on_msgpack_events(
+    events: list[dict[str, Any]], cluster: tuple[Schema, Limits]
+) -> None:
     check(payload_from_dicts(events), *cluster)
 
 
@@ -297,7 +299,7 @@ def test_msgpack_of_events(events: list[dict[str, Any]], cluster: tuple[Schema, 
     st.integers(0, 2),
     clusters,
 )
-def test_damaged_msgpack(
+def test_scanner_agrees_with_the_decoder_on_damaged_msgpack(
     document: bytes, at: int, inserted: bytes, removed: int, cluster: tuple[Schema, Limits]
 ) -> None:
     damaged = document[:at] + inserted + document[at + removed :]
@@ -310,7 +312,7 @@ def test_damaged_msgpack(
     st.from_regex(r"-?(0|[1-9][0-9]{0,22})(\.[0-9]{1,24})?([eE][+-]?[0-9]{1,3})?", fullmatch=True),
 )
 @example(0.1, "0.3")
-def test_json_numbers(number: float, spelt: str) -> None:
+def test_scanner_agrees_with_the_decoder_on_json_numbers(number: float, spelt: str) -> None:
     documents = [f'{{"a":{text}}}'.encode() for text in (repr(number), f"{number:.17g}", spelt)]
     check(rows_payload("json", documents), EMPTY_SCHEMA, DEFAULT_LIMITS)
 
@@ -324,7 +326,7 @@ def test_decimals_are_rounded_to_the_nearest(digits: int, exponent: int) -> None
 
 @settings(max_examples=100, deadline=None)
 @given(st.integers(2**52, 2**53 - 1), st.integers(1, 11))
-def test_decimals_half_way_go_to_even(mantissa: int, shift: int) -> None:
+def test_halfway_decimals_round_to_even(mantissa: int, shift: int) -> None:
     exact = Fraction(2 * mantissa + 1) * 2 ** (shift - 1)
     found = float(decimal.nearest_double(np.uint64(int(exact)), 0))
     assert found == float(int(exact))
@@ -354,7 +356,7 @@ def test_declared_values_are_converted_without_decoding_the_event():
     assert (batch.fallback_count, list(batch.refused)) == (1, [1])
 
 
-def test_names_and_entries_beyond_the_first_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_name_and_entry_tables_grow_within_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
     """Tables grow in the middle of a batch; too many names are forgotten before the next."""
     monkeypatch.setattr(names_module, "LEARNED_NAMES_MAX", 900)
     documents = [

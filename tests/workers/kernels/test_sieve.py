@@ -33,7 +33,7 @@ def test_lines_with_a_literal_pass(wanted: list[str], some: list[bytes]) -> None
 
 
 @given(st.text(st.sampled_from(LETTERS), min_size=3, max_size=9), st.integers(0, 5), st.integers(0, 5))
-def test_a_literal_passes_at_every_place(literal: str, before: int, after: int) -> None:
+def test_literal_is_found_at_every_position(literal: str, before: int, after: int) -> None:
     line = b"-" * before + literal.upper().encode() + b"-" * after
     cut = [line[:before], line[before + 1 :], line]
     found = LinePrefilter([literal.encode()]).passing(cut)
@@ -42,7 +42,9 @@ def test_a_literal_passes_at_every_place(literal: str, before: int, after: int) 
 
 
 @given(literals, lines)
-def test_what_the_expression_lets_pass_passes(wanted: list[str], some: list[bytes]) -> None:
+def test_prefilter_passes_every_line_that_the_expression_matches(
+    wanted: list[str], some: list[bytes]
+) -> None:
     atoms = [Atom(None, Operator.CONTAINS, literal, ignore_case=True) for literal in wanted]
     needed, test = line_literals(atoms), compile_line_filter(atoms)
     assert (needed is None) == (test is None)
@@ -52,6 +54,6 @@ def test_what_the_expression_lets_pass_passes(wanted: list[str], some: list[byte
         assert passes or not test(line)
 
 
-def test_without_predicates_there_is_nothing_to_look_for() -> None:
+def test_no_prefilter_is_built_without_predicates() -> None:
     assert line_literals([]) == []
     assert line_literals([Atom(None, Operator.MATCHES, "abc")]) is None

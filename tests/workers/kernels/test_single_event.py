@@ -23,7 +23,7 @@ from tests.support.strategies import cases
 
 @settings(max_examples=40, derandomize=True)
 @given(case=cases(), indexed=st.integers(0, 7))
-def test_any_catalogue(case: Any, indexed: int) -> None:
+def test_single_event_path_agrees_with_the_naive_matcher(case: Any, indexed: int) -> None:
     engine, naive = Engine(case.schema), NaiveMatcher(case.schema)
     for number, expression in enumerate(case.expressions):
         if number == indexed % len(case.expressions):
@@ -34,7 +34,7 @@ def test_any_catalogue(case: Any, indexed: int) -> None:
 
 
 @pytest.mark.parametrize("third", ["b < {}", 't CONTAINS "{}"'])
-def test_changes_between_events_and_batches(third: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_between_events_and_batches_are_seen(third: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every buffer has to grow, and updates make the order of handles differ from that of rows."""
     monkeypatch.setattr(layout_index, "ROWS_MIN", 2)
     monkeypatch.setattr(pairs, "PAIRS_MIN", 16)
@@ -65,7 +65,7 @@ def test_changes_between_events_and_batches(third: str, monkeypatch: pytest.Monk
     assert min(sizes) < ORDERED_MAX < max(sizes)
 
 
-def test_nothing_of_one_event_is_left_for_the_next() -> None:
+def test_no_state_leaks_from_one_event_to_the_next() -> None:
     engine = Engine()
     engine.subscribe('t CONTAINS "x"', id="text")
     engine.subscribe("a < b", id="less")

@@ -45,7 +45,7 @@ machine_lists = st.lists(st.tuples(st.booleans(), outputs), min_size=1, max_size
 
 @settings(max_examples=60)
 @given(machines=machine_lists)
-def test_tries_and_links(machines: list[AutomatonNeedles]) -> None:
+def test_tries_and_links_agree_with_the_reference(machines: list[AutomatonNeedles]) -> None:
     """States, the edges between them, where they fail to and what ends in them."""
     needles = [needle for machine in machines for needle in machine.outputs]
     numbers = np.repeat(np.arange(len(machines)), [len(m.outputs) for m in machines]).astype(np.int32)
@@ -128,7 +128,9 @@ predicates = st.builds(
     found=st.lists(st.tuples(st.integers(0, 3), st.integers(-1, 1), texts), max_size=8),
     room=st.integers(0, 6),
 )
-def test_find_bits(held: list[Predicate], found: list[tuple[int, int, str]], room: int) -> None:
+def test_find_bits_agrees_with_the_reference(
+    held: list[Predicate], found: list[tuple[int, int, str]], room: int
+) -> None:
     """The same bits in the same order, fallback rows, cached texts and resume positions."""
     search = TextSearch(list(enumerate(held)))
     encoded = [text.encode() for _, _, text in found]
@@ -176,7 +178,7 @@ def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -
         st.tuples(st.integers(0, 1), texts, st.lists(st.integers(0, 30), max_size=12)), max_size=40
     )
 )
-def test_keep_texts(entered: list[tuple[int, str, list[int]]]) -> None:
+def test_keep_texts_agrees_with_the_reference(entered: list[tuple[int, str, list[int]]]) -> None:
     """Duplicates are skipped, and a full table is reported."""
     encoded = [text.encode() for _, text, _ in entered]
     found = [
@@ -195,7 +197,7 @@ def test_keep_texts(entered: list[tuple[int, str, list[int]]]) -> None:
 
 
 @given(pairs=st.lists(st.tuples(st.integers(0, 4), st.integers(-3, 6)), max_size=30))
-def test_arrange_bits(pairs: list[tuple[int, int]]) -> None:
+def test_arrange_bits_agrees_with_the_reference(pairs: list[tuple[int, int]]) -> None:
     """In order of arrival, event by event, without duplicates."""
     event, value = (np.array([pair[at] for pair in pairs], np.int32) for at in (0, 1))
     results = []
@@ -206,6 +208,6 @@ def test_arrange_bits(pairs: list[tuple[int, int]]) -> None:
     assert results[0] == results[1]
 
 
-def test_machines_of_no_needles() -> None:
+def test_no_needles_give_no_automata() -> None:
     """There is nothing to search."""
     assert len(build_automata([]).edge) == 0

@@ -67,12 +67,12 @@ def matches(draw: st.DrawFn) -> Any:
 
 @settings(max_examples=150)
 @given(matches())
-def test_the_kernel_does_what_its_reference_does(case: Any) -> None:
+def test_kernel_agrees_with_its_reference(case: Any) -> None:
     assert kept(visible, *case) == kept(reference, *case)
 
 
 @pytest.mark.parametrize("run", [reference, visible], ids=["reference", "kernel"])
-def test_what_is_kept(run: ModuleType) -> None:
+def test_only_rows_visible_to_the_batch_are_kept(run: ModuleType) -> None:
     lives = [(30, 0), (20, 5), (10, 6), (40, 0), (20, 0)]
     found = [[0, 1, 2, 3], [], [4, 0], [3]]
     moment = (4, 5, 0)  # row 4 came later
@@ -83,7 +83,7 @@ def test_what_is_kept(run: ModuleType) -> None:
     assert kept(run, found, lives, windows, (5, 6, 1), []) == (0, [[3], [], [], [3]])
 
 
-def test_events_with_many_rows_are_ordered_all_the_same() -> None:
+def test_events_with_many_rows_are_still_ordered() -> None:
     writer = CatalogueWriter.in_memory(64)
     handles = np.random.default_rng(1).permutation(60).tolist()
     for handle in handles:

@@ -102,7 +102,7 @@ def make_events(rng: random.Random) -> list[dict[str, object]]:
 
 @pytest.mark.parametrize("limits", [DEFAULT_LIMITS, Limits(clauses_max=0)], ids=["clauses", "programs"])
 @pytest.mark.parametrize("seed", range(2))
-def test_every_operator(seed: int, limits: Limits) -> None:
+def test_every_operator_agrees_with_the_naive_matcher(seed: int, limits: Limits) -> None:
     """Layout and delta agree with the naive matcher on every pair."""
     rng = random.Random(seed)
     shuffled = list(atoms(rng))

@@ -39,7 +39,7 @@ def test_output_grows_over_blocks_of_events(generation: int) -> None:
 
 
 @pytest.mark.parametrize("generation", [0, 1])
-def test_too_many_matches(generation: int) -> None:
+def test_one_match_over_the_limit_is_an_error(generation: int) -> None:
     """One match over the limit is an error that names it; exactly the limit is not."""
     catalogue = Case(SUBSCRIPTIONS[:1] * 10)
     raw = raw_batch([{}] * 1_000)
@@ -62,7 +62,7 @@ def test_engine_is_clean_after_an_error() -> None:
     assert rows_of_events(engine.match(raw_batch([{}]), 1, catalogue.writer.counts())) == [[0, 1]]
 
 
-def test_generations_and_empty_batches() -> None:
+def test_unknown_generation_fails_and_empty_batch_succeeds() -> None:
     """An unknown or dropped generation is an error; an empty batch is not."""
     catalogue = Case(SUBSCRIPTIONS)
     engine = engine_of(catalogue, Limits())
@@ -79,7 +79,7 @@ def test_generations_and_empty_batches() -> None:
         engine.match(raw_batch([{}]), 0, counts)
 
 
-def test_inputs_of_any_memory_layout() -> None:
+def test_strided_and_unaligned_inputs_are_accepted() -> None:
     """Strided and unaligned columns are copied, not compiled for."""
     catalogue = Case([{"attr": "a", "op": "=", "value": 7}])
     raw = raw_batch([{"a": (event,)} for event in range(20)])

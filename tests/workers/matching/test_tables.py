@@ -65,7 +65,7 @@ def build(catalogue: Case, configuration: Configuration | None) -> LayoutArrays:
 
 
 @every_way
-def test_any_configuration(ways: dict[str, Any]) -> None:
+def test_any_table_configuration_agrees_with_the_naive_matcher(ways: dict[str, Any]) -> None:
     """With any tables, the shards return every matching row, each shard at most once."""
 
     @settings(max_examples=60)
@@ -126,7 +126,9 @@ def dense_case(seed: int) -> tuple[list[dict[str, Any]], list[dict[str, tuple[ob
 
 @every_way
 @pytest.mark.parametrize("kind", [BY_LABEL, BY_CELL])
-def test_dense_tables(monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], kind: int) -> None:
+def test_dense_tables_agree_with_the_naive_matcher(
+    monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], kind: int
+) -> None:
     """Full tables of two to four parts; events with several values everywhere."""
     turn_down(monkeypatch, ways)
     expressions, events = dense_case(7)
@@ -154,7 +156,7 @@ def compile_expression_of(expression: dict[str, Any]) -> Any:
 
 @every_way
 @pytest.mark.parametrize("value_count", [5, 40])
-def test_more_keys_than_pending_probes(
+def test_event_with_more_keys_than_pending_probes_matches_correctly(
     monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], value_count: int
 ) -> None:
     """An event with many values everywhere: its keys are probed in pieces, or the table is scanned."""
@@ -176,7 +178,7 @@ def test_more_keys_than_pending_probes(
         check_shards(catalogue, layout, raw_batch(events), expected, shards)
 
 
-def test_many_mixed_ranges_have_a_front(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_mixed_ranges_get_a_prefilter(monkeypatch: pytest.MonkeyPatch) -> None:
     """Conjunctions of many ranges, of attributes that differ from one to the next, some negated."""
     turn_down(monkeypatch, FRONTED)
     rng = random.Random(5)
@@ -205,7 +207,7 @@ def test_many_mixed_ranges_have_a_front(monkeypatch: pytest.MonkeyPatch) -> None
     check_shards(catalogue, layout, raw_batch(events), expected, 2)
 
 
-def test_a_point_lies_in_one_cell() -> None:
+def test_clause_is_registered_in_one_cell() -> None:
     """A clause in a table by cell is registered once, also an equality and one that fits in two cells."""
     expressions = [{"attr": "a", "op": "=", "value": v} for v in range(8)]
     expressions += [{"attr": "a", "op": "between", "lo": v, "hi": v + 1} for v in range(8)]

@@ -60,7 +60,9 @@ def columns(with_gaps: bool, with_texts: bool) -> dict[str, Any]:
 
 @pytest.mark.parametrize("with_gaps", [False, True])
 @pytest.mark.parametrize("with_texts", [False, True])
-def test_tiles_are_one_batch(tile_labels: int, with_gaps: bool, with_texts: bool) -> None:
+def test_tiled_matching_equals_whole_batch_matching(
+    tile_labels: int, with_gaps: bool, with_texts: bool
+) -> None:
     """Also with rows newer than the layout, and with output that grows midway."""
     catalogue = catalogue_of(SUBSCRIPTIONS)
     engine, older = engine_of(catalogue), catalogue.writer.counts()
@@ -75,7 +77,7 @@ def test_tiles_are_one_batch(tile_labels: int, with_gaps: bool, with_texts: bool
         assert sum(map(len, expected)) > EVENTS
 
 
-def test_too_many_matches_in_a_later_tile(tile_labels: int) -> None:
+def test_match_limit_counts_all_tiles(tile_labels: int) -> None:
     """The next batch is not affected by the error."""
     catalogue = catalogue_of(["x >= 1"] * 4)
     payload = payload_from_columns({"x": np.arange(EVENTS) % 2, "y": np.zeros(EVENTS, np.int64)})
@@ -94,7 +96,7 @@ def test_too_many_matches_in_a_later_tile(tile_labels: int) -> None:
 
 
 @pytest.mark.parametrize("with_gaps", [False, True])
-def test_the_widest_event_has_room(with_gaps: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scratch_fits_the_widest_event(with_gaps: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise only the kernels' bounds checks would notice an overflow."""
     monkeypatch.setattr(layout_index, "ENTRIES_MIN", 1)
     catalogue = catalogue_of(SUBSCRIPTIONS)

@@ -11,7 +11,9 @@ from pubsub_cluster.workers.compilation.store import KernelStore
 from pubsub_cluster.workers.kernels import _cache, _jit
 
 
-def test_a_part_that_another_process_runs_comes_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_part_locked_by_another_process_is_compiled_last(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     store = KernelStore([tmp_path])
     monkeypatch.setattr(_cache, "STORE", store)
     seen: list[str] = []

@@ -31,7 +31,7 @@ VECTORS = load_vectors(Path(__file__).parents[2] / "vectors" / "retained.json")
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["id"])
-def test_the_naive_matcher_gives_the_answers_of_the_vectors(vector: dict[str, Any]) -> None:
+def test_naive_matcher_passes_the_retained_vectors(vector: dict[str, Any]) -> None:
     naive = NaiveRetained()
 
     class Naive:
@@ -84,7 +84,7 @@ def _matching(form: NormalForm, given: list[Any], parts: int, schema: Schema) ->
 
 @settings(max_examples=60)
 @given(st.data())
-def test_a_block_answers_as_the_naive_matcher(data: st.DataObject) -> None:
+def test_block_agrees_with_the_naive_matcher(data: st.DataObject) -> None:
     schema = data.draw(st.one_of(st.just(EMPTY_SCHEMA), schemas()))
     expression: Expression = data.draw(expressions(schema))
     given_events = data.draw(st.lists(events(schema), min_size=1, max_size=12))

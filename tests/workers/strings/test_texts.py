@@ -132,7 +132,7 @@ rows = st.lists(st.tuples(st.integers(0, 3), texts), max_size=6)
     ),
     needle_max=st.sampled_from((256, 1, 2)),
 )
-def test_bits_are_those_of_the_predicates(
+def test_bits_agree_with_the_predicates(
     held: list[Predicate],
     batches: list[dict[str, list[tuple[int, str]]]],
     bounds: tuple[int, int, int],
@@ -161,7 +161,7 @@ def test_bits_are_those_of_the_predicates(
     "zabb",
     256,
 )
-def test_no_text_holds_without_a_needle(predicate: Predicate, text: str, needle_max: int) -> None:
+def test_every_matching_text_contains_a_needle(predicate: Predicate, text: str, needle_max: int) -> None:
     """Needles may give false positives but no misses; deciding needles give neither."""
     try:
         holds = compile_text(predicate)(text)
@@ -190,7 +190,7 @@ def test_no_text_holds_without_a_needle(predicate: Predicate, text: str, needle_
         (r"(unclosed\Q)", b""),
     ],
 )
-def test_literal_of_a_regular_expression(pattern: str, needle: bytes) -> None:
+def test_required_literal_is_extracted_from_a_regular_expression(pattern: str, needle: bytes) -> None:
     """Only literals that every match must contain are extracted."""
     predicate = Predicate(
         PredicateKind.TEXT, "a", constants=((ValueKind.TEXT, pattern.encode()),), text_operator="matches"
@@ -236,7 +236,7 @@ def test_a_text_is_tested_once() -> None:
     assert len(seen) == 3_000
 
 
-def test_overlapping_needles_and_a_large_text() -> None:
+def test_overlapping_needles_in_a_large_text_are_reported_once() -> None:
     """Every needle occurs at every position of a 1 MB text, and is reported once."""
     held = [
         Predicate(
@@ -264,7 +264,7 @@ def test_overlapping_needles_and_a_large_text() -> None:
         "".join
     )
 )
-def test_addresses_are_what_the_standard_library_takes(text: str) -> None:
+def test_address_parsing_agrees_with_the_standard_library(text: str) -> None:
     try:
         address = ipaddress.ip_address(text)
     except ValueError:

@@ -184,7 +184,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
     assert not driver.disk.records and driver.outbox.usage == type(driver.outbox.usage)()
 
 
-def test_a_last_attempt_is_made_alone():
+def test_last_attempt_is_leased_alone():
     driver = Driver(attempts_max=2)
     driver.publish("aaa")
     assert len(driver.receive()[1]) == 3

@@ -111,7 +111,7 @@ def test_progress_without_a_record_is_not_applied_to_a_later_one(tmp_path):
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM definitions", "UPDATE definitions SET checksum = 1"])
-def test_a_damaged_definition_refuses_the_start(tmp_path, damage):
+def test_damaged_queue_definition_fails_the_start(tmp_path, damage):
     fill(tmp_path)
     execute(tmp_path, damage)
     with pytest.raises(StoreError, match="1 of 1 queues"):
@@ -131,7 +131,7 @@ def test_records_that_were_acknowledged_out_of_order_are_no_loss(tmp_path):
 
 
 @pytest.mark.parametrize("limit", [{"all_size_bytes_max": 20_000}, {"shares_max": 20}])
-def test_a_refusing_queue_leaves_room_for_others_and_loses_nothing(tmp_path, limit, caplog):
+def test_queue_that_refuses_when_full_leaves_room_for_others(tmp_path, limit, caplog):
     event = "x" * 1_000
     with OutboxDriver(tmp_path, OutboxQuotas(**limit)) as outbox:
         outbox.create_queue("q", owners=("ann",))
@@ -205,7 +205,7 @@ def test_deleted_chunks_count_against_no_limit_before_or_after_a_restart(tmp_pat
         assert outbox.service.outbox.queues.named("default", "q").dead_count == 20
 
 
-def test_a_chunk_above_the_size_limit_of_a_lease_is_handed_out_together(tmp_path, monkeypatch):
+def test_chunk_above_the_lease_size_limit_is_leased_whole(tmp_path, monkeypatch):
     monkeypatch.setattr("pubsub_cluster.coordinator.delivery.durable.leases.LEASE_SIZE_BYTES_MAX", 1)
     fill(tmp_path)
     with OutboxDriver(tmp_path) as outbox:

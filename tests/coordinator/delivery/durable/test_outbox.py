@@ -231,7 +231,7 @@ def publish(outbox: Outbox, batch_id: str, count: int, size_bytes: int = 1, owne
     outbox.committed(staged.number)
 
 
-def test_the_oldest_is_dropped_beyond_the_bounds_and_counted() -> None:
+def test_oldest_notifications_are_dropped_and_counted_at_the_limit() -> None:
     outbox = outbox_with(OutboxQuotas(notifications_max=5, size_bytes_max=100), "ann")
     (receiver,) = outbox.queues
     publish(outbox, "b1", 4)
@@ -243,7 +243,7 @@ def test_the_oldest_is_dropped_beyond_the_bounds_and_counted() -> None:
     assert (receiver.head, receiver.kept) == (10, 10), "one publication is kept whatever its size"
 
 
-def test_a_record_that_was_refused_and_is_there_all_the_same_gives_way() -> None:
+def test_refused_record_found_on_disk_is_superseded() -> None:
     outbox = Outbox(BOUNDS)
     shares = {"good": (1, 2), "refused": (3, 3), "later": (3, 1)}
     records = [
@@ -261,7 +261,7 @@ def test_a_record_that_was_refused_and_is_there_all_the_same_gives_way() -> None
     assert settled is not None and settled.finished == [2]
 
 
-def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
+def test_total_size_limit_drops_the_oldest_record() -> None:
     outbox = outbox_with(OutboxQuotas(shares_max=3, all_size_bytes_max=100), "ann", "bob")
     ann, bob = outbox.queues
     for number in range(3):
@@ -273,7 +273,7 @@ def test_all_together_are_bounded_by_dropping_the_oldest_record() -> None:
 
 
 @pytest.mark.parametrize("window", [1, 2, 10])
-def test_a_record_that_cannot_be_read_is_a_gap(window: int) -> None:
+def test_unreadable_record_becomes_a_gap(window: int) -> None:
     outbox = outbox_with(OutboxQuotas(), "ann")
     (receiver,) = outbox.queues
     for batch in range(5):
@@ -294,7 +294,7 @@ def test_a_record_that_cannot_be_read_is_a_gap(window: int) -> None:
     assert receiver.waiting_count == 0, "nothing is kept of the last one, either"
 
 
-def test_only_what_was_told_can_be_acknowledged() -> None:
+def test_only_sent_notifications_can_be_acknowledged() -> None:
     outbox = outbox_with(BOUNDS, "ann")
     (receiver,) = outbox.queues
     publish(outbox, "b1", 2)
@@ -306,7 +306,7 @@ def test_only_what_was_told_can_be_acknowledged() -> None:
     assert receiver.acked == 2, "acknowledging goes forward alone"
 
 
-def test_receivers_are_bounded_and_their_numbers_are_never_given_again() -> None:
+def test_receivers_are_limited_and_their_numbers_are_never_reused() -> None:
     outbox = Outbox(OutboxQuotas(receivers_max=2))
     first, second = outbox.make("ann", "a"), outbox.make("ann", "b")
     with pytest.raises(LimitError):
@@ -316,7 +316,7 @@ def test_receivers_are_bounded_and_their_numbers_are_never_given_again() -> None
     assert outbox.make("ann", "b").number == 3
 
 
-def test_the_later_of_two_connections_has_all_that_is_unacknowledged() -> None:
+def test_newer_connection_gets_all_unacknowledged_notifications() -> None:
     outbox = outbox_with(BOUNDS, "ann")
     (receiver,) = outbox.queues
     publish(outbox, "b1", 3)
@@ -333,7 +333,7 @@ def test_the_later_of_two_connections_has_all_that_is_unacknowledged() -> None:
     assert push is not None and (push.sequence, push.count_max) == (2, 1)
 
 
-def test_many_queues_drop_their_oldest_without_a_search_for_each(monkeypatch):
+def test_overflow_of_many_queues_needs_no_search_per_queue(monkeypatch):
     outbox, searches = Outbox(OutboxQuotas(shares_max=640)), []
     for number in range(640):
         outbox.make(f"o{number}", "mailer").is_open = True

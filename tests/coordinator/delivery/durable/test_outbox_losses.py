@@ -111,7 +111,7 @@ def test_a_lost_record_that_overflows_is_not_counted_again(tmp_path: Path) -> No
         ("UPDATE meta SET value = replace(value, '3', '2') WHERE key = 'state'", "state record is damaged"),
     ],
 )
-def test_a_damaged_receiver_or_count_refuses_the_start(tmp_path: Path, damage: str, said: str) -> None:
+def test_damaged_receiver_or_count_fails_the_start(tmp_path: Path, damage: str, said: str) -> None:
     three_batches(tmp_path)
     execute(tmp_path, damage)
     with pytest.raises(StoreError, match=said) as refused:
@@ -119,7 +119,7 @@ def test_a_damaged_receiver_or_count_refuses_the_start(tmp_path: Path, damage: s
     assert "The file is damaged" in str(refused.value.remedy)
 
 
-def test_dropped_never_falls(tmp_path: Path) -> None:
+def test_dropped_count_never_decreases(tmp_path: Path) -> None:
     owners = ("ann", qualified("acme", "bob"))
 
     def totals(outbox: OutboxDriver) -> list[int]:

@@ -113,7 +113,7 @@ def bench(tmp_path: Path) -> Any:
     made.service.close()
 
 
-def test_what_is_told_is_durable_first_and_leaves_when_it_is_acknowledged(bench: Bench) -> None:
+def test_notification_is_stored_before_sending_and_deleted_on_acknowledgement(bench: Bench) -> None:
     number = bench.listen(b"c", window=2)
     record = bench.publish("b1", 10, 11, 12)
     assert record > 0
@@ -136,14 +136,14 @@ def test_what_is_told_is_durable_first_and_leaves_when_it_is_acknowledged(bench:
         bench.receivers.acknowledge(number, "3")
 
 
-def test_owners_without_receivers_keep_nothing(bench: Bench) -> None:
+def test_nothing_is_stored_for_owners_without_receivers(bench: Bench) -> None:
     assert bench.publish("b1", 10) == 0
     bench.listen(b"c", owner="bob")
     assert bench.publish("b2", 10) == 0
     assert not bench.kept
 
 
-def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
+def test_state_is_recovered_after_a_crash(tmp_path: Path) -> None:
     before = Bench(tmp_path).start()
     number = before.listen(b"c")
     before.listen(b"d", owner="bob", name="b")
@@ -173,7 +173,9 @@ def test_everything_is_there_again_after_a_death(tmp_path: Path) -> None:
     after.service.close()
 
 
-def test_one_that_is_away_is_served_from_the_disk(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disconnected_receiver_is_later_served_from_disk(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(chunk_cache, "CACHE_SIZE_BYTES_MAX", 200)
     monkeypatch.setattr(chunk_cache, "READ_CHUNKS_MAX", 3)
     number = bench.listen(b"c")
@@ -189,7 +191,7 @@ def test_one_that_is_away_is_served_from_the_disk(bench: Bench, monkeypatch: pyt
     assert bench.heard(b"d") == [(price + 1, price) for price in range(20)]
 
 
-def test_a_slow_receiver_waits_and_loses_nothing_and_one_that_is_gone_is_forgotten(bench: Bench) -> None:
+def test_slow_receiver_loses_nothing_and_closed_connection_is_dropped(bench: Bench) -> None:
     bench.listen(b"c")
     bench.room[b"c"] = False
     bench.publish("b1", 1)
@@ -204,7 +206,7 @@ def test_a_slow_receiver_waits_and_loses_nothing_and_one_that_is_gone_is_forgott
     bench.until(lambda: bench.heard(b"d") == [(1, 1), (2, 2)])
 
 
-def test_a_late_request_of_a_closed_connection_takes_nothing_over(bench: Bench) -> None:
+def test_late_request_of_a_closed_connection_does_not_take_over(bench: Bench) -> None:
     bench.listen(b"new")
     bench.room[b"old"] = None
     bench.listen(b"old")
@@ -213,7 +215,7 @@ def test_a_late_request_of_a_closed_connection_takes_nothing_over(bench: Bench) 
     bench.until(lambda: bench.heard(b"new") == [(1, 1)])
 
 
-def test_the_later_of_two_takes_over_and_the_earlier_is_told(bench: Bench) -> None:
+def test_newer_connection_takes_over_and_the_older_is_notified(bench: Bench) -> None:
     number = bench.listen(b"c")
     bench.publish("b1", 1, 2)
     bench.until(lambda: len(bench.heard(b"c")) == 2)
@@ -245,7 +247,7 @@ def pages(store: OutboxStore, name: str = "page_count") -> int:
         return int(connection.execute(f"PRAGMA {name}").fetchone()[0])
 
 
-def test_what_is_acknowledged_leaves_the_disk_bit_by_bit(
+def test_acknowledged_records_are_deleted_incrementally(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outbox_store, "FREE_PAGES_KEPT", 8)
@@ -268,7 +270,7 @@ def test_what_is_acknowledged_leaves_the_disk_bit_by_bit(
     bench.until(lambda: len(bench.pushes[b"c"]) == 2)
 
 
-def test_a_file_that_cannot_shrink_can_when_it_is_opened_with_nothing_in_it(tmp_path: Path) -> None:
+def test_empty_file_is_converted_to_incremental_vacuum_on_open(tmp_path: Path) -> None:
     with closing(OutboxStore(tmp_path, "full")) as store, closing(sqlite3.connect(store.path)) as connection:
         connection.execute("PRAGMA auto_vacuum = NONE")
         connection.execute("VACUUM")
@@ -306,7 +308,7 @@ def small_disk(bench: Bench, more_pages: int) -> Callable[[], None]:
     return give_back
 
 
-def test_a_full_disk_refuses_publishers_and_loses_nothing_that_was_kept(tmp_path: Path) -> None:
+def test_full_disk_refuses_publishers_and_keeps_stored_notifications(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     give_back = small_disk(bench, 40)
     bench.start()
@@ -331,7 +333,7 @@ def test_a_full_disk_refuses_publishers_and_loses_nothing_that_was_kept(tmp_path
     bench.service.close()
 
 
-def test_what_is_behind_a_refused_record_is_refused_too_and_sequences_have_no_gap(bench: Bench) -> None:
+def test_records_after_a_refused_one_are_refused_without_a_sequence_gap(bench: Bench) -> None:
     bench.listen(b"c")
     bench.publish("good", 1)
     bench.until(lambda: len(bench.kept) == 1)
@@ -345,7 +347,7 @@ def test_what_is_behind_a_refused_record_is_refused_too_and_sequences_have_no_ga
     assert bench.heard(b"c") == [(1, 1), (2, 3)]
 
 
-def test_a_damaged_record_is_lost_and_the_next_one_comes(tmp_path: Path) -> None:
+def test_damaged_record_is_skipped_and_the_next_is_delivered(tmp_path: Path) -> None:
     before = Bench(tmp_path).start()
     before.listen(b"c")
     for batch in range(3):
@@ -362,7 +364,7 @@ def test_a_damaged_record_is_lost_and_the_next_one_comes(tmp_path: Path) -> None
     after.service.close()
 
 
-def test_a_disk_that_is_behind_makes_publishers_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_disk_makes_publishers_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.listen(b"c")
     monkeypatch.setattr(service, "OUTSTANDING_MAX", 2)
     bench.publish("b1", 1)
@@ -376,7 +378,7 @@ def test_a_disk_that_is_behind_makes_publishers_wait(bench: Bench, monkeypatch: 
         bench.publish("b4", 1)
 
 
-def test_a_receiver_that_cannot_be_made_durable_is_refused(tmp_path: Path) -> None:
+def test_receiver_that_cannot_be_stored_is_refused(tmp_path: Path) -> None:
     bench = Bench(tmp_path, OutboxQuotas(receivers_max=1))
     bench.store._file._inode = -2
     bench.start()
@@ -403,7 +405,7 @@ def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
         OutboxStore(tmp_path, "full")
 
 
-def test_a_record_of_a_batch_that_was_refused_after_it_was_kept_keeps_nobody_waiting() -> None:
+def test_stored_record_of_a_batch_refused_later_blocks_nothing() -> None:
     """Live listeners are notified after the record is written; a failure there answers the batch."""
     resources = SimpleNamespace(config=SimpleNamespace(limits=DEFAULT_LIMITS))
     handler = with_only(PublishHandler, resources=resources, batches=SimpleNamespace(clock=None))

@@ -79,7 +79,7 @@ def test_receivers_share_a_push_and_keep_their_own_windows(bench):
 
 
 @pytest.mark.parametrize("limit", ["PUSH_SIZE_BYTES_MAX", "TURN_SIZE_BYTES_MAX"])
-def test_size_limits_and_a_full_connection_only_delay(bench, monkeypatch, limit):
+def test_size_limits_and_a_full_connection_only_delay_delivery(bench, monkeypatch, limit):
     monkeypatch.setattr(sender, limit, 50)
     for owner in OWNERS:
         bench.connect(b"c", owner)
@@ -94,7 +94,7 @@ def test_size_limits_and_a_full_connection_only_delay(bench, monkeypatch, limit)
     assert len(bench.pushes[b"c"]) > 2
 
 
-def test_a_push_has_no_event_that_is_only_for_others(bench):
+def test_push_omits_events_of_other_receivers(bench):
     for owner in OWNERS[:2]:
         bench.connect(b"c", owner, window=1)
     bench.publish("b1", 10, 11, owners=OWNERS)

@@ -43,7 +43,7 @@ def made(tmp_data_dir: Path) -> Iterator[tuple[Broadcast, zmq.Socket[bytes]]]:
     broadcast.close()
 
 
-def test_who_does_not_read_holds_back_no_more_than_is_said(made: tuple[Broadcast, zmq.Socket[bytes]]) -> None:
+def test_backlog_of_a_stalled_subscriber_is_bounded(made: tuple[Broadcast, zmq.Socket[bytes]]) -> None:
     broadcast, subscriber = made
     count, size_bytes = 4 * QUEUED_MESSAGES_MAX, MESSAGE_SIZE_BYTES_MAX // 8
     for _ in range(count):
@@ -69,7 +69,7 @@ def test_a_record_too_large_for_a_message_is_not_sent_at_all(
             assert is_sent and broadcast.ring.position > before
 
 
-def test_an_endpoint_that_is_taken_is_said() -> None:
+def test_endpoint_in_use_is_reported() -> None:
     with zmq.Context() as context, context.socket(zmq.PUB) as first, context.socket(zmq.PUB) as second:
         endpoint = f"tcp://127.0.0.1:{first.bind_to_random_port('tcp://127.0.0.1')}"
         with pytest.raises(StartError, match="bound") as raised:

@@ -78,7 +78,7 @@ rules = st.builds(MulticastRule, st.none() | st.sampled_from((0.0, 0.25, 0.5, 0.
     groups=st.lists(numbers, min_size=1, max_size=4),
     rule=rules,
 )
-def test_each_event_goes_the_way_of_the_words(
+def test_delivery_method_follows_the_papers_definition(
     events: dict[int, tuple[set[int], int]], groups: list[set[int]], rule: MulticastRule
 ) -> None:
     members = dict(enumerate(groups))
@@ -111,7 +111,7 @@ def test_each_event_goes_the_way_of_the_words(
     assert found.unicasts == unicasts
 
 
-def test_a_threshold_of_nothing_is_pure_multicast_and_above_all_shares_pure_unicast() -> None:
+def test_threshold_extremes_give_pure_multicast_and_pure_unicast() -> None:
     """RIABOV-12."""
     told = told_of({0: {1}, 1: {1, 2, 3}, 2: {9}})
     members = members_of({0: {1, 2, 3, 4}, 1: {1, 2, 3, 4}})
@@ -121,7 +121,7 @@ def test_a_threshold_of_nothing_is_pure_multicast_and_above_all_shares_pure_unic
 
 
 @pytest.mark.parametrize(("heard", "way"), [(4, UNICAST), (5, 1)])
-def test_by_default_a_record_goes_out_where_it_is_cheaper(heard: int, way: int) -> None:
+def test_multicast_is_used_by_default_where_it_is_cheaper(heard: int, way: int) -> None:
     """With u = 10, g = 20 and w = 2: 12 s >= 20 + 2 * 20 from 5 of 20 members on."""
     told = told_of({0: set(range(heard))})
     members = members_of({0: set(range(40)), 1: set(range(20))})
@@ -129,7 +129,7 @@ def test_by_default_a_record_goes_out_where_it_is_cheaper(heard: int, way: int) 
     assert decide(told, members, np.array([1], np.int32), rule).tolist() == [way]
 
 
-def test_nobody_has_joined() -> None:
+def test_events_go_by_unicast_if_no_member_has_joined() -> None:
     told = told_of({3: {0, 1}})
     assert decide(told, Members({}), np.array([1], np.int32), MulticastRule(0.0)).tolist() == [UNICAST]
     assert account(told, Members({}), np.array([UNICAST], np.int32)).unicasts == 2

@@ -118,7 +118,7 @@ def interested(event: dict[str, Any], names: list[str]) -> set[str]:
     return {name for name in names if int(name[1:]) % 4 == event["x"] // 4}
 
 
-def test_events_have_the_groups_of_those_who_listen(cluster: Cluster) -> None:
+def test_groups_are_formed_from_listening_owners(cluster: Cluster) -> None:
     names = ["o1", "o5", "o2", "o6", "stranger"]
     cluster.listen(*names)
     assert cluster.groups() == [set()] * len(EVENTS), "there are none yet"
@@ -129,7 +129,7 @@ def test_events_have_the_groups_of_those_who_listen(cluster: Cluster) -> None:
     assert cluster.desk.status()["groups"] == len(cluster.membership.current.members) == 2
 
 
-def test_some_events_of_a_publication_in_columns(cluster: Cluster) -> None:
+def test_groups_are_found_for_selected_events_of_a_column_batch(cluster: Cluster) -> None:
     cluster.listen("o1", "o2")
     cluster.form(cluster.settle())
     columns = {name: np.array([event[name] for event in EVENTS]) for name in "yx"}
@@ -141,7 +141,7 @@ def test_some_events_of_a_publication_in_columns(cluster: Cluster) -> None:
     assert by_quarter[0] == UNICAST and sorted([by_quarter[1], by_quarter[2]]) == [1, 2]
 
 
-def test_groups_wait_for_the_last_listener_but_not_for_ever(cluster: Cluster) -> None:
+def test_group_switch_waits_for_the_last_listener_until_a_timeout(cluster: Cluster) -> None:
     cluster.listen("o1")
     assert cluster.wanted(60.0) is None, "one is no group"
     begun_s = cluster.now_s
@@ -152,7 +152,7 @@ def test_groups_wait_for_the_last_listener_but_not_for_ever(cluster: Cluster) ->
     assert asked is not None and cluster.now_s >= begun_s + SETTLE_S_MAX
 
 
-def test_groups_are_formed_again_when_much_has_changed(cluster: Cluster) -> None:
+def test_groups_are_rebuilt_after_many_changes(cluster: Cluster) -> None:
     cluster.listen(*[f"o{at}" for at in range(8)], *[f"more{at}" for at in range(12)])
     cluster.form(cluster.settle())
     assert cluster.wanted(AGAIN_S) is None, "nothing has changed"
@@ -170,7 +170,7 @@ def test_groups_are_formed_again_when_much_has_changed(cluster: Cluster) -> None
     assert cluster.wanted(AGAIN_S) is None, "one at a time"
 
 
-def test_an_operator_has_another_number_of_groups_or_none(cluster: Cluster) -> None:
+def test_operator_can_change_the_group_count_or_disable_groups(cluster: Cluster) -> None:
     names = [f"o{at}" for at in range(4)]
     cluster.listen(*names)
     cluster.form(cluster.settle())
@@ -189,7 +189,7 @@ def test_an_operator_has_another_number_of_groups_or_none(cluster: Cluster) -> N
     assert cluster.groups() == [interested(event, names) for event in EVENTS]
 
 
-def test_groups_that_failed_are_tried_again_and_the_old_ones_stay(cluster: Cluster) -> None:
+def test_failed_group_build_is_retried_and_old_groups_stay(cluster: Cluster) -> None:
     cluster.listen("o1", "o2")
     cluster.form(cluster.settle())
     before = cluster.groups()
@@ -203,7 +203,7 @@ def test_groups_that_failed_are_tried_again_and_the_old_ones_stay(cluster: Clust
     assert "error" not in cluster.desk.status()
 
 
-def test_what_a_dead_tuner_leaves_is_removed(cluster: Cluster) -> None:
+def test_segments_of_a_dead_tuner_are_removed(cluster: Cluster) -> None:
     cluster.listen("o1", "o2")
     request = cluster.settle()
     assert request is not None and cluster.desk.asked_at_s == cluster.now_s
@@ -217,7 +217,7 @@ def test_what_a_dead_tuner_leaves_is_removed(cluster: Cluster) -> None:
     assert cluster.membership.offered is None, "it was not asked for any more"
 
 
-def test_where_there_is_nothing_to_form_groups_of(cluster: Cluster) -> None:
+def test_no_groups_are_formed_without_subscribed_listeners(cluster: Cluster) -> None:
     cluster.listen("stranger", "another")
     request = cluster.settle()
     assert request is not None and request.owners == []

@@ -10,18 +10,18 @@ from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.tuner.model.constants import Measurement
 
 
-def test_costs_are_complete() -> None:
+def test_all_delivery_costs_are_measured() -> None:
     found = calibration_process.measure_costs(messages=4, repetitions=1)
     assert all(math.isfinite(cost) and cost > 0.0 for cost in found)
 
 
-def test_the_process_says_them() -> None:
+def test_calibration_process_reports_the_costs() -> None:
     assert calibration_process.__name__ == DELIVERY_MEASURE_MODULE
     made = Measurement(DELIVERY_MEASURE_MODULE)
     assert made.is_done(wait_s=60.0)
     assert DeliveryCosts(**made.values())
 
 
-def test_nothing_is_said_where_it_cannot_run() -> None:
+def test_calibration_that_cannot_run_reports_no_costs() -> None:
     made = Measurement("pubsub_cluster.nothing.of.that.name")
     assert made.is_done(wait_s=60.0) and made.values() == {}

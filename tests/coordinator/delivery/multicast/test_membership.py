@@ -137,7 +137,7 @@ Joining.TestCase.settings = settings(max_examples=60, stateful_step_count=40, de
 TestJoining = Joining.TestCase
 
 
-def test_a_record_reaches_who_has_joined_and_nobody_else() -> None:
+def test_record_reaches_only_joined_members() -> None:
     membership = Membership()
     assert not len(membership.members(EVERYBODY))
     membership.listens(b"a", 1, 0.0)
@@ -149,7 +149,7 @@ def test_a_record_reaches_who_has_joined_and_nobody_else() -> None:
     assert membership.members(EVERYBODY).tolist() == [1]
 
 
-def test_a_generation_takes_over_when_all_have_joined_or_have_had_their_time() -> None:
+def test_generation_activates_when_all_have_joined_or_timed_out() -> None:
     membership = Membership()
     for identity, number in ((b"a", 1), (b"b", 2)):
         membership.listens(identity, number, 0.0)
@@ -166,7 +166,7 @@ def test_a_generation_takes_over_when_all_have_joined_or_have_had_their_time() -
     assert membership.members(2).tolist() == [1, 2]
 
 
-def test_a_token_of_another_life_says_nothing() -> None:
+def test_token_of_another_incarnation_is_ignored() -> None:
     """ZeroMQ resubscribes automatically, even to a restarted coordinator."""
     tokens = []
     lives = [Membership(b"one life"), Membership(b"another ")]
@@ -180,7 +180,7 @@ def test_a_token_of_another_life_says_nothing() -> None:
     assert lives[1].has_joined(b"a", 1)
 
 
-def test_tokens_sort_behind_all_other_topics() -> None:
+def test_tokens_sort_after_all_other_topics() -> None:
     """A reconnecting subscriber sends its topics in sorted order, not in the original one."""
     pairs = [(0, EVERYBODY), (2**32 - 1, 2**31 - 1)]
     topics = [make(b"\xff" * 8, *pair) for make in (wake_topic, whole_topic) for pair in pairs]

@@ -287,7 +287,7 @@ Delivering.TestCase.settings = settings(max_examples=40, stateful_step_count=30,
 TestDelivering = Delivering.TestCase
 
 
-def test_an_invitation_that_found_no_room_is_repeated() -> None:
+def test_invitation_to_a_full_connection_is_repeated() -> None:
     machine = Delivering()
     machine.listen(1, 0)
     machine.room(1, is_full=True)
