@@ -59,10 +59,10 @@ def pytest_configure(config: pytest.Config) -> None:
     connect = Cluster.client  # a long default timeout, because the machine may be slow or busy
 
     @functools.wraps(connect)
-    def patient(self: Cluster, **options: Any) -> Any:
+    def with_long_timeout(self: Cluster, **options: Any) -> Any:
         return connect(self, **{"timeout_s": CLIENT_TIMEOUT_S, **options})
 
-    Cluster.client = patient  # type: ignore[method-assign]
+    Cluster.client = with_long_timeout  # type: ignore[method-assign]
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None) and "PYTHONPYCACHEPREFIX" not in os.environ:
         # Without bytecode, each cluster process spends a quarter of a second compiling modules.
         folder = tempfile.mkdtemp(prefix="psc-bytecode-")
@@ -141,7 +141,7 @@ def leaves_nothing_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     segments_before = set(_our_segments(with_dead=thorough))
     start_ticks = time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK")
     yield
-    left = _wait_until_gone(lambda: [pid for pid in find() if not before.intersection(_line_of(pid))])
+    left = _wait_until_gone(lambda: [pid for pid in find() if not before.intersection(_ancestry(pid))])
     assert not left, f"processes left behind: {[f'{pid}: {_command(pid)!r}' for pid in left]}"
     segments = _wait_until_gone(lambda: sorted(set(_our_segments(start_ticks, thorough)) - segments_before))
     assert not segments, f"shared-memory segments left behind: {segments}"
@@ -165,7 +165,7 @@ def tmp_data_dir() -> Iterator[Path]:
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fail the whole run when a process of some test is still there, whoever adopted it."""
+    """Fail the whole run when a process of some test survives, even if it was reparented."""
     worker_output = getattr(session.config, "workeroutput", None)
     if worker_output is not None or not session.config.getoption("numprocesses", None):
         left = _wait_until_gone(_our_processes)
@@ -240,7 +240,7 @@ def _is_marked(pid: int) -> bool:
         return False
 
 
-def _line_of(pid: int) -> Iterator[int]:
+def _ancestry(pid: int) -> Iterator[int]:
     """Yield a process and its ancestors, since a shared cluster's processes may start others."""
     while pid > 0:
         yield pid

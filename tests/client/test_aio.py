@@ -73,13 +73,15 @@ def test_async_methods_have_the_same_signatures(name: str) -> None:
     for parameter in blocking.parameters:
         one, other = blocking.parameters[parameter], asynchronous.parameters[parameter]
         assert (one.kind, one.default) == (other.kind, other.default)
-        assert plainly(str(one.annotation)) == plainly(str(other.annotation))
-    assert plainly(str(blocking.return_annotation)) == plainly(str(asynchronous.return_annotation))
+        assert without_async(str(one.annotation)) == without_async(str(other.annotation))
+    assert without_async(str(blocking.return_annotation)) == without_async(
+        str(asynchronous.return_annotation)
+    )
     assert name == "__init__" or getattr(AsyncClient, OTHER_NAMES.get(name, name)).__doc__
     assert "Async" not in str(blocking)
 
 
-def plainly(annotation: str) -> str:
+def without_async(annotation: str) -> str:
     for one, other in OTHER_TYPES:
         annotation = annotation.replace(one, other)
     return annotation
@@ -135,11 +137,11 @@ def test_streams_and_errors_equal_those_of_the_blocking_client(
             assert len(await anext(stream)) == 1
             await stream.aclose()
             assert client._session.connection.pending_count == 0
-            told: list[int] = []
+            received: list[int] = []
             pending = await client.publish_soon(
-                [{}] * 7, on_answer=lambda one: told.append(one._request.finished)
+                [{}] * 7, on_answer=lambda one: received.append(one._request.finished)
             )
-            assert await client.receive(60.0) == 1 and pending.done and told == [True]
+            assert await client.receive(60.0) == 1 and pending.done and received == [True]
 
     live(calls())
 
@@ -184,13 +186,13 @@ def test_closing_fails_pending_calls(tmp_data_dir: Path) -> None:
         await client.hello()
         listener = await client.listen("ann")
         waiting = [asyncio.create_task(one) for one in (client.ping(), client.receive(60.0))]
-        hearing = asyncio.create_task(anext(listener, None))
+        receiving = asyncio.create_task(anext(listener, None))
         await asyncio.sleep(0.05)
         await client.close()
         for one in waiting:
             with pytest.raises(PubSubError, match="closed"):
                 await one
-        assert await hearing is None
+        assert await receiving is None
         with pytest.raises(PubSubError, match="closed"):
             await client.ping()
 
@@ -253,14 +255,14 @@ def test_listener_receives_during_other_calls(cluster: FakeCluster, tmp_data_dir
             await client.listen("ann", timeout_s=60.0) as listener,
         ):
 
-            async def hear() -> list[int]:
+            async def receive() -> list[int]:
                 return [(await anext(listener)).event_index for _ in range(4)]
 
-            hearing = asyncio.create_task(hear())
+            receiving = asyncio.create_task(receive())
             for number in range(4):
                 push(cluster, number)
                 await client.publish([{"x": number}])
-            assert await hearing == [0, 1, 2, 3]
+            assert await receiving == [0, 1, 2, 3]
             listener.timeout_s = 0.05
             assert [one async for one in listener] == []
         assert cluster.ops()[-1] == Op.UNLISTEN
@@ -270,11 +272,11 @@ def test_listener_receives_during_other_calls(cluster: FakeCluster, tmp_data_dir
 
 def test_callback_is_called_and_awaited(cluster: FakeCluster, tmp_data_dir: Path) -> None:
     async def calls() -> None:
-        heard: list[int] = []
+        received: list[int] = []
 
         async def slow(notification: Notification) -> None:
             await asyncio.sleep(0.01)
-            heard.append(notification.event_index)
+            received.append(notification.event_index)
             if notification.event_index == 2:
                 raise ValueError("enough")
 
@@ -283,10 +285,10 @@ def test_callback_is_called_and_awaited(cluster: FakeCluster, tmp_data_dir: Path
             push(cluster, 0, 1, 2, 3)
             with pytest.raises(ValueError, match="enough"):
                 await listener.ended()
-            assert heard == [0, 1, 2] and listener.closed
-            again = await client.listen("ann", on_notification=lambda one: heard.append(one.event_index))
+            assert received == [0, 1, 2] and listener.closed
+            again = await client.listen("ann", on_notification=lambda one: received.append(one.event_index))
             push(cluster, 0)
-            while len(heard) < 4:
+            while len(received) < 4:
                 await asyncio.sleep(0.01)
             await again.close()
             await again.ended()
@@ -298,15 +300,15 @@ def test_durable_receiver_acknowledges_handled_notifications(tmp_data_dir: Path)
     def durable(_: FakeCluster, message: Message) -> list[Any] | None:
         if message.op != Op.LISTEN:
             return None
-        told = {"owner": "ann", "durable": "x", "number": 7, "sequence": 1}
-        return reply_frames(message.request, told)
+        received = {"owner": "ann", "durable": "x", "number": 7, "sequence": 1}
+        return reply_frames(message.request, received)
 
     async def calls() -> None:
-        heard: list[int] = []
+        received: list[int] = []
 
         async def deal(notification: Notification) -> None:
             await asyncio.sleep(0)
-            heard.append(notification.sequence)
+            received.append(notification.sequence)
             if notification.sequence == 3:
                 raise ValueError("not this one")
 
@@ -317,57 +319,59 @@ def test_durable_receiver_acknowledges_handled_notifications(tmp_data_dir: Path)
             with pytest.raises(ValueError, match="not this one"):
                 await listener.ended()
             await client.ping()
-        said = [message.header["sequence"] for message in cluster.seen if message.op == Op.ACKNOWLEDGE]
-        assert heard == [1, 2, 3] and said[-1] == 2
+        acknowledged = [
+            message.header["sequence"] for message in cluster.seen if message.op == Op.ACKNOWLEDGE
+        ]
+        assert received == [1, 2, 3] and acknowledged[-1] == 2
 
     with FakeCluster(tmp_data_dir, script=durable) as cluster:
         live(calls())
 
 
 def test_blocking_client_runs_callbacks_within_its_calls(cluster: FakeCluster, client: Client) -> None:
-    heard: list[int] = []
+    received: list[int] = []
 
-    def hear(notification: Notification) -> None:
+    def receive(notification: Notification) -> None:
         client.ping()  # it may use the client; notifications meanwhile are delivered afterwards
-        heard.append(notification.event_index)
+        received.append(notification.event_index)
 
-    listener = client.listen("ann", on_notification=hear)
+    listener = client.listen("ann", on_notification=receive)
     push(cluster, 0, 1)
     push(cluster, 2)
     told_count = 0
     while told_count < 3:
         told_count += client.receive(60.0)
-    assert heard == [0, 1, 2]
+    assert received == [0, 1, 2]
     push(cluster, 3)
     for _ in range(20):
         client.ping()
-    assert heard == [0, 1, 2, 3] and client.receive() == 0
+    assert received == [0, 1, 2, 3] and client.receive() == 0
     listener.close()
     assert listener.closed
 
 
 def test_raising_callback_fails_only_the_enclosing_call(cluster: FakeCluster, client: Client) -> None:
-    heard: list[int] = []
+    received: list[int] = []
 
-    def hear(notification: Notification) -> None:
-        heard.append(notification.event_index)
+    def receive(notification: Notification) -> None:
+        received.append(notification.event_index)
         if notification.event_index == 0:
             raise ValueError("not this one")
 
-    with client.listen("ann", on_notification=hear):
+    with client.listen("ann", on_notification=receive):
         push(cluster, 0, 1)
         with pytest.raises(ValueError, match="not this one"):
             client.receive(60.0)
-        assert client.receive(60.0) == 1 and heard == [0, 1]
+        assert client.receive(60.0) == 1 and received == [0, 1]
 
 
 @pytest.mark.usefixtures("impatient")
 def test_receiving_notices_a_stopped_or_restarted_cluster(tmp_data_dir: Path, client: Client) -> None:
-    heard: list[int] = []
+    received: list[int] = []
     with FakeCluster(tmp_data_dir):
         client.hello()
         client._session.timeout_s = 0.5
-        client.listen("ann", on_notification=lambda one: heard.append(one.event_index))
+        client.listen("ann", on_notification=lambda one: received.append(one.event_index))
     with pytest.raises(ReplyTimeoutError, match="listening for `ann`"):
         for _ in range(1_000):
             client.receive(0.05)
@@ -375,11 +379,11 @@ def test_receiving_notices_a_stopped_or_restarted_cluster(tmp_data_dir: Path, cl
         while Op.LISTEN not in cluster.ops():
             with suppress(ReplyTimeoutError):  # it may notice the restart after its timeout
                 client.receive(0.05)
-        while not heard:  # it may have reconnected meanwhile
+        while not received:  # it may have reconnected meanwhile
             push(cluster, 0)
             with suppress(ReplyTimeoutError):
                 client.receive(0.2)
-        assert heard == [0]
+        assert received == [0]
 
 
 def test_unrequested_reply_kinds_count_as_strays(cluster: FakeCluster, tmp_data_dir: Path) -> None:

@@ -18,18 +18,18 @@ def notification(sequence: int, batch_id: str | None = None) -> Notification:
     return Notification("ann", "p", batch_id or f"b{sequence}", 0, (1,), ("s",), {}, sequence, 0)
 
 
-class Talk:
+class Harness:
     """A listener, its acknowledgements, and a fake cluster that sends on demand."""
 
     def __init__(self, by_hand: bool = False, window: int = 4) -> None:
-        self.said: list[tuple[int, int]] = []
+        self.acknowledged: list[tuple[int, int]] = []
         self.ended = 0
         self.coming: list[Notification] = []
         self.listener = DurableListener(
             "a",
             window,
             by_hand,
-            lambda *said: self.said.append(said),
+            lambda *acknowledged: self.acknowledged.append(acknowledged),
             "ann",
             1.0,
             None,
@@ -54,81 +54,81 @@ def test_another_event_under_a_used_key_is_no_duplicate() -> None:
 
 
 def test_notification_is_acknowledged_when_the_next_is_requested() -> None:
-    talk = Talk()
-    talk.coming = [notification(1)]
-    assert next(talk.listener).sequence == 1
-    assert talk.said == []
-    talk.coming = [notification(sequence) for sequence in range(2, 8)]
-    assert next(talk.listener).sequence == 2
-    assert talk.said == [(5, 1)], "nothing else was there: at rest everything is said"
+    harness = Harness()
+    harness.coming = [notification(1)]
+    assert next(harness.listener).sequence == 1
+    assert harness.acknowledged == []
+    harness.coming = [notification(sequence) for sequence in range(2, 8)]
+    assert next(harness.listener).sequence == 2
+    assert harness.acknowledged == [(5, 1)], "an idle listener acknowledges everything"
     for sequence in range(3, 7):
-        assert next(talk.listener).sequence == sequence
-    assert talk.said == [(5, 1), (5, 3), (5, 5)], "else half a window at a time"
-    talk.listener.close()
-    assert talk.said[-1] == (5, 6) and talk.ended == 1
+        assert next(harness.listener).sequence == sequence
+    assert harness.acknowledged == [(5, 1), (5, 3), (5, 5)], "else half a window at a time"
+    harness.listener.close()
+    assert harness.acknowledged[-1] == (5, 6) and harness.ended == 1
 
 
 def test_after_an_exception_the_last_one_is_not_acknowledged() -> None:
-    talk = Talk()
-    talk.coming = [notification(1), notification(2)]
-    with pytest.raises(ZeroDivisionError), talk.listener:
-        next(talk.listener)
-        next(talk.listener)
+    harness = Harness()
+    harness.coming = [notification(1), notification(2)]
+    with pytest.raises(ZeroDivisionError), harness.listener:
+        next(harness.listener)
+        next(harness.listener)
         raise ZeroDivisionError
-    assert talk.said == [(5, 1)]
+    assert harness.acknowledged == [(5, 1)]
 
 
 def test_manual_mode_never_acknowledges_automatically() -> None:
-    talk = Talk(by_hand=True)
-    talk.coming = [notification(sequence) for sequence in (1, 2, 3)]
-    first, second = next(talk.listener), next(talk.listener)
-    talk.listener.acknowledge(first)
-    next(talk.listener)
+    harness = Harness(by_hand=True)
+    harness.coming = [notification(sequence) for sequence in (1, 2, 3)]
+    first, second = next(harness.listener), next(harness.listener)
+    harness.listener.acknowledge(first)
+    next(harness.listener)
     with pytest.raises(StopIteration):
-        next(talk.listener)
-    assert talk.said == [(5, 1)]
-    talk.listener.acknowledge(second)
-    talk.listener.close()
-    assert talk.said == [(5, 1), (5, 2)]
+        next(harness.listener)
+    assert harness.acknowledged == [(5, 1)]
+    harness.listener.acknowledge(second)
+    harness.listener.close()
+    assert harness.acknowledged == [(5, 1), (5, 2)]
 
 
 def test_resent_and_republished_duplicates_are_discarded() -> None:
-    talk = Talk()
-    talk.coming = [notification(1, "x"), notification(2, "y")]
-    assert [next(talk.listener).batch_id for _ in range(2)] == ["x", "y"]
-    talk.listener.begin(("another life", 5), 1)
-    talk.coming = [notification(1, "x"), notification(2, "y"), notification(3, "x"), notification(4, "z")]
-    assert next(talk.listener).batch_id == "z"
-    assert talk.listener.receipts.repeated_count == 3
-    talk.listener.close()
-    assert talk.said[-1] == (5, 4)
+    harness = Harness()
+    harness.coming = [notification(1, "x"), notification(2, "y")]
+    assert [next(harness.listener).batch_id for _ in range(2)] == ["x", "y"]
+    harness.listener.begin(("another life", 5), 1)
+    harness.coming = [notification(1, "x"), notification(2, "y"), notification(3, "x"), notification(4, "z")]
+    assert next(harness.listener).batch_id == "z"
+    assert harness.listener.receipts.repeated_count == 3
+    harness.listener.close()
+    assert harness.acknowledged[-1] == (5, 4)
 
 
 def test_lone_duplicate_is_acknowledged() -> None:
-    talk = Talk()
-    talk.coming = [notification(1, "x")]
-    next(talk.listener)
-    talk.coming = [notification(2, "x")]
+    harness = Harness()
+    harness.coming = [notification(1, "x")]
+    next(harness.listener)
+    harness.coming = [notification(2, "x")]
     with pytest.raises(StopIteration):
-        next(talk.listener)
-    assert talk.said[-1] == (5, 2)
+        next(harness.listener)
+    assert harness.acknowledged[-1] == (5, 2)
 
 
 def test_remembered_keys_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(durable, "KEYS_MAX", 2)
     receipts = AckTracker(10)
     receipts.begin(1, 1)
-    heard = [receipts.hear(notification(n, name)) for n, name in enumerate(["a", "b", "c", "a"], start=1)]
-    assert all(one is not None for one in heard), "the oldest key was forgotten"
+    received = [receipts.hear(notification(n, name)) for n, name in enumerate(["a", "b", "c", "a"], start=1)]
+    assert all(one is not None for one in received), "the oldest key was forgotten"
 
 
 def test_gap_is_reported_as_a_loss() -> None:
-    talk = Talk()
-    talk.coming = [notification(3)]
-    assert next(talk.listener).dropped == 2
-    talk.listener.begin(("life", 5), 3)
-    talk.coming = [notification(6, "b3"), notification(7)]
-    found = next(talk.listener)
+    harness = Harness()
+    harness.coming = [notification(3)]
+    assert next(harness.listener).dropped == 2
+    harness.listener.begin(("life", 5), 3)
+    harness.coming = [notification(6, "b3"), notification(7)]
+    found = next(harness.listener)
     assert (found.sequence, found.dropped) == (7, 2), "with what was lost before a repeat"
 
 
@@ -141,34 +141,34 @@ def test_pushes_for_an_earlier_listener_are_no_gap() -> None:
 
 
 def test_recreated_receiver_restarts_its_sequence() -> None:
-    talk = Talk()
-    talk.coming = [notification(1, "x"), notification(2, "y")]
-    next(talk.listener)
-    talk.listener.begin(("life", 6), 1)
-    assert talk.listener.queued_count == 0
-    talk.coming = [notification(1, "z")]
-    assert next(talk.listener).batch_id == "z"
-    talk.listener.close()
-    assert talk.said == [(6, 1)]
+    harness = Harness()
+    harness.coming = [notification(1, "x"), notification(2, "y")]
+    next(harness.listener)
+    harness.listener.begin(("life", 6), 1)
+    assert harness.listener.queued_count == 0
+    harness.coming = [notification(1, "z")]
+    assert next(harness.listener).batch_id == "z"
+    harness.listener.close()
+    assert harness.acknowledged == [(6, 1)]
 
 
 @pytest.mark.parametrize("why", ["taken_over", "forgotten"])
 def test_listener_ended_by_the_cluster_reports_it(why: str) -> None:
-    talk = Talk()
-    talk.coming = [notification(1), notification(2)]
-    next(talk.listener)
-    talk.listener.ended_by_cluster(why)
+    harness = Harness()
+    harness.coming = [notification(1), notification(2)]
+    next(harness.listener)
+    harness.listener.ended_by_cluster(why)
     for _ in range(2):
         with pytest.raises(ClusterError):
-            next(talk.listener)
-    talk.listener.close()
-    assert talk.said == []
+            next(harness.listener)
+    harness.listener.close()
+    assert harness.acknowledged == []
 
 
 def test_callback_acknowledges_by_returning_and_is_redelivered_on_error() -> None:
-    talk = Talk()
+    harness = Harness()
     for sequence in (1, 2, 3):
-        talk.listener.hear(notification(sequence), 0.0)
+        harness.listener.hear(notification(sequence), 0.0)
     called: list[int] = []
 
     def call(one: Notification) -> None:
@@ -176,13 +176,13 @@ def test_callback_acknowledges_by_returning_and_is_redelivered_on_error() -> Non
         if called == [1, 2]:
             raise ZeroDivisionError
 
-    talk.listener.on_notification = call
-    talk.listener.tell()
+    harness.listener.on_notification = call
+    harness.listener.tell()
     with pytest.raises(ZeroDivisionError):
-        talk.listener.tell()
-    talk.listener.tell()
-    talk.listener.tell()
-    assert called == [1, 2, 2, 3] and talk.said[-1] == (5, 3)
+        harness.listener.tell()
+    harness.listener.tell()
+    harness.listener.tell()
+    assert called == [1, 2, 2, 3] and harness.acknowledged[-1] == (5, 3)
 
 
 @given(
@@ -192,9 +192,9 @@ def test_callback_acknowledges_by_returning_and_is_redelivered_on_error() -> Non
 def test_unhandled_notifications_are_not_acknowledged(steps: list[str], window: int) -> None:
     receipts = AckTracker(window)
     receipts.begin(1, 1)
-    sent = dealt = said = 0
+    sent = dealt = acknowledged = 0
     for step in steps:
-        if step == "hear" and sent - said < window:
+        if step == "hear" and sent - acknowledged < window:
             sent += 1
             receipts.hear(notification(sent))
         elif step == "deal" and dealt < sent:
@@ -203,15 +203,15 @@ def test_unhandled_notifications_are_not_acknowledged(steps: list[str], window: 
         elif step in ("due", "rest"):
             due = receipts.due(step == "rest")
             if due is not None:
-                assert said < due <= dealt
-                said = due
+                assert acknowledged < due <= dealt
+                acknowledged = due
             if step == "rest":
-                assert said == dealt
-            assert dealt - said < max(1, window // 2), "the window would close"
+                assert acknowledged == dealt
+            assert dealt - acknowledged < max(1, window // 2), "the window would close"
         elif step == "again":  # the cluster has forgotten an acknowledgement
-            said = max(0, said - 1)
-            receipts.begin(1, said + 1)
-            for sequence in range(said + 1, sent + 1):
+            acknowledged = max(0, acknowledged - 1)
+            receipts.begin(1, acknowledged + 1)
+            for sequence in range(acknowledged + 1, sent + 1):
                 assert receipts.hear(notification(sequence)) is None
 
 
@@ -229,21 +229,21 @@ def test_bulk_push_equals_its_single_notifications(pushes: list[tuple[int, str, 
 
 
 def test_a_burst_of_callbacks_stops_at_half_a_window_to_acknowledge() -> None:
-    talk = Talk(window=6)
-    talk.listener.on_notification = lambda _: None
+    harness = Harness(window=6)
+    harness.listener.on_notification = lambda _: None
     for sequence in range(1, 6):
-        talk.listener.hear(notification(sequence), 0.0)
-    assert [talk.listener.tell(5), talk.listener.tell(2)] == [3, 2]
-    assert talk.said == [(5, 3), (5, 5)]
+        harness.listener.hear(notification(sequence), 0.0)
+    assert [harness.listener.tell(5), harness.listener.tell(2)] == [3, 2]
+    assert harness.acknowledged == [(5, 3), (5, 5)]
 
 
 def test_a_callback_acknowledges_nothing_of_a_receiver_that_was_created_meanwhile() -> None:
     def replace_receiver(_: Notification) -> None:
-        talk.listener.begin(("life", 6), 1)
-        talk.listener.hear(notification(1, "new"), 0.0)
+        harness.listener.begin(("life", 6), 1)
+        harness.listener.hear(notification(1, "new"), 0.0)
 
-    talk = Talk(window=1)
-    talk.listener.on_notification = replace_receiver
-    talk.listener.hear(notification(1), 0.0)
-    talk.listener.tell()
-    assert (talk.said, talk.listener.queued_count) == ([], 1)
+    harness = Harness(window=1)
+    harness.listener.on_notification = replace_receiver
+    harness.listener.hear(notification(1), 0.0)
+    harness.listener.tell()
+    assert (harness.acknowledged, harness.listener.queued_count) == ([], 1)

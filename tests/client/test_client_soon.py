@@ -32,14 +32,14 @@ def test_answers_resolve_in_order_of_arrival(cluster: FakeCluster, client: Clien
         return matches_frames(message, [[2]])
 
     cluster.script = script
-    told: list[Pending] = []
-    first = client.publish_soon([{"x": 1}], on_answer=told.append)
+    completed: list[Pending] = []
+    first = client.publish_soon([{"x": 1}], on_answer=completed.append)
     assert not first.done and first.answered_at_s is None
     before_s = time.monotonic()
-    second = client.publish_soon([{"x": 2}], on_answer=told.append)
-    while len(told) < 2:
+    second = client.publish_soon([{"x": 2}], on_answer=completed.append)
+    while len(completed) < 2:
         assert client.receive(60.0) > 0
-    assert told == [second, first]
+    assert completed == [second, first]
     assert first.answered_at_s is not None and second.answered_at_s is not None
     assert before_s <= second.answered_at_s <= first.answered_at_s <= time.monotonic()
     assert [one.result()[0].tolist() for one in (first, second)] == [[1], [2]]
@@ -48,10 +48,10 @@ def test_answers_resolve_in_order_of_arrival(cluster: FakeCluster, client: Clien
 
 
 def test_other_calls_also_collect_answers(cluster: FakeCluster, client: Client) -> None:
-    told: list[Pending] = []
-    sent = [client.publish_soon([{"x": i}], on_answer=told.append) for i in range(20)]
+    completed: list[Pending] = []
+    sent = [client.publish_soon([{"x": i}], on_answer=completed.append) for i in range(20)]
     client.ping()  # its answer is the last
-    assert told == sent and all(one.done for one in sent)
+    assert completed == sent and all(one.done for one in sent)
     unwatched = client.publish_soon([{"x": 1}, {"x": object()}])
     assert set(unwatched.result().refused) == {1}
 
@@ -85,13 +85,13 @@ def test_refusal_affects_only_its_publication(cluster: FakeCluster, client: Clie
 
 def test_unanswered_publication_times_out(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
-    told: list[Pending] = []
+    completed: list[Pending] = []
     client.hello()
     client._session.timeout_s = 0.3
     sent_s = time.monotonic()
-    pending = client.publish_soon([{"x": 1}], on_answer=told.append)
+    pending = client.publish_soon([{"x": 1}], on_answer=completed.append)
     assert client.receive(60.0) == 1
-    assert told == [pending]
+    assert completed == [pending]
     assert pending.answered_at_s is not None and pending.answered_at_s >= sent_s + 0.3
     with pytest.raises(ReplyTimeoutError):
         pending.result()
@@ -99,10 +99,10 @@ def test_unanswered_publication_times_out(cluster: FakeCluster, client: Client) 
 
 def test_closing_fails_pending_publications(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
-    told: list[Pending] = []
-    sent = [client.publish_soon([{"x": i}], on_answer=told.append) for i in range(3)]
+    completed: list[Pending] = []
+    sent = [client.publish_soon([{"x": i}], on_answer=completed.append) for i in range(3)]
     client.close()
-    assert told == sent
+    assert completed == sent
     for pending in sent:
         with pytest.raises(PubSubError, match="closed"):
             pending.result()

@@ -41,4 +41,4 @@ def test_task_fails_soon_after_the_cluster_is_gone(
         with pytest.raises(ReplyTimeoutError):
             getattr(client, call)("/a/file")
     asked = cluster.ops().count(Op.JOB)
-    assert (asked > 2) == is_patient, "asked again and again, or once and perhaps again"
+    assert (asked > 2) == is_patient, "a patient client polls repeatedly; another asks once or twice"

@@ -11,7 +11,7 @@ from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 
 
-class Scene:
+class Harness:
     """A listener that has sequence 1 but not 0, and a resolver that has asked about it."""
 
     def __init__(self, takes_messages):
@@ -37,25 +37,28 @@ class Scene:
 
 
 def test_elapsed_time_alone_does_not_settle_a_gap():
-    scene = Scene(takes_messages=False)
-    assert scene.tick(1e6) == [] and [one.with_mark for one in scene.asked] == [False]
-    scene.answer()
-    assert scene.tick(1e6) == [scene] and not scene.resolver
-    assert [note.dropped for note in scene.ordering.settle()] == [1]
+    harness = Harness(takes_messages=False)
+    assert harness.tick(1e6) == [] and [one.with_mark for one in harness.asked] == [False]
+    harness.answer()
+    assert harness.tick(1e6) == [harness] and not harness.resolver
+    assert [note.dropped for note in harness.ordering.settle()] == [1]
 
 
 def test_a_request_that_fails_is_repeated():
-    scene = Scene(takes_messages=False)
-    scene.asked[0].finished = True
-    assert scene.tick(1.0) == scene.tick(2.0) == [] and len(scene.asked) == 2
+    harness = Harness(takes_messages=False)
+    harness.asked[0].finished = True
+    assert harness.tick(1.0) == harness.tick(2.0) == [] and len(harness.asked) == 2
 
 
 @pytest.mark.parametrize("arrives", [True, False])
 def test_message_reader_settles_a_gap_only_after_a_mark_or_reconnect(arrives):
-    scene = Scene(takes_messages=True)
-    scene.answer(position=80)
-    assert scene.tick(1.0) == scene.tick(2.0) == [] and [one.with_mark for one in scene.asked] == [True] * 2
-    scene.answer(position=160)
-    scene.reader.position = 80 * arrives
-    assert scene.tick(1.0 + MARK_SILENCE_S_MAX) == [scene]
-    assert bool(scene.reconnects) != arrives
+    harness = Harness(takes_messages=True)
+    harness.answer(position=80)
+    assert (
+        harness.tick(1.0) == harness.tick(2.0) == []
+        and [one.with_mark for one in harness.asked] == [True] * 2
+    )
+    harness.answer(position=160)
+    harness.reader.position = 80 * arrives
+    assert harness.tick(1.0 + MARK_SILENCE_S_MAX) == [harness]
+    assert bool(harness.reconnects) != arrives

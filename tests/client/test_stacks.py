@@ -40,7 +40,7 @@ class Session:
         self.held = 0
 
     async def wait(self, batches: int) -> Message:
-        assert not self.held, "it would be waited for in vain"
+        assert not self.held, "the wait would never end"
         self.unanswered -= batches
         counts = np.ones(EVENTS * batches, np.int64)
         header = {"event_count": len(counts), "match_count": len(counts), "generation": 1, "version": 1}

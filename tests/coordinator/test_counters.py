@@ -91,13 +91,13 @@ def test_deliveries_are_counted_by_owner_and_group(
                 a + b for a, b in zip(plain[owners[one]], [other, 1, 100 * other, 0, 0], strict=True)
             ]
         elif kind == "group" and isinstance(one, set) and isinstance(other, set):
-            members, told = sorted(one & owners.keys()), sorted(one & other & owners.keys())
-            counters.group(3, np.array(members, np.int32), np.array(told, np.int32), 50)
+            members, notified = sorted(one & owners.keys()), sorted(one & other & owners.keys())
+            counters.group(3, np.array(members, np.int32), np.array(notified, np.int32), 50)
             for number in members:
-                wasted = number not in told
+                wasted = number not in notified
                 added = [not wasted, 0, 0, 1, wasted]
                 plain[owners[number]] = summed(plain[owners[number]], added)
-            added = [1, len(told), 50, len(members), len(members) - len(told)]
+            added = [1, len(notified), 50, len(members), len(members) - len(notified)]
             group = summed(group, added)
     for number in range(81):
         assert list(counters.of(f"o{number}")) == plain[f"o{number}"]

@@ -19,7 +19,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support.collaborators import with_only
 
 
-class Lives:
+class Incarnations:
     """Replaces `Coordinator`: records the living instances and acts on them at chosen moments."""
 
     def __init__(
@@ -60,9 +60,9 @@ class Lives:
 def test_old_coordinator_is_freed_before_the_next_starts(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    lives = Lives(monkeypatch, {}, again=3)
+    incarnations = Incarnations(monkeypatch, {}, again=3)
     assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
-    assert len(lives.living) == 4 and not lives.overlaps
+    assert len(incarnations.living) == 4 and not incarnations.overlaps
 
 
 @pytest.mark.parametrize(
@@ -73,11 +73,11 @@ def test_a_signal_ends_the_process_at_any_moment(
 ) -> None:
     """Also during construction, when there is no coordinator to stop yet."""
     at: dict[str, Callable[[], None]] = {}
-    lives = Lives(monkeypatch, at, again=5)
-    at[moment] = lambda: lives.signal()
+    incarnations = Incarnations(monkeypatch, at, again=5)
+    at[moment] = lambda: incarnations.signal()
     assert lifecycle.run_coordinator(ClusterConfig(tmp_path)) == 0
-    assert len(lives.living) == lives_count
-    assert lives.began_stopped == moment.startswith("made"), "it would serve until the next signal"
+    assert len(incarnations.living) == lives_count
+    assert incarnations.began_stopped == moment.startswith("made"), "it would serve until the next signal"
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ def test_start_without_enough_space_names_the_limit(
     store = SimpleNamespace(lineage="a" * 32, stored_schema=lambda: None, end=end)
     resources = SimpleNamespace(data_dir=tmp_path)
     registry: Any = SimpleNamespace(take_over=take_over)
-    keeper = with_only(
+    maintenance = with_only(
         MaintenanceService,
         store=store,
         resources=resources,
@@ -115,5 +115,5 @@ def test_start_without_enough_space_names_the_limit(
 
     monkeypatch.setattr("pubsub_cluster.coordinator.maintenance.jobs.newest_snapshot", Newest)
     with pytest.raises(StartError) as caught:
-        keeper.recover(lambda: True)
+        maintenance.recover(lambda: True)
     assert caught.value.remedy.startswith(remedy)

@@ -21,6 +21,6 @@ def test_a_reply_that_cannot_be_encoded_becomes_an_error(value: Any) -> None:
     )
     RequestRouter.handle(router, b"me", Message("stats", "r", {}, []), 0.0)
     [(identity, frames)] = sent
-    told = parse_message(frames)
-    assert (identity, told.op, told.request) == (b"me", "error", "r")
-    assert told.header["error"]["code"] == "cluster_error"
+    reply = parse_message(frames)
+    assert (identity, reply.op, reply.request) == (b"me", "error", "r")
+    assert reply.header["error"]["code"] == "cluster_error"

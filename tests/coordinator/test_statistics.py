@@ -88,26 +88,26 @@ def test_imported_statistics_apply_until_cleared(
     tmp_path: Path, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = Parts(data_dir)
-    assert first.knobs.statistics() is None and first.tuner.policy.samples_count
+    assert first.settings.statistics() is None and first.tuner.policy.samples_count
     one = copy_statistics(counted(tmp_path / "one"), data_dir, NO_SCHEMA)
-    first.knobs.take_statistics(one)
+    first.settings.take_statistics(one)
     assert first.tuner.policy.asked and not first.tuner.policy.samples_count
     second = Parts(data_dir)
-    assert second.knobs.statistics() == one
-    second.knobs.tell_tuner()
-    path = second.said[-1].statistics
+    assert second.settings.statistics() == one
+    second.settings.tell_tuner()
+    path = second.sent[-1].statistics
     assert path is not None and read_frequencies(Path(path)).frequencies.event_count == 1_000
     two = copy_statistics(counted(tmp_path / "two", 7), data_dir, NO_SCHEMA)
     with monkeypatch.context() as patch:
         patch.setattr(settings, "write_settings", failing)
         with pytest.raises(StoreError):
-            second.knobs.take_statistics(two)
-    assert second.knobs.statistics() == one and len(copies(data_dir)) == 2
-    second.knobs.take_statistics(two)
-    assert copies(data_dir) == [two["file"]] and second.said[-1].statistics == str(data_dir / two["file"])
-    second.knobs.take_statistics(None)
-    assert second.said[-1].statistics is None and second.tuner.policy.samples_count
-    assert copies(data_dir) == [] and Parts(data_dir).knobs.statistics() is None
+            second.settings.take_statistics(two)
+    assert second.settings.statistics() == one and len(copies(data_dir)) == 2
+    second.settings.take_statistics(two)
+    assert copies(data_dir) == [two["file"]] and second.sent[-1].statistics == str(data_dir / two["file"])
+    second.settings.take_statistics(None)
+    assert second.sent[-1].statistics is None and second.tuner.policy.samples_count
+    assert copies(data_dir) == [] and Parts(data_dir).settings.statistics() is None
 
 
 @pytest.mark.cluster

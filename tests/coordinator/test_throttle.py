@@ -55,7 +55,7 @@ def test_work_gets_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> Non
     assert third.rest_s(100.002) == pytest.approx(0.004) and third.rest_s(100.007) == 0
 
     clock.work(third, 0.002, waited_s=0.5)
-    assert third.rest_s(clock.now_s) == pytest.approx(0.004), "what others had meanwhile is not its own"
+    assert third.rest_s(clock.now_s) == pytest.approx(0.004), "other work does not count as its time"
 
     clock.work(third, 0.0)
     assert third.rest_s(clock.now_s) == 0, "it took no time"
@@ -75,13 +75,13 @@ def test_burst_gets_a_smaller_share_than_sustained_work(monkeypatch: pytest.Monk
         return (clock.worked_s - worked_s) / (clock.now_s - begin_s)
 
     assert 0.25 < share_of_the_next(0.1) < 0.29
-    assert changes.rest_s(clock.now_s - 0.001, False), "a burst rests even if nobody else has anything to do"
+    assert changes.rest_s(clock.now_s - 0.001, False), "a burst pauses even when the loop is idle"
     share_of_the_next(1.0)
     clock.work(changes, 0.001)
     assert changes.rest_s(clock.now_s) and not changes.rest_s(clock.now_s, False)
     assert share_of_the_next(0.1) == pytest.approx(0.5, abs=0.03)
     clock.now_s += 10.0
-    assert 0.25 < share_of_the_next(0.1) < 0.29, "it has rested"
+    assert 0.25 < share_of_the_next(0.1) < 0.29, "the pause is over"
 
 
 class SlowStore:
@@ -108,25 +108,29 @@ def test_changes_pause_after_staging_and_after_applying(
     clock, published_s = Clock(monkeypatch), [100.0]
     store: Any = SlowStore(clock)
     registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
-    desk = ChangeQueue(
+    component = ChangeQueue(
         registry, store, lambda key, fields: None, is_in_use=lambda now_s: now_s < published_s[0] + 1
     )
-    assert desk.wait_s(100.0) == float("inf"), "there is nothing to do"
+    assert component.wait_s(100.0) == float("inf"), "there is nothing to do"
     for number in range(2):
-        desk.submit(b"bulk", (str(number),), Op.SUBSCRIBE, [{"expr": {"attr": "x", "op": "=", "value": 1}}])
-    assert desk.is_due(100.0, True) and desk.wait_s(100.0) == 0
+        component.submit(
+            b"bulk", (str(number),), Op.SUBSCRIBE, [{"expr": {"attr": "x", "op": "=", "value": 1}}]
+        )
+    assert component.is_due(100.0, True) and component.wait_s(100.0) == 0
 
-    desk.work()  # until 100.002
-    assert 0.005 < desk.wait_s(clock.now_s) <= 0.006, "a quarter of the time, and a little"
-    assert not desk.is_due(clock.now_s, False) and desk.is_due(clock.now_s + 0.006, True)
+    component.work()  # until 100.002
+    assert 0.005 < component.wait_s(clock.now_s) <= 0.006, "a quarter of the time, and a little"
+    assert not component.is_due(clock.now_s, False) and component.is_due(clock.now_s + 0.006, True)
 
     clock.now_s = 100.02
-    desk.hear()
-    assert desk.reported and desk.wait_s(clock.now_s) == 0
-    assert desk.committed() and registry.live_count == 1
-    assert 0.005 < desk.wait_s(clock.now_s) <= 0.006
+    component.hear()
+    assert component.reported and component.wait_s(clock.now_s) == 0
+    assert component.committed() and registry.live_count == 1
+    assert 0.005 < component.wait_s(clock.now_s) <= 0.006
     published_s[0] = 0.0
-    assert desk.is_due(clock.now_s, True) and desk.wait_s(clock.now_s) == 0, "there is nobody to rest for"
+    assert component.is_due(clock.now_s, True) and component.wait_s(clock.now_s) == 0, (
+        "an idle loop needs no pause"
+    )
 
 
 def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,26 +145,26 @@ def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(catalogue_compaction, "release_memory", lambda: given_back.append(clock.now_s))
     registry: Any = SimpleNamespace(settle=lambda _buckets: False)
     scheduler: Any = SimpleNamespace(is_mapped=False)
-    desk = CatalogueCompactor(
+    component = CatalogueCompactor(
         registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0]
     )
-    assert desk.wait_s(100.0) == float("inf")
+    assert component.wait_s(100.0) == float("inf")
     pool = Pool(range(4 * LEFTOVERS))
-    desk._leftovers = [pool]
-    desk.work()
-    assert len(pool) == 3 * LEFTOVERS and desk.wait_s(clock.now_s) == pytest.approx(0.009)
-    desk.work()
-    assert len(pool) == 3 * LEFTOVERS, "it rests"
+    component._leftovers = [pool]
+    component.work()
+    assert len(pool) == 3 * LEFTOVERS and component.wait_s(clock.now_s) == pytest.approx(0.009)
+    component.work()
+    assert len(pool) == 3 * LEFTOVERS, "it is pausing"
     clock.now_s += 0.01
-    desk.work()
+    component.work()
     assert len(pool) == 2 * LEFTOVERS
     is_in_use[0] = False
-    desk.work()
-    assert len(pool) == LEFTOVERS, "there is nobody to rest for"
+    component.work()
+    assert len(pool) == LEFTOVERS, "an idle loop needs no pause"
     assert not given_back
-    while desk.busy:
-        desk.work()
-    desk.work()
+    while component.busy:
+        component.work()
+    component.work()
     assert given_back == [clock.now_s], "what was freed goes back to the system, once"
 
 

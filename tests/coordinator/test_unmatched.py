@@ -36,8 +36,8 @@ class Wire:
         return self.room
 
 
-def tell(
-    desk: UnmatchedNotifier,
+def publish(
+    notifier: UnmatchedNotifier,
     counts: list[int],
     now_s: float = 0.0,
     refused: tuple[int, ...] = (),
@@ -49,7 +49,7 @@ def tell(
     def json_of(idxs: list[int]) -> list[bytes]:
         return [orjson.dumps(str(idx).ljust(size)) for idx in idxs]
 
-    desk.notify(offsets, refused, "p", "b", json_of, now_s)
+    notifier.notify(offsets, refused, "p", "b", json_of, now_s)
 
 
 @given(
@@ -70,15 +70,15 @@ def test_each_unmatched_event_is_sent_or_counted_as_lost(
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(module, "UNMATCHED_PER_S_MAX", per_s)
         wire = Wire()
-        desk = UnmatchedNotifier(wire.send)
-        desk.listen(b"c")
+        notifier = UnmatchedNotifier(wire.send)
+        notifier.listen(b"c")
         expected: list[int] = []  # indices of unmatched events, by sequence
         now_s = 0.0
         for counts, wire.room, pause_s, refused in batches:
             now_s += pause_s
             left = tuple(idx for idx in refused if idx < len(counts))
             expected += [idx for idx, count in enumerate(counts) if count == 0 and idx not in left]
-            tell(desk, counts, now_s, left)
+            publish(notifier, counts, now_s, left)
         following = 0
         for _, push in wire.pushes:
             assert push["owner"] == "" and push["events"]
@@ -88,44 +88,44 @@ def test_each_unmatched_event_is_sent_or_counted_as_lost(
                 assert event["event_index"] == expected[following] == int(event["event"])
                 assert event["handles"] == event["ids"] == []
                 following += 1
-        assert desk.listen(b"late")["sequence"] == len(expected)
-        assert len(expected) == desk.sent + desk.dropped
-        assert desk.sent <= per_s * (now_s + 1)
+        assert notifier.listen(b"late")["sequence"] == len(expected)
+        assert len(expected) == notifier.sent + notifier.dropped
+        assert notifier.sent <= per_s * (now_s + 1)
 
 
 def test_unmatched_pushes_are_bounded_by_time_and_bytes() -> None:
     wire = Wire()
-    desk = UnmatchedNotifier(wire.send)
-    desk.listen(b"c")
-    tell(desk, [0] * (UNMATCHED_PER_S_MAX + 5))
-    tell(desk, [0])
-    tell(desk, [0] * 3, now_s=1.5 / UNMATCHED_PER_S_MAX)
-    told = [(push["dropped"], len(push["events"])) for _, push in wire.pushes]
-    assert told == [(0, UNMATCHED_PER_S_MAX), (6, 1)]
-    tell(desk, [0] * 3, now_s=10.0, size=UNMATCHED_SIZE_BYTES_MAX // 2)
-    tell(desk, [0], now_s=10.0, size=2 * UNMATCHED_SIZE_BYTES_MAX)
+    notifier = UnmatchedNotifier(wire.send)
+    notifier.listen(b"c")
+    publish(notifier, [0] * (UNMATCHED_PER_S_MAX + 5))
+    publish(notifier, [0])
+    publish(notifier, [0] * 3, now_s=1.5 / UNMATCHED_PER_S_MAX)
+    pushed = [(push["dropped"], len(push["events"])) for _, push in wire.pushes]
+    assert pushed == [(0, UNMATCHED_PER_S_MAX), (6, 1)]
+    publish(notifier, [0] * 3, now_s=10.0, size=UNMATCHED_SIZE_BYTES_MAX // 2)
+    publish(notifier, [0], now_s=10.0, size=2 * UNMATCHED_SIZE_BYTES_MAX)
     assert [(push["dropped"], len(push["events"])) for _, push in wire.pushes[2:]] == [(2, 1), (2, 1)]
 
 
 def test_listeners_are_limited_and_closed_connections_are_removed() -> None:
     wire = Wire()
-    desk = UnmatchedNotifier(wire.send)
+    notifier = UnmatchedNotifier(wire.send)
     for number in range(UNMATCHED_LISTENERS_MAX):
         assert (
-            desk.listen(b"%d" % number)
-            == desk.listen(b"%d" % number)
+            notifier.listen(b"%d" % number)
+            == notifier.listen(b"%d" % number)
             == {"owner": "", "number": 0, "sequence": 0}
         )
     with pytest.raises(LimitError):
-        desk.listen(b"one more")
+        notifier.listen(b"one more")
     wire.gone = {b"0", b"1"}
-    desk.listen(b"one more")
-    desk.unlisten(b"one more")
-    desk.unlisten(b"one more")
-    assert desk.count == UNMATCHED_LISTENERS_MAX - 2
+    notifier.listen(b"one more")
+    notifier.unlisten(b"one more")
+    notifier.unlisten(b"one more")
+    assert notifier.count == UNMATCHED_LISTENERS_MAX - 2
     wire.pushes.clear()
     wire.gone = {b"2"}
-    tell(desk, [0, 1, 0])
-    assert desk.count == len(wire.pushes) == UNMATCHED_LISTENERS_MAX - 3
-    tell(desk, [1, 1])
-    assert desk.count == len(wire.pushes)
+    publish(notifier, [0, 1, 0])
+    assert notifier.count == len(wire.pushes) == UNMATCHED_LISTENERS_MAX - 3
+    publish(notifier, [1, 1])
+    assert notifier.count == len(wire.pushes)

@@ -20,10 +20,10 @@ def test_configuration_page_is_current() -> None:
 
 @pytest.mark.parametrize("settings", [ClusterConfig, Limits])
 def test_every_setting_is_explained(settings: type) -> None:
-    said = configuration.meanings(settings)
+    meanings = configuration.meanings(settings)
     names = {field.name for field in dataclasses.fields(settings)}
-    assert set(said) == names
-    assert all(text for name, text in said.items() if name != "limits")
+    assert set(meanings) == names
+    assert all(text for name, text in meanings.items() if name != "limits")
     page = configuration.render()
     assert all(f"| `{name}` |" in page for name in names)
 

@@ -18,7 +18,7 @@ from pubsub_cluster.base.limits import Limits
 
 
 @pytest.fixture(autouse=True, params=["kernels", "interpreted"])
-def both_ways(request: pytest.FixtureRequest) -> None:
+def with_and_without_kernels(request: pytest.FixtureRequest) -> None:
     if request.param == "interpreted":
         request.getfixturevalue("interpreted")
 

@@ -64,10 +64,10 @@ def test_pipeline_runs_on_spark_4_0_with_delta(tmp_path):
         driver.pipeline("match table --layout layout --output matches")
         assert matched(tmp_path / "matches") == [1]
         for _ in range(2):
-            told = driver.pipeline(
+            output = driver.pipeline(
                 "stream table --layout layout --output out --output-format delta --checkpoint state --once"
             )
-            assert "0: 2 events, 1 match" in told
+            assert "0: 2 events, 1 match" in output
             for name in ("0", ".0.crc"):  # as if the driver had died before Spark's commit
                 (tmp_path / "state/commits" / name).unlink()
         assert driver.rows(f"SELECT event_id, id FROM delta.`{tmp_path}/out`") == [(1, "de")]

@@ -114,7 +114,7 @@ class CatalogueModel:
     """
 
     truth: npt.NDArray[np.bool_]
-    breaches: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
     in_doubt: int = 0
     seen_version: int = 0
     _changes: dict[str, list[Change]] = field(default_factory=dict)
@@ -123,10 +123,10 @@ class CatalogueModel:
     _made: dict[int, str] = field(default_factory=dict)
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
-    def breach(self, text: str) -> None:
+    def violation(self, text: str) -> None:
         """Record a violated guarantee."""
         with self._lock:
-            self.breaches.append(text)
+            self.violations.append(text)
 
     def saw(self, version: int) -> None:
         """Record a version that the cluster reported."""
@@ -148,7 +148,7 @@ class CatalogueModel:
         with self._lock:
             self.saw(version)
             if version <= change.after:
-                self.breach(f"a change sent after version {change.after} was acknowledged at {version}")
+                self.violation(f"a change sent after version {change.after} was acknowledged at {version}")
             change.upto = min(change.upto, version)
             del self._pending[id(change)]
 
@@ -162,7 +162,7 @@ class CatalogueModel:
         """A new subscription was acknowledged with this handle."""
         with self._lock:
             if handle in self._made:
-                self.breach(f"handle {handle} was given to {subscription_id} and {self._made[handle]}")
+                self.violation(f"handle {handle} was given to {subscription_id} and {self._made[handle]}")
             self._made[handle] = subscription_id
 
     @property
@@ -200,7 +200,7 @@ class CatalogueModel:
                 row = found.pop(name, None)
                 self._judge_id(name, changes, row, answer)
             for name in found:
-                self.breach(f"{_of(answer)} names {name}, which nobody ever made")
+                self.violation(f"{_of(answer)} names {name}, which was never created")
 
     def _rows(self, answer: Answer) -> dict[str, npt.NDArray[np.bool_]]:
         found: dict[str, npt.NDArray[np.bool_]] = {}
@@ -209,15 +209,15 @@ class CatalogueModel:
         before = (-1, -1)
         for event_idx, handle, name in zip(event_of, handles, answer.ids, strict=True):
             if (event_idx, handle) <= before:
-                self.breach(f"{_of(answer)}: handles of event {event_idx} are not ascending")
+                self.violation(f"{_of(answer)}: handles of event {event_idx} are not ascending")
             before = (event_idx, handle)
             if self._id_of_handle.setdefault(handle, name) != name:
-                self.breach(f"{_of(answer)}: handle {handle} is {name} and {self._id_of_handle[handle]}")
+                self.violation(f"{_of(answer)}: handle {handle} is {name} and {self._id_of_handle[handle]}")
             row = found.get(name)
             if row is None:
                 row = found[name] = np.zeros(len(answer.events), np.bool_)
             if row[event_idx]:
-                self.breach(f"{_of(answer)} names {name} twice for event {event_idx}")
+                self.violation(f"{_of(answer)} names {name} twice for event {event_idx}")
             row[event_idx] = True
         return found
 
@@ -254,7 +254,7 @@ class CatalogueModel:
 
     def _wrong(self, name: str, changes: list[Change], answer: Answer) -> None:
         known = [(change.after, change.upto, change.expression) for change in changes[-3:]]
-        self.breach(f"{_of(answer)} at version {answer.version} is wrong about {name}: {known}")
+        self.violation(f"{_of(answer)} at version {answer.version} is wrong about {name}: {known}")
 
     def may_match(self, name: str, event: int) -> bool:
         """Return whether an id ever had an expression that matches this event."""

@@ -15,14 +15,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import psutil
-from killer import COMPILER, COORDINATOR, GATEWAY, KEEPER, RETAINER, TUNER, WORKER, Killer
+from killer import COMPILER, COORDINATOR, GATEWAY, MAINTENANCE, RETAINER, TUNER, WORKER, Killer
 
 from tests.support.proxy import Proxy
 
 RESET, STALL, BLACK_HOLE = "TCP resets", "TCP stalls", "TCP black holes"
 PAUSE, FULL, CONTENTION = "processes paused", "volumes filled", "CPU contentions"
 CHANCES = {RESET: 8, STALL: 2, BLACK_HOLE: 2, PAUSE: 8, FULL: 2, CONTENTION: 1}
-PAUSED = (COORDINATOR, WORKER, TUNER, RETAINER, KEEPER, COMPILER, GATEWAY)
+PAUSED = (COORDINATOR, WORKER, TUNER, RETAINER, MAINTENANCE, COMPILER, GATEWAY)
 DURATION_S_MAX = 1.2
 REST_S_MAX = 0.6
 VOLUME_MB = 1_024
@@ -50,9 +50,9 @@ class Disturber:
     """Injects one fault after another, each kind once before any repeats; `volume` is the folder to fill."""
 
     def __init__(
-        self, killer: Killer, proxy: Proxy, volume: Path | None, seed: int, breach: Callable[[str], None]
+        self, killer: Killer, proxy: Proxy, volume: Path | None, seed: int, violation: Callable[[str], None]
     ) -> None:
-        self._killer, self._proxy, self._volume, self._breach = killer, proxy, volume, breach
+        self._killer, self._proxy, self._volume, self._violation = killer, proxy, volume, violation
         self._draw = random.Random(f"disturber-{seed}")
         self._chances = {kind: chance for kind, chance in CHANCES.items() if kind != FULL or volume}
         self._stopping = threading.Event()
@@ -84,7 +84,7 @@ class Disturber:
                 if self._inject(kind, self._draw.random() * DURATION_S_MAX):
                     self.counts[kind] += 1
         except Exception as error:
-            self._breach(f"a fault could not be injected: {error!r}")
+            self._violation(f"a fault could not be injected: {error!r}")
 
     def _inject(self, kind: str, duration_s: float) -> bool:
         if kind == RESET:

@@ -58,9 +58,9 @@ def receive(data_dir: str, owner: str, name: str, path: str) -> None:
     process = str(os.getpid())
     with open(path, "ab", buffering=0) as journal, Client(data_dir, timeout_s=PATIENCE_S) as client:
         wait_for_cluster(client)
-        for told in client.listen(owner, durable=name, window=64, on_silence=lambda: None):
-            key = told.publisher, told.batch_id, told.event_index
-            line = [process, told.sequence, key, told.event["value"], told.dropped]
+        for result in client.listen(owner, durable=name, window=64, on_silence=lambda: None):
+            key = result.publisher, result.batch_id, result.event_index
+            line = [process, result.sequence, key, result.event["value"], result.dropped]
             journal.write(orjson.dumps(line) + b"\n")
 
 
@@ -142,7 +142,7 @@ class Publisher(threading.Thread):
                     self._publish(client, f"b{number}")
                     self.stopping.wait(0.01 * self._draw.random())
         except Exception as error:
-            self._outcome.breaches.append(f"{self._name} ended: {type(error).__name__}: {error}")
+            self._outcome.violations.append(f"{self._name} ended: {type(error).__name__}: {error}")
 
     def _publish(self, client: Client, batch_id: str) -> None:
         values = [self._draw.randrange(100) for _ in range(self._draw.choice((1, 2, 20)))]
@@ -151,7 +151,7 @@ class Publisher(threading.Thread):
         try:
             client.publish([{"value": value} for value in values], answer="none", batch_id=batch_id)
         except PubSubError as error:
-            self._outcome.breaches.append(f"batch {batch_id} of {self._name} was not answered: {error}")
+            self._outcome.violations.append(f"batch {batch_id} of {self._name} was not answered: {error}")
             return
         self.answered.update(keys)
         self._outcome.counts["batches answered"] += 1
@@ -256,10 +256,10 @@ def run(
         killer = Killer(cluster, points, draw, outcome, starts_killed)
         _kill(killer, processes, threads, draw, outcome, (coordinators, receivers), first_point)
         _settle(cluster, threads, outcome)
-        outcome.breaches += processes.stop()
+        outcome.violations += processes.stop()
         _judge(processes, threads, outcome)
     except Exception as error:
-        outcome.breaches.append(f"the run ended early: {type(error).__name__}: {error}")
+        outcome.violations.append(f"the run ended early: {type(error).__name__}: {error}")
     finally:
         for thread in threads:
             thread.stopping.set()
@@ -270,7 +270,7 @@ def run(
             os.environ[VARIABLE] = before[0]
         session.SILENCE_S = before[1]
     outcome.seconds = time.monotonic() - begin_s
-    if outcome.breaches:
+    if outcome.violations:
         sys.stderr.write(f"the data directory is kept: {base}\n")
     else:
         shutil.rmtree(base, ignore_errors=True)
@@ -317,7 +317,7 @@ def wait_for_progress(threads: list[Publisher], outcome: Outcome) -> None:
     before = outcome.counts["batches answered"]
     deadline_s = time.monotonic() + PATIENCE_S
     while outcome.counts["batches answered"] < before + 5 * len(threads):
-        if time.monotonic() > deadline_s or outcome.breaches:
+        if time.monotonic() > deadline_s or outcome.violations:
             raise TimeoutError("the cluster is stuck")
         time.sleep(0.005)
 
@@ -329,17 +329,17 @@ def _settle(cluster: Cluster, threads: list[Publisher], outcome: Outcome) -> Non
     for thread in threads:
         thread.join(PATIENCE_S + 10.0)
     deadline_s = time.monotonic() + PATIENCE_S
-    told: dict[str, Any] = {}
+    result: dict[str, Any] = {}
     while time.monotonic() < deadline_s:
         with contextlib.suppress(PubSubError), cluster.client(timeout_s=PATIENCE_S) as client:
-            told = client.status()["durable_receivers"]
-            if told["waiting"] == 0:
+            result = client.status()["durable_receivers"]
+            if result["waiting"] == 0:
                 break
         time.sleep(0.02)
     else:
-        outcome.breaches.append(f"not everything was acknowledged in {PATIENCE_S} s: {told}")
-    if told.get("dropped") or told.get("size_bytes"):
-        outcome.breaches.append(f"dropped, or left on the disk: {told}")
+        outcome.violations.append(f"not everything was acknowledged in {PATIENCE_S} s: {result}")
+    if result.get("dropped") or result.get("size_bytes"):
+        outcome.violations.append(f"dropped, or left on the disk: {result}")
 
 
 def _judge(processes: Receivers, threads: list[Publisher], outcome: Outcome) -> None:
@@ -348,9 +348,9 @@ def _judge(processes: Receivers, threads: list[Publisher], outcome: Outcome) -> 
         sent = {key: value for thread in threads for key, value in thread.sent.items() if matches(value)}
         answered = {key for thread in threads for key in thread.answered if key in sent}
         deaths = outcome.kills.total()
-        counts, breaches = judge(sent, answered, processes.lines((owner, name)), deaths)
+        counts, violations = judge(sent, answered, processes.lines((owner, name)), deaths)
         outcome.counts.update(counts)
-        outcome.breaches += [f"{owner}/{name}: {breach}" for breach in breaches]
+        outcome.violations += [f"{owner}/{name}: {violation}" for violation in violations]
 
 
 def figures_of(outcome: Outcome) -> list[record.Figure]:
@@ -369,7 +369,7 @@ def figures_of(outcome: Outcome) -> list[record.Figure]:
         figure("notifications repeated, with the same key", outcome.counts["repeated"]),
         figure("coordinator restart, median", statistics.median(outcome.restart_s), "s"),
         figure("length of the run", outcome.seconds, "s"),
-        figure("broken promises", len(outcome.breaches), "", "<= 0"),
+        figure("broken promises", len(outcome.violations), "", "<= 0"),
     ]
 
 

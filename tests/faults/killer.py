@@ -26,16 +26,16 @@ from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.shm.segments.owner import list_segments
 
 WORKER, TUNER, COORDINATOR = "worker", "tuner", "coordinator"
-RETAINER, KEEPER, COMPILER, GATEWAY = "retainer", "keeper", "compiler", "gateway"
+RETAINER, MAINTENANCE, COMPILER, GATEWAY = "retainer", "keeper", "compiler", "gateway"
 _MODULES = {
     WORKER: b"workers.process",
     TUNER: b"tuner.process",
     RETAINER: b"workers.retained.process",
-    KEEPER: b"coordinator.maintenance.process",
+    MAINTENANCE: b"coordinator.maintenance.process",
     COMPILER: b"subscriptions.compiler_process",
     GATEWAY: b"gateway.process",
 }
-_KEEPING = (
+_MAINTENANCE_POINTS = (
     "keeper.task keeper.send packed.add packed.sync packed.finish packed.rename packed.names "
     "snapshot.write snapshot.prune compaction.write compaction.replace backup.write"
 )
@@ -52,7 +52,7 @@ POINTS = {
         "retainer.message retainer.send retainer.retain retainer.work",
         "retainer.configure retainer.message retainer.send",
     ),
-    KEEPER: (_KEEPING, _KEEPING),
+    MAINTENANCE: (_MAINTENANCE_POINTS, _MAINTENANCE_POINTS),
     COORDINATOR: (
         "accounts.write outbox.write outbox.report ring.create "
         "store.insert store.write store.report catalogue.apply catalogue.append catalogue.remove slab.write "
@@ -65,7 +65,7 @@ POINTS = {
 }
 """By kind: the names of instants while it serves, and (second) those of a start."""
 RESTORE_POINTS = {
-    KEEPER: "restore.prepare restore.copy packed.sync packed.rename snapshot.write keeper.send",
+    MAINTENANCE: "restore.prepare restore.copy packed.sync packed.rename snapshot.write keeper.send",
     COORDINATOR: "keeper.message restore.write restore.exchange snapshot.foreign snapshot.read client.send",
 }
 SHAPES = ((1, 1), (2, 1), (1, 2))
@@ -92,7 +92,7 @@ class Killer:
     """
 
     def __init__(
-        self, cluster: Cluster, points_dir: Path, draw: random.Random, breach: Callable[[str], None]
+        self, cluster: Cluster, points_dir: Path, draw: random.Random, violation: Callable[[str], None]
     ) -> None:
         self.cluster = cluster
         self.kills: Counter[str] = Counter()
@@ -105,7 +105,7 @@ class Killer:
         self._points_dir = points_dir
         self._misses: Counter[str] = Counter()  # consecutive, by point; each shortens the next wait
         self._draw = draw
-        self._breach = breach
+        self._violation = violation
 
     def kill(self, kind: str) -> bool:
         """Kill a process of this kind, at a fault point or now; return whether one was killed."""
@@ -122,7 +122,7 @@ class Killer:
                 self._at_point(self._point(POINTS[kind][1]), kind)
         if done and kind == COORDINATOR:
             with self.starting:
-                self._bring_back()
+                self._restart()
         return done
 
     def pids(self, kind: str) -> list[int]:
@@ -143,7 +143,7 @@ class Killer:
             while time.monotonic() < deadline_s:
                 process.suspend()  # again, because the end of a pause may have resumed it
                 time.sleep(0.05)
-            self._breach(f"a frozen {kind} was not replaced in {NOTICE_S_MAX:g} s")
+            self._violation(f"a frozen {kind} was not replaced in {NOTICE_S_MAX:g} s")
             process.resume()
         self._count(kind, pid)
         self.frozen[kind] += 1
@@ -174,7 +174,7 @@ class Killer:
             time.sleep(0.002)
             if not nudged and time.monotonic() > start_s + NUDGE_AFTER_S:
                 nudged = True
-                self._nudge(name)
+                self._trigger(name)
         pid = _taken_by(path)
         self._misses[name] = self._misses[name] + 1 if pid is None else 0
         if pid is None:
@@ -185,12 +185,12 @@ class Killer:
     def _count(self, kind: str, pid: int, point: str | None = None) -> None:
         """Count a kill of this process, at a fault point or not; it may still be dying."""
         if kind == RETAINER and not _reaped(pid):
-            self._breach(f"for {NOTICE_S_MAX:g} s the coordinator did not notice its retainer's death")
+            self._violation(f"for {NOTICE_S_MAX:g} s the coordinator did not notice its retainer's death")
         self.kills[kind] += 1
         if point is not None:
             self.named[point] += 1
 
-    def _nudge(self, name: str) -> None:
+    def _trigger(self, name: str) -> None:
         """Trigger an operation that reaches a fault point."""
         with suppress(PubSubError), self.cluster.client(timeout_s=1.0) as client:
             if name in ("child.spawn", "seat.take", "seat.give"):
@@ -204,7 +204,7 @@ class Killer:
 
     def restore(self, path: Path) -> bool:
         """Restore a backup with a kill during it, and restart the cluster; return whether a process died."""
-        kind = self._draw.choice((KEEPER, COORDINATOR))
+        kind = self._draw.choice((MAINTENANCE, COORDINATOR))
         name = self._point(RESTORE_POINTS[kind])
         point = self._points_dir / name
         point.touch()
@@ -223,7 +223,7 @@ class Killer:
             return False
         self._count(kind, pid, name)
         if kind == COORDINATOR:
-            self._bring_back()
+            self._restart()
         return True
 
     def _coordinator_pid(self) -> int:
@@ -231,7 +231,7 @@ class Killer:
         assert process is not None
         return process.pid
 
-    def _bring_back(self) -> None:
+    def _restart(self) -> None:
         """Restart the coordinator until it serves; some of these starts are killed too."""
         begin_s = time.monotonic()
         orphans = children_of(self._coordinator_pid(), b"pubsub_cluster")
@@ -244,10 +244,10 @@ class Killer:
         self.restart_s.append(time.monotonic() - begin_s)
         alive = [pid for pid in orphans if not _gone(pid)]
         if alive:
-            self._breach(f"processes outlive their coordinator: {alive}")
+            self._violation(f"processes outlive their coordinator: {alive}")
         still = left & set(list_segments(self.cluster.started["cluster_id"]))
         if still:
-            self._breach(f"segments outlive their coordinator: {sorted(still)}")
+            self._violation(f"segments outlive their coordinator: {sorted(still)}")
 
     def _start(self) -> bool:
         """Start the coordinator once, perhaps kill it meanwhile; return whether it serves."""
@@ -260,7 +260,7 @@ class Killer:
             self.cluster.start()
         except StartError as error:
             if "ended before it was ready" not in str(error):
-                self._breach(f"the coordinator does not start again: {error}")
+                self._violation(f"the coordinator does not start again: {error}")
                 raise
             ready = False
         pid = _taken_by(point)
@@ -268,7 +268,7 @@ class Killer:
             self._count(COORDINATOR, pid, point.name)
             return False
         if not ready:
-            self._breach("the coordinator ended by itself while it started")
+            self._violation("the coordinator ended by itself while it started")
         return ready
 
 

@@ -12,8 +12,8 @@ from pubsub_cluster.client.notifications import Notification
 class ListenerModel:
     """One live and one durable listener of the same owner."""
 
-    def __init__(self, breach: Callable[[str], None]) -> None:
-        self._breach = breach
+    def __init__(self, violation: Callable[[str], None]) -> None:
+        self._violation = violation
         self._owed: set[Key] = set()
         self._received: set[Key] = set()
         self._sequence: int | None = None
@@ -25,7 +25,7 @@ class ListenerModel:
 
     def durable(self, note: Notification) -> None:
         if note.dropped:
-            self._breach(f"a durable receiver lost something: {note}")
+            self._violation(f"a durable receiver lost something: {note}")
         self._received.add(Key(note.publisher, note.batch_id, note.event_index))
 
     def live(self, note: Notification, interruptions: int) -> None:
@@ -34,7 +34,7 @@ class ListenerModel:
         self._losses += note.dropped > 0
         self._sequence = note.sequence
         if self._jumps > interruptions:
-            self._breach(f"a live listener was not told of a gap before {note}")
+            self._violation(f"a live listener was not told of a gap before {note}")
 
     @property
     def missing(self) -> set[Key]:
@@ -44,8 +44,8 @@ class ListenerModel:
     def finish(self, interruptions: int, restarts: int, has_network_faults: bool) -> None:
         """Only a restart may cause an uncounted gap; on a local connection, any loss at all."""
         if missing := self.missing:
-            self._breach(f"{len(missing)} durable notifications never came, such as {min(missing)}")
+            self._violation(f"{len(missing)} durable notifications never came, such as {min(missing)}")
         if interruptions > restarts:
-            self._breach(f"{interruptions} interruptions of a live listener in {restarts} restarts")
+            self._violation(f"{interruptions} interruptions of a live listener in {restarts} restarts")
         if self._losses > restarts and not has_network_faults:
-            self._breach(f"{self._losses} losses on a local connection in {restarts} restarts")
+            self._violation(f"{self._losses} losses on a local connection in {restarts} restarts")

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 from catalogue_model import Answer, CatalogueModel, OwnerRows, owner_of, rows_of_owner
-from killer import COMPILER, COORDINATOR, KEEPER, RETAINER, SHAPES, WORKER
+from killer import COMPILER, COORDINATOR, MAINTENANCE, RETAINER, SHAPES, WORKER
 from listener_model import ListenerModel
 from retained_model import RetainedModel
 
@@ -111,7 +111,7 @@ class Load:
     _listening: threading.Barrier = field(default_factory=lambda: threading.Barrier(3))
     _published: threading.Event = field(default_factory=threading.Event)
     _answers: deque[Answer] = field(default_factory=deque)
-    _told: deque[tuple[float, Notification]] = field(default_factory=deque)
+    _notifications: deque[tuple[float, Notification]] = field(default_factory=deque)
     _owner_rows: dict[tuple[str, str], OwnerRows] = field(default_factory=dict)
     _heard: Counter[tuple[str, str, int, str]] = field(default_factory=Counter)
     _threads: list[threading.Thread] = field(default_factory=list)
@@ -119,7 +119,7 @@ class Load:
 
     def __post_init__(self) -> None:
         self.retained = RetainedModel(self.model, self.count, self._lives)
-        self.listeners = ListenerModel(self.model.breach)
+        self.listeners = ListenerModel(self.model.violation)
 
     def connect(self, **options: Any) -> Client:
         """Return a client of this load's tenant."""
@@ -127,7 +127,7 @@ class Load:
 
     def _check_own(self, event: dict[str, Any]) -> None:
         if event["of"] != self.events[0]["of"]:
-            self.model.breach(f"the tenant {self.events[0]['of']} was sent {event}")
+            self.model.violation(f"the tenant {self.events[0]['of']} was sent {event}")
 
     def _is_excused(self, error: PubSubError, since_s: float) -> bool:
         """Return whether a full volume explains a refusal."""
@@ -170,7 +170,7 @@ class Load:
                 self._published.set()
             thread.join(PATIENCE_S + 10.0)
             if thread.is_alive():
-                self.model.breach("a client hangs beyond its time limit")
+                self.model.violation("a client hangs beyond its time limit")
 
     def abandon(self) -> None:
         """Tell every thread to end, without waiting."""
@@ -200,7 +200,7 @@ class Load:
         try:
             job(*arguments)
         except Exception as error:
-            self.model.breach(f"{job.__name__.strip('_')} ended: {type(error).__name__}: {error}")
+            self.model.violation(f"{job.__name__.strip('_')} ended: {type(error).__name__}: {error}")
 
     def count(self, what: str, number: int = 1) -> None:
         """Count under the lock: several threads count the same things."""
@@ -214,7 +214,7 @@ class Load:
         sent = 0
         with self.connect(publisher=publisher) as client:
             _wait_for_cluster(client)
-            under_way: deque[_Sent] = deque()
+            in_flight: deque[_Sent] = deque()
             while not self.stopping.is_set():
                 size = draw.choice((1, 3, 10, 40, 120))
                 events = np.array([draw.randrange(len(self.events)) for _ in range(size)], np.int64)
@@ -222,25 +222,25 @@ class Load:
                 sent += 1
                 retained = draw.random() < RETAINED_SHARE
                 valid_until = int((time.time() + RETAINED_S) * 1e6) if retained else None
-                told = self.retained.about_to_publish(publisher, batch_id, events, valid_until)
+                result = self.retained.about_to_publish(publisher, batch_id, events, valid_until)
                 kills = self.kills[WORKER]  # before sending, since this thread may be descheduled right after
                 at_s = time.monotonic()
                 pending = client.publish_soon(
                     [self.events[idx] for idx in events.tolist()],
                     ids=True,
                     batch_id=batch_id,
-                    valid_until=told,
+                    valid_until=result,
                 )
                 life = client.hello()["life"]
                 sent_now = _Sent(pending, batch_id, events, kills, life, valid_until, at_s)
-                under_way.append(sent_now)
-                if len(under_way) >= IN_FLIGHT:
-                    self._take(client, under_way.popleft(), draw.random() < 0.05)
+                in_flight.append(sent_now)
+                if len(in_flight) >= IN_FLIGHT:
+                    self._take(client, in_flight.popleft(), draw.random() < 0.05)
                 client.receive(self.pause_s * draw.random() * 2)
                 while len(self._answers) > ANSWERS_WAITING_MAX and not self.stopping.is_set():
                     client.receive(self.pause_s)  # let the checks catch up on a slow machine
-            while under_way:
-                self._take(client, under_way.popleft(), False)
+            while in_flight:
+                self._take(client, in_flight.popleft(), False)
 
     def _judge_poison(self, batch_id: str, kills_before: int, error: PoisonBatchError) -> None:
         """Two workers must have died; the answer may arrive before the killer has counted the second."""
@@ -248,7 +248,9 @@ class Load:
         while self.kills[WORKER] - kills_before < 2 and time.monotonic() < deadline_s:
             time.sleep(0.01)
         if self.kills[WORKER] - kills_before < 2:
-            self.model.breach(f"batch {batch_id} is poison although no two workers died meanwhile: {error}")
+            self.model.violation(
+                f"batch {batch_id} is poison although no two workers died meanwhile: {error}"
+            )
         self.count("batches refused after two deaths")
 
     def _take(self, client: Client, sent: _Sent, again: bool) -> None:
@@ -259,7 +261,7 @@ class Load:
             return
         except PubSubError as error:
             if not self._is_excused(error, sent.at_s):
-                self.model.breach(f"batch {sent.batch_id} of {client.publisher} was not answered: {error}")
+                self.model.violation(f"batch {sent.batch_id} of {client.publisher} was not answered: {error}")
             return
         if sent.valid_until is not None:
             self.retained.answered(client.publisher, sent.batch_id)
@@ -278,7 +280,7 @@ class Load:
 
     def _answered(self, client: Client, sent: _Sent, matches: Matches, crossed_restart: bool) -> Answer:
         if matches.refused:
-            self.model.breach(f"batch {sent.batch_id}: events refused: {matches.refused}")
+            self.model.violation(f"batch {sent.batch_id}: events refused: {matches.refused}")
         self.model.saw(matches.version)
         assert matches.offsets is not None and matches.handles is not None and matches.ids is not None
         answer = Answer(
@@ -315,7 +317,7 @@ class Load:
         with self.connect() as fresh:
             _wait_for_cluster(fresh)
             if fresh.hello()["life"] == sent.life:
-                self.model.breach(f"batch {sent.batch_id} was published again and answered differently")
+                self.model.violation(f"batch {sent.batch_id} was published again and answered differently")
 
     # ---- the reader ----------------------------------------------------------------------------
 
@@ -341,7 +343,7 @@ class Load:
                 while self.kills[COORDINATOR] == kills and time.monotonic() < deadline_s:
                     time.sleep(0.01)  # until the killer has counted
                 if self.kills[COORDINATOR] == kills:
-                    self.model.breach("a SharedIndex refused a call although no coordinator died")
+                    self.model.violation("a SharedIndex refused a call although no coordinator died")
                 kills, refused_since_s = self.kills[COORDINATOR], None
 
     def _read_once(self, index: SharedIndex, draw: random.Random) -> None:
@@ -350,7 +352,7 @@ class Load:
         known = self.model.seen_version
         found = index.match_many(events, ids=True)
         if found.version < known:
-            self.model.breach(f"a SharedIndex answered at version {found.version}, after {known} was told")
+            self.model.violation(f"a SharedIndex answered at version {found.version}, after {known} was seen")
         assert found.offsets is not None and found.handles is not None and found.ids is not None
         matches = found.offsets, found.handles, found.ids
         self._answers.append(Answer("a SharedIndex", "-", np.array(picked), found.version, *matches, False))
@@ -358,7 +360,7 @@ class Load:
         # `match` reports no version, so it is checked between two batches with equal versions.
         alone = index.match(events[0])
         if index.match_many([]).version == found.version and alone != found.ids_of(0):
-            self.model.breach(f"SharedIndex.match and match_many differ at version {found.version}")
+            self.model.violation(f"SharedIndex.match and match_many differ at version {found.version}")
 
     # ---- churners ------------------------------------------------------------------------------
 
@@ -400,14 +402,14 @@ class Load:
             request = run(session.send(op, body))
             reply = run(session.wait(request))
         except ReplyTimeoutError as error:
-            self.model.breach(f"{len(names)} changes had no answer in {PATIENCE_S} s: {error}")
+            self.model.violation(f"{len(names)} changes had no answer in {PATIENCE_S} s: {error}")
             raise
         version = int(reply.header["version"])
         self.count("changes sent to two lives", len(names) * request.crossed_restart)
         for name, one, change, result in zip(names, new, changes, results_of(reply, len(names)), strict=True):
             if isinstance(result, PubSubError) and not _done_before(op, result, request.crossed_restart):
                 if not self._is_excused(result, at_s):
-                    self.model.breach(f"{op} of {name} was refused: {result}")
+                    self.model.violation(f"{op} of {name} was refused: {result}")
                 self.model.refused(name, change)
                 continue
             self.model.acknowledged(change, version)
@@ -443,9 +445,9 @@ class Load:
                     self.count("compilations failed")
                     self.stopping.wait(COMPILE_PAUSE_S)  # until the killer has counted
                     if self.counts["compilations failed"] > self.kills[COMPILER]:
-                        self.model.breach(f"an update failed although no compiler died: {error}")
+                        self.model.violation(f"an update failed although no compiler died: {error}")
                 if [one["expr"] for one in client.describe_many(["long"], expressions=True)] != [stored]:
-                    self.model.breach("the long expression is not the last one acknowledged")
+                    self.model.violation("the long expression is not the last one acknowledged")
 
     # ---- the operator --------------------------------------------------------------------------
 
@@ -475,7 +477,7 @@ class Load:
                     old = "psc_never_issued"
                 self.stopping.wait(ROTATION_PAUSE_S)
                 if self._is_accepted(old) or not self._is_accepted(new):
-                    self.model.breach("an acknowledged rotation was undone")
+                    self.model.violation("an acknowledged rotation was undone")
                 self.count("accounts rotated")
 
     def _is_accepted(self, token: str) -> bool:
@@ -492,7 +494,7 @@ class Load:
         with self.connect() as client:
             _wait_for_cluster(client)
             while not self.stopping.wait(draw.random() * BACKUP_PAUSE_S_MAX):
-                before, at_s = (self.kills[COORDINATOR], self.kills[KEEPER]), time.monotonic()
+                before, at_s = (self.kills[COORDINATOR], self.kills[MAINTENANCE]), time.monotonic()
                 try:
                     client.backup(path, timeout_s=PATIENCE_S)
                     self.count("backups")
@@ -501,8 +503,8 @@ class Load:
                     if self._is_excused(error, at_s):
                         continue
                     self.stopping.wait(KILL_SEEN_S)  # until the killer has counted
-                    if self.kills[COORDINATOR] == before[0] and self.kills[KEEPER] < before[1] + 2:
-                        self.model.breach(f"a backup failed although nobody died: {error}")
+                    if self.kills[COORDINATOR] == before[0] and self.kills[MAINTENANCE] < before[1] + 2:
+                        self.model.violation(f"a backup failed without a death: {error}")
 
     # ---- the listener --------------------------------------------------------------------------
 
@@ -511,12 +513,12 @@ class Load:
         with self.connect() as client, client.listen(LISTENED_OWNER, timeout_s=0.5) as listener:
             self._listening.wait(PATIENCE_S)
             while not self._published.is_set():
-                for told in listener:
-                    self._told.append((time.monotonic(), told))
+                for result in listener:
+                    self._notifications.append((time.monotonic(), result))
                     self.count("notifications")
-                    self.count("live notifications lost and reported", told.dropped)
-                    self._check_own(told.event)
-                    self.listeners.live(told, listener.interruptions)
+                    self.count("live notifications lost and reported", result.dropped)
+                    self._check_own(result.event)
+                    self.listeners.live(result, listener.interruptions)
             deadline_s = time.monotonic() + PATIENCE_S
             while self.listeners.missing and time.monotonic() < deadline_s:
                 time.sleep(0.05)
@@ -536,34 +538,34 @@ class Load:
 
     def _judge_notifications(self) -> None:
         """A notification must agree with the answer; only a batch matched by two incarnations may repeat."""
-        for _ in range(len(self._told)):
-            at_s, told = self._told.popleft()
+        for _ in range(len(self._notifications)):
+            at_s, result = self._notifications.popleft()
             with self._lock:
-                known = self._owner_rows.get((told.publisher, told.batch_id))
+                known = self._owner_rows.get((result.publisher, result.batch_id))
             if known is not None:
-                self._judge_notification(told, known)
+                self._judge_notification(result, known)
             elif time.monotonic() - at_s < PATIENCE_S:
-                self._told.append((at_s, told))  # its batch is not answered yet
+                self._notifications.append((at_s, result))  # its batch is not answered yet
 
-    def _judge_notification(self, told: Notification, known: OwnerRows) -> None:
+    def _judge_notification(self, result: Notification, known: OwnerRows) -> None:
         self.counts["notifications judged"] += 1
-        for name in told.ids:
-            key = (sys.intern(told.publisher), told.batch_id, told.event_index, sys.intern(name))
+        for name in result.ids:
+            key = (sys.intern(result.publisher), result.batch_id, result.event_index, sys.intern(name))
             self._heard[key] += 1
             is_repeat = self._heard[key] > 1
             self.counts["notifications repeated"] += is_repeat
-            in_answer = name in known.ids.get(told.event_index, ())
+            in_answer = name in known.ids.get(result.event_index, ())
             if known.crossed_restart:
-                if not in_answer and not self.model.may_match(name, int(known.events[told.event_index])):
-                    self.model.breach(f"notification {key} can never have been right")
+                if not in_answer and not self.model.may_match(name, int(known.events[result.event_index])):
+                    self.model.violation(f"notification {key} can never have been right")
             elif is_repeat or not in_answer:
-                self.model.breach(f"notification {key} is {'a repeat' if is_repeat else 'wrong'}")
+                self.model.violation(f"notification {key} is {'a repeat' if is_repeat else 'wrong'}")
 
 
 def _done_before(op: Op, error: PubSubError, crossed_restart: bool) -> bool:
     """Return whether a refusal only means that the first attempt of a retried request succeeded."""
-    told = {Op.SUBSCRIBE: DuplicateIdError, Op.UNSUBSCRIBE: UnknownIdError}.get(op)
-    return crossed_restart and told is not None and isinstance(error, told)
+    result = {Op.SUBSCRIBE: DuplicateIdError, Op.UNSUBSCRIBE: UnknownIdError}.get(op)
+    return crossed_restart and result is not None and isinstance(error, result)
 
 
 def _wait_for_cluster(client: Client) -> None:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-BREACHES_SHOWN = 20
+VIOLATIONS_SHOWN = 20
 
 
 @dataclass
@@ -39,7 +39,7 @@ class Outcome:
     kills: Counter[str] = field(default_factory=Counter)
     named: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
-    breaches: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
     restart_s: list[float] = field(default_factory=list)
 
     def line(self) -> str:
@@ -49,11 +49,11 @@ class Outcome:
         counts = ", ".join(f"{self.counts[name]:,} {name}" for name in shown)
         return (
             f"{self.name}: {self.seconds:.0f} s, seed {self.seed}; killed {kills} ({self.named.total()} at "
-            f"{len(self.named)} named instants); {counts}; {len(self.breaches)} breaches"
+            f"{len(self.named)} fault points); {counts}; {len(self.violations)} violations"
         )
 
     def status(self) -> int:
         """Print the violations, if any; return the exit status."""
-        for breach in self.breaches[:BREACHES_SHOWN]:
-            print(f"  {breach}", file=sys.stderr)
-        return 1 if self.breaches else 0
+        for violation in self.violations[:VIOLATIONS_SHOWN]:
+            print(f"  {violation}", file=sys.stderr)
+        return 1 if self.violations else 0

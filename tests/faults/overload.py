@@ -41,7 +41,7 @@ def anonymous_mb(pid: int) -> float:
 
 
 @contextmanager
-def deaf_peers(endpoint: str, count: int) -> Iterator[list[Any]]:
+def stalled_peers(endpoint: str, count: int) -> Iterator[list[Any]]:
     """Sockets that buffer one message and never read."""
     context = zmq.Context()
     peers = []
@@ -71,7 +71,7 @@ def run(peer_count: int, seconds: float) -> dict[str, float]:
         sent = 0
         for _ in range(2):
             largest_mb.append(before_mb)
-            with deaf_peers(cluster.started["endpoint"], peer_count) as peers:
+            with stalled_peers(cluster.started["endpoint"], peer_count) as peers:
                 until_s = time.monotonic() + seconds
                 while time.monotonic() < until_s:
                     sent += sum(_publish(peer, number, sent) for number, peer in enumerate(peers))

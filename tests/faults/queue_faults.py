@@ -104,13 +104,13 @@ def webhook_server(path: Path):
 
 def judge(journal: list[list], sent: dict, answered: set) -> tuple[int, int, list[str]]:
     """Return the lost notifications, the repeated ones, and what is wrong with a journal."""
-    first, breaches = defaultdict(dict), []
+    first, violations = defaultdict(dict), []
     for owner, publisher, batch_id, index, value in journal:
         if sent.get((publisher, batch_id, index)) != value or value not in OWNERS[owner]:
-            breaches.append(f"{owner} got {value} as {publisher}/{batch_id}/{index}")
+            violations.append(f"{owner} got {value} as {publisher}/{batch_id}/{index}")
         first[owner, publisher].setdefault((int(batch_id[1:]), index))
     for (owner, publisher), places in first.items():
-        breaches += [
+        violations += [
             f"{owner} got {before} before {after} from {publisher}"
             for before, after in itertools.pairwise(places)
             if before > after
@@ -121,8 +121,8 @@ def judge(journal: list[list], sent: dict, answered: set) -> tuple[int, int, lis
         for owner, values in OWNERS.items()
         if sent[key] in values and (int(key[1][1:]), key[2]) not in first[owner, key[0]]
     ]
-    breaches += [f"{owner} never got {key}" for owner, key in lost]
-    return len(lost), len(journal) - sum(map(len, first.values())), breaches
+    violations += [f"{owner} never got {key}" for owner, key in lost]
+    return len(lost), len(journal) - sum(map(len, first.values())), violations
 
 
 class Run:
@@ -189,14 +189,14 @@ class Run:
         ] and time.monotonic() < deadline_s:
             time.sleep(0.1)
         if status["backlog"] or status["dropped"] or status["dead_letters"]:
-            outcome.breaches.append(f"left over or dropped: {status}")
+            outcome.violations.append(f"left over or dropped: {status}")
         sent = {key: value for thread in self.publishers for key, value in thread.sent.items()}
         answered = {key for thread in self.publishers for key in thread.answered}
         for name in QUEUES:
             journal = list(map(orjson.loads, (self.base / name).read_bytes().splitlines()))
-            lost, repeated, breaches = judge(journal, sent, answered)
+            lost, repeated, violations = judge(journal, sent, answered)
             outcome.counts.update(received=len(journal), lost=lost, repeated=repeated)
-            outcome.breaches += [f"{name}: {breach}" for breach in breaches]
+            outcome.violations += [f"{name}: {violation}" for violation in violations]
 
 
 def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
@@ -216,9 +216,9 @@ def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
                 )
             running.finish()
         except (AssertionError, OSError, PubSubError) as error:
-            outcome.breaches.append(f"the run ended early: {type(error).__name__}: {error}")
+            outcome.violations.append(f"the run ended early: {type(error).__name__}: {error}")
     outcome.seconds = time.monotonic() - start_s
-    if outcome.breaches:
+    if outcome.violations:
         sys.stderr.write(f"the data directory is kept: {base}\n")
     else:
         shutil.rmtree(base)
@@ -243,7 +243,7 @@ def main() -> int:
         figures |= {
             f"notifications {name}": outcome.counts[name] for name in ("received", "lost", "repeated")
         }
-        figures["guarantees violated"] = len(outcome.breaches)
+        figures["guarantees violated"] = len(outcome.violations)
         rows = [record.Figure(*one, "", seed=outcome.seed, workload="queues") for one in figures.items()]
         record.write("faults_queues", rows)
     return outcome.status()

@@ -52,25 +52,27 @@ def judge(
         Of the coordinator and of this receiver: without any, nothing may come twice.
     """
     counts: Counter[str] = Counter()
-    breaches: list[str] = []
+    violations: list[str] = []
     last: dict[str, int] = defaultdict(int)
     seen: Counter[Key] = Counter()
     for line in heard:
         counts["notifications"] += 1
         seen[line.key] += 1
         if line.key not in sent:
-            breaches.append(f"{line.key} was never published, or not for this owner")
+            violations.append(f"{line.key} was never published, or not for this owner")
         elif sent[line.key] != line.value:
-            breaches.append(f"{line.key} has the value {line.value}, published was {sent[line.key]}")
+            violations.append(f"{line.key} has the value {line.value}, published was {sent[line.key]}")
         if line.sequence <= last[line.process]:
-            breaches.append(f"{line.key}: sequence {line.sequence} after {last[line.process]} in one process")
+            violations.append(
+                f"{line.key}: sequence {line.sequence} after {last[line.process]} in one process"
+            )
         last[line.process] = line.sequence
         if line.dropped:
-            breaches.append(f"{line.key}: {line.dropped} are said to be lost before it")
+            violations.append(f"{line.key}: {line.dropped} are reported lost before it")
     lost = answered - seen.keys()
     counts["lost"] = len(lost)
-    breaches += [f"{key} was answered, and is lost" for key in sorted(lost)]
+    violations += [f"{key} was answered, and is lost" for key in sorted(lost)]
     counts["repeated"] = seen.total() - len(seen)
     if counts["repeated"] and not deaths:
-        breaches.append(f"{counts['repeated']} repeats although nobody died")
-    return counts, breaches
+        violations.append(f"{counts['repeated']} repeats without a death")
+    return counts, violations

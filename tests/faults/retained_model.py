@@ -29,20 +29,20 @@ REMEMBERED = 20_000
 class _Batch(NamedTuple):
     events: npt.NDArray[np.int64]
     valid_until: int
-    lives: int
+    deaths: int
 
 
 class Moment(NamedTuple):
     """Deaths until now, the wall clock in microseconds, and how many batches were answered."""
 
-    lives: int
+    deaths: int
     now_us: int
     answered: list[_Batch]
 
 
 class _Shortfall(NamedTuple):
     at_s: float
-    lives: int
+    deaths: int
     text: str
 
 
@@ -56,13 +56,13 @@ class RetainedModel:
         Provides the expected matches and records violations.
     count : callable
         Counts things by their names.
-    lives : callable
+    deaths : callable
         The number of deaths so far that lose retained events.
     """
 
     model: CatalogueModel
     count: Callable[..., None]
-    lives: Callable[[], int]
+    deaths: Callable[[], int]
     _published: dict[tuple[str, str], _Batch] = field(default_factory=dict)
     _answered: deque[_Batch] = field(default_factory=deque)
     _shortfalls: deque[_Shortfall] = field(default_factory=deque)
@@ -74,7 +74,7 @@ class RetainedModel:
         """Remember a batch that is retained; return its end of validity."""
         if valid_until is not None:
             with self._lock:
-                self._published[publisher, batch_id] = _Batch(events, valid_until, self.lives())
+                self._published[publisher, batch_id] = _Batch(events, valid_until, self.deaths())
                 if len(self._published) > REMEMBERED:
                     del self._published[next(iter(self._published))]
         return valid_until
@@ -86,7 +86,7 @@ class RetainedModel:
         """
         with self._lock:
             batch = self._published[publisher, batch_id]
-            if batch.lives == self.lives():
+            if batch.deaths == self.deaths():
                 self._answered.append(batch)
 
     def moment(self) -> Moment:
@@ -95,42 +95,42 @@ class RetainedModel:
         with self._lock:
             while self._answered and self._answered[0].valid_until < now_us:
                 self._answered.popleft()
-            lives = self.lives()
-            return Moment(lives, now_us, [batch for batch in self._answered if batch.lives == lives])
+            deaths = self.deaths()
+            return Moment(deaths, now_us, [batch for batch in self._answered if batch.deaths == deaths])
 
-    def judge(self, expression: int, told: dict[str, Any] | None, asked: Moment) -> None:
+    def judge(self, expression: int, result: dict[str, Any] | None, asked: Moment) -> None:
         """Check the retained events that a new subscription got."""
         matching = self.model.truth[expression]
-        if told is not None and "error" in told:
-            if "busy retainer" in str(told["error"]) and _was_starved(asked):
+        if result is not None and "error" in result:
+            if "busy retainer" in str(result["error"]) and _was_starved(asked):
                 self.count("retained searches timed out")
                 return
             self.count("retained events lost, said")
-            self._later(asked.lives, f"no retained events for a subscription: {told['error']}")
+            self._later(asked.deaths, f"no retained events for a subscription: {result['error']}")
             return
-        found = told or {"count": 0, "events": []}
+        found = result or {"count": 0, "events": []}
         self.count("retained events found", found["count"])
         for one in found["events"]:
             with self._lock:
                 batch = self._published.get((one["publisher"], one["batch_id"]))
             if batch is None or not matching[batch.events[one["event_index"]]]:
-                self.model.breach(f"expression {expression} does not match, or nobody retained: {one}")
+                self.model.violation(f"expression {expression} does not match, or was never retained: {one}")
         until_us = time.time_ns() // 1_000 + MARGIN_US
         least = sum(int(matching[one.events].sum()) for one in asked.answered if one.valid_until > until_us)
         if found["count"] < least:
-            self._later(asked.lives, f"{found['count']} retained events of at least {least} were told")
+            self._later(asked.deaths, f"{found['count']} retained events of at least {least} were returned")
 
-    def _later(self, lives: int, text: str) -> None:
+    def _later(self, deaths: int, text: str) -> None:
         with self._lock:
-            self._shortfalls.append(_Shortfall(time.monotonic(), lives, text))
+            self._shortfalls.append(_Shortfall(time.monotonic(), deaths, text))
 
     def settle(self, after_s: float = SETTLE_S) -> None:
         """Recheck old shortfalls, since a death that explains them may have been counted by now."""
         with self._lock:
             while self._shortfalls and self._shortfalls[0].at_s <= time.monotonic() - after_s:
                 one = self._shortfalls.popleft()
-                if self.lives() == one.lives:
-                    self.model.breach(one.text)
+                if self.deaths() == one.deaths:
+                    self.model.violation(one.text)
 
 
 def _was_starved(asked: Moment) -> bool:

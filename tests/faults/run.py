@@ -35,9 +35,9 @@ import numpy as np
 from catalogue_model import Answer
 from disturber import CHANCES as DISTURBANCES
 from disturber import Disturber, small_volume
-from killer import COMPILER, COORDINATOR, GATEWAY, KEEPER, RETAINER, TUNER, WORKER, Killer
+from killer import COMPILER, COORDINATOR, GATEWAY, MAINTENANCE, RETAINER, TUNER, WORKER, Killer
 from load import PATIENCE_S, Load
-from outcome import BREACHES_SHOWN, Outcome
+from outcome import VIOLATIONS_SHOWN, Outcome
 from tenant_loads import tenant_loads, total_counts
 
 from pubsub_cluster import Cluster
@@ -50,10 +50,10 @@ from tests.support.proxy import Proxy, free_port
 
 SNAPSHOT_AFTER = 50  # changes when idle, ten times as many under load: every few seconds
 RESTORES = 4
-CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, KEEPER: 1, COMPILER: 1, GATEWAY: 1}
+CHANCES = {WORKER: 12, TUNER: 3, COORDINATOR: 2, RETAINER: 1, MAINTENANCE: 1, COMPILER: 1, GATEWAY: 1}
 """Whom to kill next: twenty minutes reach what is wanted. Starts of the coordinator are killed besides, and
 those who do not come by their instant live on."""
-ROUND_CHANCES = {KEEPER: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8, GATEWAY: 0.2}
+ROUND_CHANCES = {MAINTENANCE: 1.0, TUNER: 0.9, RETAINER: 0.6, COMPILER: 0.8, GATEWAY: 0.2}
 """For a total count: each kind's chance to die in a round, before a worker or the coordinator does.
 Their restarts overlap."""
 ROUNDS_PER_COORDINATOR = 5  # more would wait for the growing delay between a worker's restarts
@@ -115,7 +115,7 @@ def by_counts(
         if not left:
             return
         rest = sum(left.values()) / 20  # the retainer and the maintenance process have no target count
-        yield draw.choices([*left, RETAINER, KEEPER], [*left.values(), rest, rest])
+        yield draw.choices([*left, RETAINER, MAINTENANCE], [*left.values(), rest, rest])
 
 
 def run(
@@ -139,7 +139,7 @@ def run(
     points_dir.mkdir()
     before = os.environ.get(VARIABLE), session.SILENCE_S
     os.environ[VARIABLE], session.SILENCE_S = str(points_dir), CLIENT_SILENCE_S
-    breach = outcome.breaches.append
+    violation = outcome.violations.append
     listen = f"tcp://127.0.0.1:{free_port()}"
     resources = contextlib.ExitStack()
     volume = base / "volume"
@@ -156,12 +156,12 @@ def run(
         http="127.0.0.1:0",
         worker_silence_s=FROZEN_S_MAX,
     )
-    killer = Killer(cluster, points_dir, draw, breach)
-    disturber = Disturber(killer, proxy, volume if can_fill else None, seed, breach)
+    killer = Killer(cluster, points_dir, draw, violation)
+    disturber = Disturber(killer, proxy, volume if can_fill else None, seed, violation)
     loads: list[Load] = []
     try:
         cluster.start()
-        loads = tenant_loads(cluster, proxy.endpoint, draw, killer.kills, outcome.breaches)
+        loads = tenant_loads(cluster, proxy.endpoint, draw, killer.kills, outcome.violations)
         for number, load in enumerate(loads):
             if isinstance(kills, int):
                 load.pause_s, killer.point_wait_s = ROUND_PAUSE_S, ROUND_POINT_WAIT_S
@@ -174,7 +174,7 @@ def run(
             disturber.start()
         plan = endless(draw) if kills is None else by_counts(draw, killer, kills, disturber.counts)
         _kill_for(plan, killer, loads, draw, None if seconds is None else time.monotonic() + seconds)
-        while is_mixed and not (disturber.has_done_each or outcome.breaches):
+        while is_mixed and not (disturber.has_done_each or outcome.violations):
             _wait_for_progress(draw.choice(loads))
         disturber.stop()
         for load in loads:
@@ -187,7 +187,7 @@ def run(
             load.judge()
             load.retained.settle(after_s=0.0)  # the kills have stopped, and all deaths are counted
             if load.waiting:
-                breach(f"{load.waiting} answers could not be judged: some changes were never settled")
+                violation(f"{load.waiting} answers could not be judged: some changes were never settled")
         _judge_the_end(loads)
         if with_restores:
             _restore_and_judge(cluster, killer, loads, base / "at_the_end.backup")
@@ -195,7 +195,7 @@ def run(
         cluster.start()  # acknowledged changes must also survive a clean restart
         _judge_the_end(loads)
     except Exception as error:
-        breach(f"the run ended early: {type(error).__name__}: {error}")
+        violation(f"the run ended early: {type(error).__name__}: {error}")
     finally:
         disturber.stop()
         for load in loads:
@@ -206,15 +206,15 @@ def run(
             os.environ[VARIABLE] = before[0]
         session.SILENCE_S = before[1]
     for left in _left_behind(cluster, points_dir):
-        breach(f"left behind: {left}")
+        violation(f"left behind: {left}")
     outcome.seconds = time.monotonic() - begin_s
     outcome.kills, outcome.named, outcome.restart_s = killer.kills, killer.named, killer.restart_s
     outcome.counts = total_counts(loads) + disturber.counts
     outcome.counts["frozen processes replaced"] = killer.frozen.total()
-    if outcome.breaches:
+    if outcome.violations:
         sys.stderr.write(f"the data directory is kept: {shutil.copytree(volume, base / 'kept')}\n")
     resources.close()
-    if not outcome.breaches:
+    if not outcome.violations:
         shutil.rmtree(base, ignore_errors=True)
     return outcome
 
@@ -230,7 +230,7 @@ def _kill_for(
             _wait_for_progress(draw.choice(loads))
         for load in loads:
             load.judge()
-        if len(loads[0].model.breaches) >= BREACHES_SHOWN:
+        if len(loads[0].model.violations) >= VIOLATIONS_SHOWN:
             break  # further violations add no information
         time.sleep(draw.random() * 0.1)
 
@@ -240,8 +240,8 @@ def _wait_for_progress(load: Load, counter: str = "batches answered") -> None:
     changes = load.counts["changes acknowledged"]
     deadline_s = time.monotonic() + PATIENCE_S
     while load.counts[counter] < start + PROGRESS_BATCHES or load.counts["changes acknowledged"] == changes:
-        if time.monotonic() > deadline_s or len(load.model.breaches) >= BREACHES_SHOWN:
-            load.model.breach(f"nothing moved for {PATIENCE_S} s")
+        if time.monotonic() > deadline_s or len(load.model.violations) >= VIOLATIONS_SHOWN:
+            load.model.violation(f"nothing moved for {PATIENCE_S} s")
             raise TimeoutError("the cluster is stuck")
         time.sleep(0.005)
         load.judge()
@@ -262,15 +262,15 @@ def _judge_tenant(load: Load) -> None:
             Answer("at the end", "all", events, found.version, found.offsets, found.handles, found.ids, True)
         )
         live, gone = model.live(), model.gone()
-        for name, told in zip(live, client.describe_many(live), strict=True):
-            if isinstance(told, PubSubError):
-                model.breach(f"acknowledged, and lost: {name}: {told}")
-        for name, told in zip(gone, client.describe_many(gone), strict=True):
-            if not isinstance(told, PubSubError):
-                model.breach(f"removed, and there again: {name}: {told}")
+        for name, described in zip(live, client.describe_many(live), strict=True):
+            if isinstance(described, PubSubError):
+                model.violation(f"acknowledged, and lost: {name}: {described}")
+        for name, described in zip(gone, client.describe_many(gone), strict=True):
+            if not isinstance(described, PubSubError):
+                model.violation(f"removed, and there again: {name}: {described}")
         count = len(list(client.subscriptions()))
         if count != len(live):
-            model.breach(f"a tenant has {count} subscriptions, {len(live)} are acknowledged")
+            model.violation(f"a tenant has {count} subscriptions, {len(live)} are acknowledged")
 
 
 def _restore_and_judge(cluster: Cluster, killer: Killer, loads: list[Load], path: Path) -> None:
@@ -317,7 +317,7 @@ def figures_of(outcome: Outcome, workload: str) -> list[record.Figure]:
         found.append(figure("coordinator restart, median", statistics.median(outcome.restart_s), "s"))
         found.append(figure("coordinator restart, longest", max(outcome.restart_s), "s"))
     found.append(figure("length of the run", outcome.seconds, "s"))
-    found.append(figure("broken promises", len(outcome.breaches), "", "<= 0"))
+    found.append(figure("broken promises", len(outcome.violations), "", "<= 0"))
     return found
 
 

@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.access import Role
 
 
 def tenant_loads(
-    cluster: Cluster, tcp_endpoint: str, draw: random.Random, kills: Mapping[str, int], breaches: list[str]
+    cluster: Cluster, tcp_endpoint: str, draw: random.Random, kills: Mapping[str, int], violations: list[str]
 ) -> list[Load]:
     """Create accounts; return loads for the owner, an account over TCP and a token on the local socket."""
     with cluster.client(timeout_s=PATIENCE_S) as owner:
@@ -33,7 +33,7 @@ def tenant_loads(
     return [
         Load(
             cluster.data_dir,
-            CatalogueModel(truth, breaches),
+            CatalogueModel(truth, violations),
             expressions,
             [{**event, "of": tenant} for event in events],
             kills,

@@ -50,7 +50,7 @@ def test_answer_at_a_known_version_is_checked_exactly(
     model: CatalogueModel, version: int, rows: dict[str, str], right: bool
 ) -> None:
     model.judge(answer(version, rows))
-    assert (not model.breaches) is right
+    assert (not model.violations) is right
 
 
 def test_pending_change_allows_either_state_until_one_is_observed(model: CatalogueModel) -> None:
@@ -58,36 +58,36 @@ def test_pending_change_allows_either_state_until_one_is_observed(model: Catalog
     model.begin("c", 2)
     model.judge(answer(15, {}))
     model.judge(answer(20, {"c": "11"}))
-    assert not model.breaches
+    assert not model.violations
     assert model.in_doubt == 2
     model.judge(answer(21, {}))
-    assert len(model.breaches) == 1, "seen at version 20, so not gone at 21"
+    assert len(model.violations) == 1, "seen at version 20, so not gone at 21"
     model.judge(answer(14, {"c": "11"}))
-    assert len(model.breaches) == 2, "not there at version 15, so not at 14"
+    assert len(model.violations) == 2, "not there at version 15, so not at 14"
     model.judge(answer(16, {"c": "10"}))
-    assert len(model.breaches) == 3, "neither as before nor as after"
+    assert len(model.violations) == 3, "neither as before nor as after"
 
 
 def test_a_change_that_was_refused_must_not_be_seen(model: CatalogueModel) -> None:
     change = model.begin("c", 2)
     model.refused("c", change)
     model.judge(answer(9, {"c": "11"}))
-    assert len(model.breaches) == 1
+    assert len(model.violations) == 1
 
 
 def test_an_acknowledgement_comes_with_a_new_version(model: CatalogueModel) -> None:
     model.acknowledged(model.begin("c", 2), 3)
-    assert len(model.breaches) == 1
+    assert len(model.violations) == 1
 
 
 def test_reused_handle_is_a_violation(model: CatalogueModel) -> None:
     model.handle_given("a", 1)
     model.handle_given("c", 1)
-    assert len(model.breaches) == 1
+    assert len(model.violations) == 1
     model.judge(answer(1, {"a": "10"}, {"a": 7}))
     model.acknowledged(model.begin("c", 2), 4)
     model.judge(answer(4, {"c": "11"}, {"c": 7}))
-    assert len(model.breaches) == 3, "told for each event"
+    assert len(model.violations) == 3, "reported for each event"
 
 
 def test_answers_are_not_checked_while_a_change_is_pending(model: CatalogueModel) -> None:

@@ -19,6 +19,6 @@ def test_kills_lose_no_acknowledged_notification() -> None:
         first_point="outbox.report",
         starts_killed=0.0,
     )
-    assert not outcome.breaches, outcome.line()
+    assert not outcome.violations, outcome.line()
     assert outcome.kills["coordinator"] >= 1 and outcome.kills["receiver"] == 1
     assert outcome.counts["notifications"] > 0 and outcome.counts["batches answered"] > 0

@@ -144,16 +144,16 @@ def test_full_disk_refuses_only_batches_for_durable_receivers(small_disk: Path) 
                 client.publish([event], batch_id=f"b{number}")
                 good.append(f"b{number}")
         refused = f"b{len(good)}"
-        assert client.publish([{**event, "x": 2}]).match_count == 0, "nobody is told, and nothing waits"
+        assert client.publish([{**event, "x": 2}]).match_count == 0, "nothing is delivered or queued"
         filler.unlink()
         assert client.publish([event], batch_id=refused).match_count == 1
         cluster.kill()
         cluster.start()
         with client.listen("ann", durable="a", timeout_s=60.0) as inbox:
-            heard = [next(inbox) for _ in [*good, refused]]
+            received = [next(inbox) for _ in [*good, refused]]
             inbox.timeout_s = 0.3
-            told = [(notification.batch_id, notification.dropped) for notification in [*heard, *inbox]]
-        assert told == [(batch_id, 0) for batch_id in [*good, refused]]
+            result = [(notification.batch_id, notification.dropped) for notification in [*received, *inbox]]
+        assert result == [(batch_id, 0) for batch_id in [*good, refused]]
 
 
 @pytest.mark.cluster
@@ -179,15 +179,15 @@ def test_a_full_disk_refuses_an_extension_of_the_schema_as_a_whole(small_disk: P
         new = f"y{number}"
         assert "full" in str(refused.value.seen) and refused.value.remedy
         command = ["schema", "add-attribute", new, "--domain", "float", "--data", str(data)]
-        told = CliRunner().invoke(cli, command)
-        assert told.exit_code != 0 and "full" in told.output and "Free disk space" in told.output
+        result = CliRunner().invoke(cli, command)
+        assert result.exit_code != 0 and "full" in result.output and "Free disk space" in result.output
 
         def is_as_before() -> None:
             assert client.schema_show() == before
             with pytest.raises(CallerError, match=f"'{new}' is not declared"):
                 client.subscribe(f"{new} = 1")
-            told = client.publish([{"event_type": "item", "x": 1}, {"event_type": "item", "x": 1, new: 1}])
-            assert [len(found) for found in told] == [1, 0] and list(told.refused) == [1]
+            result = client.publish([{"event_type": "item", "x": 1}, {"event_type": "item", "x": 1, new: 1}])
+            assert [len(found) for found in result] == [1, 0] and list(result.refused) == [1]
 
         is_as_before()
         filler.unlink()

@@ -48,12 +48,12 @@ def test_fault_point_is_inert_without_the_variable(monkeypatch: pytest.MonkeyPat
     assert fault_point("test.step")(step) is step
 
 
-@pytest.mark.parametrize(("point", "said"), [("before.test.step", ""), ("after.test.step", "1\n")])
-def test_armed_fault_point_kills_once(tmp_path: Path, point: str, said: str) -> None:
+@pytest.mark.parametrize(("point", "output"), [("before.test.step", ""), ("after.test.step", "1\n")])
+def test_armed_fault_point_kills_once(tmp_path: Path, point: str, output: str) -> None:
     (tmp_path / point).touch()
     first = run(tmp_path)
     assert first.returncode == -signal.SIGKILL
-    assert first.stdout == said
+    assert first.stdout == output
     second = run(tmp_path)
     assert (second.returncode, second.stdout) == (0, "1\n2\n")
 
@@ -67,4 +67,4 @@ def test_runner_lists_exactly_the_existing_fault_points() -> None:
     marked = {part.split('"')[0] for part in text.split('fault_point("')[1:]}
     assert named <= marked
     rare = {"schema.write", "poison.write"}
-    assert marked - named <= rare, "a new instant is in killer.POINTS as well"
+    assert marked - named <= rare, "a new fault point must be listed in killer.POINTS"

@@ -23,7 +23,7 @@ def test_few_kills_violate_no_guarantee() -> None:
         with_resizes=False,
         with_restores=False,
     )
-    assert not outcome.breaches, outcome.line()
+    assert not outcome.violations, outcome.line()
     assert outcome.kills.total() >= 4
     assert outcome.counts["batches answered"] > 10
     assert outcome.counts["shared reads"] > 0
@@ -35,7 +35,7 @@ def test_few_kills_violate_no_guarantee() -> None:
 @pytest.mark.long
 def test_mixed_faults_lose_nothing_silently() -> None:
     outcome = run(seed=1, kills=30, shards=1, with_resizes=False, with_restores=False, is_mixed=True)
-    assert not outcome.breaches, outcome.line()
+    assert not outcome.violations, outcome.line()
     assert outcome.kills[COORDINATOR] and outcome.counts["durable notifications"]
     assert all(outcome.counts[kind] for kind in (RESET, STALL, BLACK_HOLE, PAUSE, CONTENTION))
 
@@ -47,4 +47,4 @@ def test_mixed_faults_lose_nothing_silently() -> None:
 def test_minutes_of_kills_violate_no_guarantee(shards: int, replicas: int) -> None:
     minutes = float(os.environ["FAULT_MINUTES"])
     outcome = run(seed=shards, seconds=60.0 * minutes, shards=shards, replicas=replicas)
-    assert not outcome.breaches, outcome.line()
+    assert not outcome.violations, outcome.line()

@@ -54,8 +54,8 @@ def test_retainer_death_counts_once_the_coordinator_has_reaped_it(
     retainer: subprocess.Popen[bytes], tmp_path: Path, how: str
 ) -> None:
     cluster: Any = SimpleNamespace(_process=SimpleNamespace(pid=os.getpid()))
-    breaches: list[str] = []
-    killer = Killer(cluster, tmp_path, random.Random(0), breaches.append)
+    violations: list[str] = []
+    killer = Killer(cluster, tmp_path, random.Random(0), violations.append)
     kill = {
         "at once": lambda: killer._now(RETAINER),
         "at an instant": lambda: killer._at_point(POINT, RETAINER),
@@ -64,12 +64,12 @@ def test_retainer_death_counts_once_the_coordinator_has_reaped_it(
     killing.start()
     assert killer_module._gone(retainer.pid)
     killing.join(0.1)
-    assert not killer.kills, "what is handed to it now is lost, and it is not known to be dead"
+    assert not killer.kills, "its death is not noticed yet, so events sent now are lost"
     retainer.wait()
     killing.join(60.0)
     assert killer.kills == {RETAINER: 1}
     assert killer.named == ({POINT: 1} if how == "at an instant" else {})
-    assert not breaches
+    assert not violations
     assert not list(tmp_path.iterdir())
 
 

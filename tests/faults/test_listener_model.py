@@ -28,12 +28,12 @@ def note(sequence, dropped=0):
 def test_only_unreported_or_avoidable_losses_are_violations(
     live, durable, interruptions, restarts, is_remote, expected
 ):
-    breaches = []
-    model = ListenerModel(breaches.append)
+    violations = []
+    model = ListenerModel(violations.append)
     model.answered("p", "b", [0, 1])
     for one in live:
         model.live(one, interruptions)
     for one in durable:
         model.durable(one)
     model.finish(interruptions, restarts, is_remote)
-    assert [expected in breach for breach in breaches] == ([] if expected is None else [True])
+    assert [expected in violation for violation in violations] == ([] if expected is None else [True])

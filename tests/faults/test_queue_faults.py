@@ -11,14 +11,14 @@ from queue_faults import judge, run
 @pytest.mark.timeout(240)
 def test_queues_survive_a_killed_consumer_and_coordinator():
     outcome = run(seed=1, faults=2, kinds=("consumer", "coordinator"))
-    assert not outcome.breaches and outcome.counts["received"] > 0
+    assert not outcome.violations and outcome.counts["received"] > 0
 
 
 @pytest.mark.parametrize(
-    ("batches", "said"),
+    ("batches", "message"),
     [([1, 1, 2, 1], []), ([2, 1], ["before"]), ([1], ["never got"]), ([1, 2, 3], ["got 0 as"])],
 )
-def test_journal_check_allows_only_duplicates(batches, said):
+def test_journal_check_allows_only_duplicates(batches, message):
     sent = {("p", "b1", 0): 0, ("p", "b2", 0): 0}
-    *_, breaches = judge([["u0", "p", f"b{number}", 0, 0] for number in batches], sent, set(sent))
-    assert len(breaches) == len(said) and all(map(str.__contains__, breaches, said))
+    *_, violations = judge([["u0", "p", f"b{number}", 0, 0] for number in batches], sent, set(sent))
+    assert len(violations) == len(message) and all(map(str.__contains__, violations, message))

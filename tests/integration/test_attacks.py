@@ -179,18 +179,18 @@ def test_disconnected_listeners_free_their_slots() -> None:
             raise ConnectionError
         return True
 
-    desk = Dispatcher(send)
+    dispatcher = Dispatcher(send)
     for number in range(LISTENERS_MAX):
-        desk.listen(b"one", f"owner-{number}")
-    desk.listen(b"one", "owner-7")  # repeating it is no error, even at the limit
+        dispatcher.listen(b"one", f"owner-{number}")
+    dispatcher.listen(b"one", "owner-7")  # repeating it is no error, even at the limit
     with pytest.raises(LimitError):
-        desk.listen(b"two", "owner")
+        dispatcher.listen(b"two", "owner")
     gone.add(b"one")
-    desk.listen(b"two", "owner")
-    assert desk.listeners.count == 1
+    dispatcher.listen(b"two", "owner")
+    assert dispatcher.listeners.count == 1
     gone.add(b"two")
-    desk.tick(1e9)
-    assert desk.listeners.count == 0
+    dispatcher.tick(1e9)
+    assert dispatcher.listeners.count == 0
 
 
 def test_a_cluster_outlives_the_thread_that_started_it() -> None:

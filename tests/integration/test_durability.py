@@ -43,9 +43,9 @@ def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path
         # A backup is consistent at one version despite concurrent changes.
         churn = threading.Thread(target=_churn, args=(cluster,))
         churn.start()
-        told = client.backup(backup)
+        summary = client.backup(backup)
         churn.join(120.0)
-        assert told["subscriptions"] in range(before["subscriptions"], before["subscriptions"] + 201)
+        assert summary["subscriptions"] in range(before["subscriptions"], before["subscriptions"] + 201)
         assert backup.stat().st_mode & 0o77 == 0
 
         # The coordinator comes back from the snapshot and the changes after it.
@@ -67,12 +67,12 @@ def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path
             client.restore(backup.with_name("damaged"))
         life, now = client.hello()["life"], client.status()
         at = now["version"]
-        assert client.restore(backup)["subscriptions"] == told["subscriptions"]
+        assert client.restore(backup)["subscriptions"] == summary["subscriptions"]
         with cluster.client() as other:  # a connection caches the cluster's greeting
             assert other.hello()["life"] != life
         maps = Path(f"/proc/{now['pid']}/maps").read_text().splitlines()
         left = [line for line in maps if SHM_DIRECTORY in line and line.endswith("(deleted)")]
-        assert not left, "the segments of the life before take no room"
+        assert not left, "the previous segments are freed"
         assert client.status()["version"] == at + 1
         assert matched(client, 7) == (COUNT - 7 + 99) // 100
         (later, *_) = client.describe_many(["later", "n7"], expressions=True)

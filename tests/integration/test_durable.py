@@ -31,17 +31,17 @@ def client(cluster: Cluster) -> Iterator[Client]:
         yield made
 
 
-def hear(listener: Listener, count: int) -> list[Notification]:
+def drain(listener: Listener, count: int) -> list[Notification]:
     """Wait for the given number of notifications, and briefly for more; return them all."""
     with listener:
-        heard = [next(listener) for _ in range(count)]
+        received = [next(listener) for _ in range(count)]
         listener.timeout_s = QUIET_S
-        return heard + list(listener)
+        return received + list(listener)
 
 
 def prices(listener: Listener, count: int) -> list[Any]:
     """Return the prices of all received notifications."""
-    return [notification.event["price"] for notification in hear(listener, count)]
+    return [notification.event["price"] for notification in drain(listener, count)]
 
 
 def waiting(client: Client, owner: str) -> int:
@@ -80,16 +80,16 @@ def test_coalesced_batches_are_each_answered_once_stored(client: Client) -> None
     pending = [client.publish_soon([{"n": n}, {"n": -1}], batch_id=f"soon-{n}") for n in range(200)]
     assert [one.result().match_count for one in pending] == [1] * 200
     inbox = client.listen("many", durable="a", window=7, timeout_s=TIMEOUT_S)
-    found = [notification.event["n"] for notification in hear(inbox, 200)]
+    found = [notification.event["n"] for notification in drain(inbox, 200)]
     assert sorted(found) == list(range(200)) and len(found) == 200
 
 
 def test_callback_acknowledges_by_returning(client: Client) -> None:
     client.subscribe("called = TRUE", owner="called")
-    heard: list[Any] = []
-    listener = client.listen("called", durable="a", on_notification=heard.append)
+    received: list[Any] = []
+    listener = client.listen("called", durable="a", on_notification=received.append)
     client.publish([{"called": True}])
-    wait_until(lambda: client.receive(0.05) >= 0 and len(heard) == 1, "the function is called")
+    wait_until(lambda: client.receive(0.05) >= 0 and len(received) == 1, "the function is called")
     wait_until(lambda: waiting(client, "called") == 0, "it is acknowledged")
     listener.close()
 
@@ -123,20 +123,20 @@ def test_restore_keeps_receivers_and_their_backlogs(cluster: Cluster, client: Cl
     client.restore(path)
     client.publish([{"restored": True, "price": 2}])
     inbox = client.listen("restored", durable="a", timeout_s=TIMEOUT_S)
-    told = [(one.event["price"], one.ids, one.sequence) for one in hear(inbox, 2)]
-    assert told == [(1, ("r1",), 1), (2, ("r1",), 2)]
+    delivered = [(one.event["price"], one.ids, one.sequence) for one in drain(inbox, 2)]
+    assert delivered == [(1, ("r1",), 1), (2, ("r1",), 2)]
 
 
 def test_callbacks_share_an_acknowledgement(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pubsub_cluster.client.session.ACK_DELAY_S", TIMEOUT_S)
-    owners, heard, posted = [f"shared{number}" for number in range(5)], [], []
+    owners, received, posted = [f"shared{number}" for number in range(5)], [], []
     for owner in owners:
         client.subscribe("shared = 1", owner=owner)
-        client.listen(owner, durable="a", on_notification=heard.append)
+        client.listen(owner, durable="a", on_notification=received.append)
     post = client._session.post
     monkeypatch.setattr(client._session, "post", lambda op, fields: posted.append(fields) or post(op, fields))
     client.publish([{"shared": 1}] * 2)
-    while len(heard) < 10:
+    while len(received) < 10:
         assert client.receive(TIMEOUT_S)
     assert [fields["sequence"] for fields in posted] == [[2] * 5]
     assert [waiting(client, owner) for owner in owners] == [0] * 5
@@ -147,12 +147,12 @@ def test_many_asyncio_receivers_are_all_acknowledged(cluster: Cluster, client: C
     client.subscribe_many([{"expr": "task = 1", "owner": owner} for owner in owners])
 
     async def receive() -> None:
-        heard: asyncio.Queue[Notification] = asyncio.Queue()
+        received: asyncio.Queue[Notification] = asyncio.Queue()
         async with AsyncClient(cluster.data_dir) as consumer:
             for owner in owners:
-                await consumer.listen(owner, durable="a", window=2, on_notification=heard.put_nowait)
+                await consumer.listen(owner, durable="a", window=2, on_notification=received.put_nowait)
             await consumer.publish([{"task": 1}] * 5)
-            found = [await heard.get() for _ in range(100)]
+            found = [await received.get() for _ in range(100)]
             assert {(one.owner, one.sequence) for one in found} == set(product(owners, range(1, 6)))
             await consumer.ping()
 

@@ -83,15 +83,15 @@ def test_a_notification_that_another_thread_has_taken_is_redelivered(client):
 
 
 def test_closing_after_a_callback_has_raised_does_not_acknowledge(client):
-    failing, heard = [], []
+    failing, received = [], []
 
     def handle(note):
         if failing:
             raise ValueError("the mail server is down")
-        heard.append(note)
+        received.append(note)
 
     inbox = client.listen("ann", durable="mailer", on_notification=handle)
-    while len(heard) < 4:
+    while len(received) < 4:
         client.receive(1.0)
     failing.append(True)
     with pytest.raises(ValueError, match="mail server"):

@@ -55,9 +55,9 @@ def test_plugin_engine_stays_correct_when_workers_are_killed(cluster: Cluster) -
     batch = raw_batch([{name: (value,) for name, value in event.items()} for event in events])
 
     def check(client: Client) -> None:
-        told, expected = client.publish(events, ids=True), naive.match(batch)
+        matches, expected = client.publish(events, ids=True), naive.match(batch)
         for event in range(len(events)):
-            assert told.ids_of(event) == [ids[handle] for handle in expected.of(event).tolist()]
+            assert matches.ids_of(event) == [ids[handle] for handle in expected.of(event).tolist()]
 
     with cluster.client() as client:
         killer = threading.Thread(target=_kill_each_worker, args=(cluster,))

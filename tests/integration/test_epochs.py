@@ -45,8 +45,8 @@ def answers(client: Client, wanted: dict[str, set[int]]) -> None:
     found = client.publish(EVENTS, ids=True)
     for value in range(len(EVENTS)):
         expected = {name for name, values in wanted.items() if value in values}
-        told = {name for name in found.ids_of(value) if not name.startswith("steady")}
-        assert told == expected
+        reported = {name for name in found.ids_of(value) if not name.startswith("steady")}
+        assert reported == expected
 
 
 def catalogues(client: Client) -> list[str]:
@@ -72,11 +72,11 @@ def watch_steady(cluster: Cluster, stop: threading.Event, wrong: list[object]) -
     with cluster.client() as client:
         while not stop.is_set():
             found = client.publish(EVENTS, ids=True)
-            told = [
+            reported = [
                 {name for name in found.ids_of(i) if name.startswith("steady")} for i in range(len(EVENTS))
             ]
-            if told != [{f"steady{i}"} for i in range(len(EVENTS))]:
-                wrong.append(told)
+            if reported != [{f"steady{i}"} for i in range(len(EVENTS))]:
+                wrong.append(reported)
             stop.wait(PAUSE_S)
 
 

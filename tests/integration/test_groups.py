@@ -80,7 +80,7 @@ def test_each_coalesced_batch_gets_its_own_matches_and_ids(cluster: Cluster) -> 
         before = tasks(client)
         found = publish_while_stopped(cluster, client, [[{"x": i}] for i in range(EVENTS)])
         assert [matches.ids_of(0) for matches in found] == [[f"n{i}"] for i in range(EVENTS)]
-        assert tasks(client) - before < EVENTS / 2, "they did not travel together"
+        assert tasks(client) - before < EVENTS / 2, "they were not coalesced"
 
 
 def test_column_batches_are_coalesced_too(cluster: Cluster) -> None:
@@ -91,7 +91,7 @@ def test_column_batches_are_coalesced_too(cluster: Cluster) -> None:
         found = publish_while_stopped(cluster, client, batches)
         assert [matches.ids for matches in found] == [[f"n{i}", f"n{i + 1}"] for i in numbers]
         assert [matches.counts.tolist() for matches in found] == [[1, 1]] * len(numbers)
-        assert tasks(client) - before < EVENTS / 2, "they did not travel together"
+        assert tasks(client) - before < EVENTS / 2, "they were not coalesced"
 
 
 def test_batches_beyond_one_chunk_form_several_groups(cluster: Cluster) -> None:
@@ -157,13 +157,17 @@ def test_a_batch_sent_twice_in_a_group_is_matched_once(
 
 
 def test_owners_are_notified_of_each_batch(cluster: Cluster) -> None:
-    with cluster.client() as client, cluster.client() as ear, ear.listen("o", timeout_s=60.0) as heard:
+    with (
+        cluster.client() as client,
+        cluster.client() as subscriber,
+        subscriber.listen("o", timeout_s=60.0) as listener,
+    ):
         publish_while_stopped(cluster, client, [[{"x": 99}, {"x": i}] for i in range(6)])
-        told = [next(heard) for _ in range(6)]
-        assert [(one.event_index, one.ids, one.event) for one in told] == [
+        delivered = [next(listener) for _ in range(6)]
+        assert [(one.event_index, one.ids, one.event) for one in delivered] == [
             (1, (f"n{i}",), {"x": i}) for i in range(6)
         ]
-        assert len({one.batch_id for one in told}) == 6
+        assert len({one.batch_id for one in delivered}) == 6
 
 
 def test_batches_with_different_times_are_not_coalesced(tmp_data_dir: Path) -> None:

@@ -59,7 +59,7 @@ def test_cluster_starts_from_a_layout_folder_and_keeps_its_subscriptions(
     cluster = Cluster(tmp_data_dir, layout=tmp_path / "layout", shards=2)
     with cluster:
         with cluster.client() as client:
-            wait_until(lambda: client.status()["generation"] == 1, "the folder's layout is in force")
+            wait_until(lambda: client.status()["generation"] == 1, "the folder's layout is active")
             check(client)
             assert [one["reason"] for one in client.tune_show()["history"]] == ["layout folder"]
             assert client.tune_show()["layout"]["subscriptions"] == COUNT

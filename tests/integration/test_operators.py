@@ -56,10 +56,10 @@ def test_matches_are_counted_for_subscriptions_and_owners(cluster: Cluster, clie
     client.subscribe_many(
         [{"id": f"count-{n}", "expr": f"n >= {n}", "owner": "ann" if n < 2 else "bob"} for n in range(4)]
     )
-    with client.listen("ann", timeout_s=60.0) as told:
+    with client.listen("ann", timeout_s=60.0) as listener:
         client.publish([{"n": 0}, {"n": 1}, {"n": 2}])
         client.publish([{"n": 3}], answer="none")
-        assert [len(next(told).handles) for _ in range(4)] == [1, 2, 2, 2]
+        assert [len(next(listener).handles) for _ in range(4)] == [1, 2, 2, 2]
     named = client.stats("subscription", [f"count-{n}" for n in (3, 0, 9)])
     assert [(one["id"], one["owner"], one["matches"]) for one in named] == [
         ("count-3", "bob", 1),

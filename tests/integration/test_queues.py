@@ -191,7 +191,7 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
 
 
 @pytest.mark.parametrize(
-    ("settings", "said"),
+    ("settings", "message"),
     [
         ({"owners": "ann"}, "Expected `array"),
         ({"owners": []}, "length >= 1"),
@@ -203,9 +203,9 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
         ({"on_full": "wait"}, "on_full"),
     ],
 )
-def test_invalid_settings_are_refused(cluster, settings, said):
+def test_invalid_settings_are_refused(cluster, settings, message):
     with cluster.client() as client:
-        with pytest.raises(CallerError, match=said):
+        with pytest.raises(CallerError, match=message):
             client.queue_put("invalid", **settings)
         with pytest.raises(UnknownQueueError):
             client.queue_receive("invalid")

@@ -100,29 +100,29 @@ def test_a_durable_listener_gets_what_was_lost_in_transit(
 
 
 def test_async_listeners_are_restored_without_a_call(admin, proxy, options, owner):
-    async def hear():
-        heard = asyncio.Queue()
+    async def receive():
+        received = asyncio.Queue()
         async with AsyncClient(**options) as client:
-            await client.listen(owner, durable="d", on_notification=heard.put_nowait)
+            await client.listen(owner, durable="d", on_notification=received.put_nowait)
             for n in range(3):
                 with proxy.down():
                     admin.publish([{"to": owner, "n": n}])
-                assert (await heard.get()).event["n"] == n
+                assert (await received.get()).event["n"] == n
 
-    asyncio.run(asyncio.wait_for(hear(), WAIT_S_MAX))
+    asyncio.run(asyncio.wait_for(receive(), WAIT_S_MAX))
 
 
 def test_more_listeners_than_a_socket_queues_are_all_restored(admin, proxy, options, owner):
-    heard = []
+    received = []
     with Client(**options) as client:
         for name in [*(f"idle{number}" for number in range(1_200)), owner]:
-            client.listen(name, on_notification=heard.append)
+            client.listen(name, on_notification=received.append)
         proxy.reset()
 
         def is_heard():
             admin.publish([{"to": owner, "n": 0}])
             client.receive(0.05)
-            return bool(heard)
+            return bool(received)
 
         wait_until(is_heard, "the last listener is registered again")
         assert client._session.connection.reconnect_count > 0
@@ -133,7 +133,9 @@ def test_listener_for_unmatched_events_sees_an_interruption(admin, proxy, option
         with proxy.down():
             while admin.status()["unmatched_listeners"]:
                 admin.publish([{"n": 0}])
-        wait_until(lambda: not client.receive(0.05) and inbox.interruptions == 1, "it is told")
+        wait_until(
+            lambda: not client.receive(0.05) and inbox.interruptions == 1, "the interruption is reported"
+        )
 
 
 def test_a_client_that_is_never_closed_is_collected(site):

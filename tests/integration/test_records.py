@@ -75,114 +75,118 @@ def take(listener: Listener, count: int) -> list[Notification]:
 @pytest.mark.parametrize("way", ["auto", "pubsub", "unicast"])
 def test_all_delivery_methods_give_the_same_notifications(cluster: Cluster, way: str) -> None:
     with (
-        Client(cluster.data_dir, notified_by=way) as ears,
-        cluster.client(publisher=f"press {way}") as press,
+        Client(cluster.data_dir, notified_by=way) as subscriber,
+        cluster.client(publisher=f"press {way}") as publisher,
     ):
-        listeners = [ears.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(OWNERS)]
-        before = press.status()["multicast"]["records"]
+        listeners = [subscriber.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(OWNERS)]
+        before = publisher.status()["multicast"]["records"]
         if way != "unicast":
             wait_until(joined(cluster, OWNERS), listeners[0])
         for batch in range(3):
-            press.publish([{"x": OWNERS, "name": "grüße"}, {"x": 0.5}, {"x": -1}], batch_id=f"b{batch}")
+            publisher.publish([{"x": OWNERS, "name": "grüße"}, {"x": 0.5}, {"x": -1}], batch_id=f"b{batch}")
         for owner, listener in enumerate(listeners):
             events = [0, 1] if owner == 0 else [0]
-            heard = take(listener, 3 * len(events))
-            assert [(one.batch_id, one.event_index) for one in heard] == [
+            received = take(listener, 3 * len(events))
+            assert [(one.batch_id, one.event_index) for one in received] == [
                 (f"b{batch}", event) for batch in range(3) for event in events
             ]
-            assert {one.ids for one in heard} == {(f"s{owner}",)} and {one.owner for one in heard} == {
+            assert {one.ids for one in received} == {(f"s{owner}",)} and {one.owner for one in received} == {
                 f"o{owner}"
             }
-            assert heard[0].event == {"x": OWNERS, "name": "grüße"} and heard[0].publisher == f"press {way}"
-            assert [one.sequence for one in heard] == list(
-                range(heard[0].sequence, heard[0].sequence + len(heard))
+            assert (
+                received[0].event == {"x": OWNERS, "name": "grüße"}
+                and received[0].publisher == f"press {way}"
             )
-            assert not any(one.dropped for one in heard) and listener.queued_count == 0
+            assert [one.sequence for one in received] == list(
+                range(received[0].sequence, received[0].sequence + len(received))
+            )
+            assert not any(one.dropped for one in received) and listener.queued_count == 0
             assert listener.ordering.repeated_count == 0
-        records = press.status()["multicast"]["records"] - before
+        records = publisher.status()["multicast"]["records"] - before
         assert records == (0 if way == "unicast" else 3)
 
 
 @pytest.mark.parametrize("way", ["auto", "pubsub"])
 def test_async_listener_receives_records(cluster: Cluster, way: str) -> None:
-    async def hear() -> None:
-        async with AsyncClient(cluster.data_dir, notified_by=way) as ears:
-            heard: list[Notification] = []
+    async def receive() -> None:
+        async with AsyncClient(cluster.data_dir, notified_by=way) as subscriber:
+            received: list[Notification] = []
             listeners = [
-                await ears.listen(f"o{owner}", on_notification=heard.append) for owner in range(OWNERS)
+                await subscriber.listen(f"o{owner}", on_notification=received.append)
+                for owner in range(OWNERS)
             ]
-            while (await ears.status())["multicast"]["joined"] < OWNERS:
+            while (await subscriber.status())["multicast"]["joined"] < OWNERS:
                 await asyncio.sleep(0.02)
-            before = (await ears.status())["multicast"]["records"]
+            before = (await subscriber.status())["multicast"]["records"]
             for batch in range(3):
-                await ears.publish([{"x": OWNERS}], batch_id=f"{way} {batch}")
-            while len(heard) < 3 * OWNERS:
+                await subscriber.publish([{"x": OWNERS}], batch_id=f"{way} {batch}")
+            while len(received) < 3 * OWNERS:
                 await asyncio.sleep(0.02)
-            assert (await ears.status())["multicast"]["records"] - before == 3
-            assert {(one.owner, one.batch_id) for one in heard} == {
+            assert (await subscriber.status())["multicast"]["records"] - before == 3
+            assert {(one.owner, one.batch_id) for one in received} == {
                 (f"o{owner}", f"{way} {batch}") for owner in range(OWNERS) for batch in range(3)
             }
             for listener in listeners:
                 assert listener.ordering.repeated_count == 0
                 await listener.close()
 
-    asyncio.run(asyncio.wait_for(hear(), TIMEOUT_S))
+    asyncio.run(asyncio.wait_for(receive(), TIMEOUT_S))
 
 
 def test_late_joiners_and_unicast_listeners_get_everything_once(cluster: Cluster) -> None:
     with (
-        Client(cluster.data_dir) as ears,
+        Client(cluster.data_dir) as subscriber,
         Client(cluster.data_dir, notified_by="unicast") as plain,
-        cluster.client(publisher="late") as press,
+        cluster.client(publisher="late") as publisher,
     ):
-        first = [ears.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(OWNERS - 1)]
+        first = [subscriber.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(OWNERS - 1)]
         other = plain.listen("o3", timeout_s=TIMEOUT_S)
         wait_until(joined(cluster, OWNERS - 1), first[0])
-        late = ears.listen(f"o{OWNERS - 1}", timeout_s=TIMEOUT_S)
+        late = subscriber.listen(f"o{OWNERS - 1}", timeout_s=TIMEOUT_S)
         sent = 0
         end_s = time.monotonic() + TIMEOUT_S
         while not joined(cluster, OWNERS)():
-            press.publish([{"x": OWNERS}], batch_id=str(sent))
-            ears.ping()
+            publisher.publish([{"x": OWNERS}], batch_id=str(sent))
+            subscriber.ping()
             sent += 1
             assert time.monotonic() < end_s
-        press.publish([{"x": OWNERS}], batch_id=str(sent))
+        publisher.publish([{"x": OWNERS}], batch_id=str(sent))
         for listener in (*first, late, other):
-            heard = take(listener, sent + 1)
-            assert [one.batch_id for one in heard] == [str(batch) for batch in range(sent + 1)]
-            assert not any(one.dropped for one in heard) and listener.ordering.repeated_count == 0
+            received = take(listener, sent + 1)
+            assert [one.batch_id for one in received] == [str(batch) for batch in range(sent + 1)]
+            assert not any(one.dropped for one in received) and listener.ordering.repeated_count == 0
 
 
 @pytest.mark.long
 def test_listeners_survive_a_restart(tmp_data_dir: Path) -> None:
-    with Client(tmp_data_dir) as ears:
-        with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:
+    with Client(tmp_data_dir) as subscriber:
+        with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as publisher:
             for owner in range(FEW):
-                press.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
-            listeners = [ears.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
+                publisher.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
+            listeners = [subscriber.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
             wait_until(joined(cluster, FEW), listeners[0])
-            press.publish([{"x": 1}], batch_id="first")
+            publisher.publish([{"x": 1}], batch_id="first")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["first"] * FEW
-        with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:
-            prefer_records(press)
+        with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as publisher:
+            prefer_records(publisher)
             wait_until(joined(cluster, FEW), listeners[0])
-            press.publish([{"x": 1}], batch_id="second")
+            publisher.publish([{"x": 1}], batch_id="second")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["second"] * FEW
-            assert press.status()["multicast"]["records"] == 1
+            assert publisher.status()["multicast"]["records"] == 1
 
 
 def test_tcp_client_receives_records_on_the_next_port(tmp_data_dir: Path) -> None:
     endpoint = f"tcp://127.0.0.1:{two_free_ports()}"
-    with Cluster(tmp_data_dir, listen=endpoint, pin=False) as cluster, cluster.client() as press:
+    with Cluster(tmp_data_dir, listen=endpoint, pin=False) as cluster, cluster.client() as publisher:
         for owner in range(FEW):
-            press.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
-        prefer_records(press)
-        with Client(endpoint=endpoint, notified_by="pubsub") as ears:
-            listeners = [ears.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
+            publisher.subscribe("x > 0", owner=f"o{owner}", id=f"s{owner}")
+        prefer_records(publisher)
+        with Client(endpoint=endpoint, notified_by="pubsub") as subscriber:
+            listeners = [subscriber.listen(f"o{owner}", timeout_s=TIMEOUT_S) for owner in range(FEW)]
             wait_until(joined(cluster, FEW), listeners[0])
-            press.publish([{"x": 1}], batch_id="far")
+            publisher.publish([{"x": 1}], batch_id="far")
             assert [take(one, 1)[0].batch_id for one in listeners] == ["far"] * FEW
-            assert press.status()["multicast"]["records"] == 1
+            assert publisher.status()["multicast"]["records"] == 1
 
 
 def two_free_ports() -> int:
@@ -197,15 +201,15 @@ def two_free_ports() -> int:
 
 def listen_and_count(data_dir: str, way: str, owner: str, pipe: Connection) -> None:
     """Report the numbers of received and lost notifications, and which of the final events arrived."""
-    heard = lost = last = 0
-    with Client(data_dir, notified_by=way) as ears, ears.listen(owner) as listener:
+    received = lost = last = 0
+    with Client(data_dir, notified_by=way) as subscriber, subscriber.listen(owner) as listener:
         pipe.send("ready")
-        for told in listener:
-            heard, lost = heard + 1, lost + told.dropped
-            last = told.event.get("last", 0)
+        for notification in listener:
+            received, lost = received + 1, lost + notification.dropped
+            last = notification.event.get("last", 0)
             if last:
                 break
-        pipe.send((heard, lost, last))
+        pipe.send((received, lost, last))
 
 
 @pytest.mark.slow
@@ -213,26 +217,26 @@ def test_stopped_readers_use_bounded_memory_and_do_not_affect_others(tmp_data_di
     """More is published than the limits can buffer for both readers, as records and as pushes."""
     events, text = 2_000, "x" * 200_000
     context = multiprocessing.get_context("spawn")
-    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as press:
-        press.tune_set("multicast_threshold", 0.01)
+    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client() as publisher:
+        publisher.tune_set("multicast_threshold", 0.01)
         ways = {"awake": "auto", "by records": "pubsub", "by pushes": "unicast"}
         pipes, processes = {}, {}
         for owner, way in ways.items():
-            press.subscribe("x = 1", owner=owner)
+            publisher.subscribe("x = 1", owner=owner)
             pipes[owner], there = context.Pipe()
             arguments = (str(tmp_data_dir), way, owner, there)
             processes[owner] = context.Process(target=listen_and_count, args=arguments)
             processes[owner].start()
             assert pipes[owner].poll(TIMEOUT_S) and pipes[owner].recv() == "ready"
         try:
-            while press.status()["multicast"]["joined"] < 2:
+            while publisher.status()["multicast"]["joined"] < 2:
                 time.sleep(0.01)
-            coordinator = psutil.Process(int(press.status()["pid"]))
+            coordinator = psutil.Process(int(publisher.status()["pid"]))
             for owner in ("by records", "by pushes"):
                 psutil.Process(processes[owner].pid).suspend()
             before_bytes = coordinator.memory_full_info().uss
             for _ in range(events):
-                press.publish([{"x": 1, "text": text}], answer="none")
+                publisher.publish([{"x": 1, "text": text}], answer="none")
             grown_bytes = coordinator.memory_full_info().uss - before_bytes
             assert (
                 grown_bytes < HELD_FOR_RECORDS_BYTES + PEER_SIZE_BYTES_MAX + (64 << 20) < events * len(text)
@@ -240,13 +244,13 @@ def test_stopped_readers_use_bounded_memory_and_do_not_affect_others(tmp_data_di
             for owner in ("by records", "by pushes"):
                 psutil.Process(processes[owner].pid).resume()
             for last in itertools.count(1):  # until there is room for one of them
-                press.publish([{"x": 1, "last": last}])
+                publisher.publish([{"x": 1, "last": last}])
                 if all([pipe.poll(0.1) for pipe in pipes.values()]):
                     break
                 assert last < 600
             for owner, pipe in pipes.items():
-                heard, lost, last = pipe.recv()
-                assert heard + lost == events + last and (lost > 0) == (owner != "awake")
+                received, lost, last = pipe.recv()
+                assert received + lost == events + last and (lost > 0) == (owner != "awake")
         finally:
             for process in processes.values():
                 with suppress(psutil.Error):

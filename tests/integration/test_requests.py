@@ -290,8 +290,10 @@ def test_foreign_messages_are_refused_and_counted(cluster: Cluster, frames: list
         body = raw_request(cluster, frames)
         assert body["op"] == "error", body
         assert body["error"]["condition"]
-        told = body["error"]["code"] == "bad_message"  # a limit error is a normal reply, not a protocol error
-        assert counters(client)["messages_refused"] == before + told
+        is_protocol_error = (
+            body["error"]["code"] == "bad_message"
+        )  # a limit error is a normal reply, not a protocol error
+        assert counters(client)["messages_refused"] == before + is_protocol_error
         client.ping()
 
 

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long]
 SHAPES = ((2, 2), (1, 1))
 SUBSCRIPTIONS = 60
 PAUSE_S = 0.02
-"""Between two batches: always one is on its way or about to be, and workers find time to start."""
+"""Between two batches: the load is continuous, yet workers have time to start."""
 EVENTS = [{"a": number} for number in range(20)]
 EXPECTED = [number % 20 * 3 for number in range(20)]  # of `a > n`, n = 0, 0, 0, 1, 1, 1 ...
 
@@ -73,7 +73,7 @@ def test_resize_under_load_answers_every_batch_once() -> None:
                 pids = [worker["pid"] for worker in found["workers"]]
                 nice = {os.getpriority(os.PRIO_PROCESS, pid) for pid in pids}
                 assert nice == {min(os.getpriority(os.PRIO_PROCESS, 0) + WORKER_NICENESS, 19)}, (
-                    "they are started behind others, and then are not"
+                    "workers start at low priority and then return to normal"
                 )
                 wait_until(lambda: load.batches > before + 1 or load.error is not None, "the next batch")  # noqa: B023
             # One resize is superseded before it finishes, and another loses a worker.

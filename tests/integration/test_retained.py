@@ -48,7 +48,7 @@ class Live:
         made = self._client.subscribe(step["expr"], id=step["id"], **window)
         self._live.add(step["id"])
         assert made.retained.count == len(made.retained.events)
-        return [told["event"]["n"] for told in made.retained.events]
+        return [retained["event"]["n"] for retained in made.retained.events]
 
     def update(self, step: dict[str, Any]) -> None:
         assert self._client.update(step["id"], step["expr"]).retained.count == 0
@@ -75,10 +75,10 @@ def test_subscription_gets_the_count_and_newest_retained_events(cluster: Cluster
         client.publish({"k": [3, 4]}, batch_id="b2", valid_until=END + 60)
         made = client.subscribe("k > 0", id="k", retained=2)
         assert made.retained.count == 4
-        assert [told["event"] for told in made.retained.events] == [{"k": 3}, {"k": 4}]
-        told = made.retained.events[0]
-        assert (told["publisher"], told["batch_id"], told["event_index"]) == ("ann", "b2", 0)
-        assert (told["accepted_at"], told["valid_until"]) == (END, END + 60)
+        assert [retained["event"] for retained in made.retained.events] == [{"k": 3}, {"k": 4}]
+        retained = made.retained.events[0]
+        assert (retained["publisher"], retained["batch_id"], retained["event_index"]) == ("ann", "b2", 0)
+        assert (retained["accepted_at"], retained["valid_until"]) == (END, END + 60)
         first, none = client.subscribe_many([{"expr": "k = 2"}, {"expr": "k = 7"}])
         assert first.retained.events[0]["event_index"] == 2  # type: ignore[union-attr]
         assert none.retained.count == 0  # type: ignore[union-attr]
@@ -120,8 +120,8 @@ def test_commands_show_retained_events(cluster: Cluster) -> None:
     done = CliRunner().invoke(cli, ["subscribe", 'c = "tea"', "--id", "c1", *data])
     assert '{"c":"tea"}' in done.output and "1 retained event" in done.output
     done = CliRunner().invoke(cli, ["subscribe", 'c = "tea"', "--id", "c2", "--json", *data])
-    told = json.loads(done.stdout)["retained"]
-    assert (told["count"], told["events"][0]["event"]) == (1, {"c": "tea"})
+    retained = json.loads(done.stdout)["retained"]
+    assert (retained["count"], retained["events"][0]["event"]) == (1, {"c": "tea"})
     done = CliRunner().invoke(
         cli, ["subscribe", 'c = "tea"', "--id", "c3", "--retained", "0", "--json", *data]
     )

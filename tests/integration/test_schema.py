@@ -29,8 +29,8 @@ ITEM = {"event_type": "item", "price": 1.0}
 CHAIR = {"event_type": ["item", "furniture"], "price": 2.0, "kind": "dining/chair"}
 
 
-def counts(told: Matches) -> list[int]:
-    return [len(found) for found in told]
+def counts(matches: Matches) -> list[int]:
+    return [len(found) for found in matches]
 
 
 def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
@@ -44,10 +44,10 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         client.subscribe('event_type = "furniture"', id="furniture")  # a type that is added later
         with pytest.raises(CallerError, match="'kind' is not declared"):
             client.subscribe('kind UNDER "dining"', id="dining")
-        told = client.publish([ITEM, CHAIR, {"event_type": "item"}])
-        assert counts(told) == [1, 0, 0]
-        assert sorted(told.refused) == [1, 2]
-        assert "'price', which is mandatory" in told.refused[2].condition
+        matches = client.publish([ITEM, CHAIR, {"event_type": "item"}])
+        assert counts(matches) == [1, 0, 0]
+        assert sorted(matches.refused) == [1, 2]
+        assert "'price', which is mandatory" in matches.refused[2].condition
         before = next_generation(client)
         verified = client.verify()
         assert verified["events"] and verified["matches"] and not verified["differences"]
@@ -70,8 +70,8 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         assert other.schema_show() == extended
         other.subscribe('kind UNDER "dining"', id="dining")
         for _ in range(2):  # read by one worker of each shard
-            told = other.publish([ITEM, CHAIR])
-            assert counts(told) == [1, 3] and not told.refused
+            matches = other.publish([ITEM, CHAIR])
+            assert counts(matches) == [1, 3] and not matches.refused
         assert next_generation(client) > before
         assert counts(client.publish([ITEM, CHAIR])) == [1, 3]
 
@@ -87,8 +87,8 @@ def test_extensions_are_global_and_durable(tmp_path: Path) -> None:
         Cluster(data_dir=data, shards=1, replicas=1, schema=Schema((Attribute("price", "float"),))).start()  # type: ignore[arg-type]
     with Cluster(data_dir=data, shards=1, replicas=1, schema=GIVEN) as cluster, cluster.client() as client:
         assert client.schema_show() == extended and is_extension(extended, GIVEN)
-        told = client.publish([ITEM, CHAIR, {**ITEM, "kind": "dining"}])
-        assert counts(told) == [1, 3, 2] and not told.refused
+        matches = client.publish([ITEM, CHAIR, {**ITEM, "kind": "dining"}])
+        assert counts(matches) == [1, 3, 2] and not matches.refused
 
 
 def test_a_schema_without_types_is_not_extended() -> None:

@@ -41,10 +41,10 @@ def matched(client: Client, x: int) -> list[str]:
 def test_threads_publish_while_another_listens(cluster: Cluster) -> None:
     with ThreadPoolExecutor(5) as pool, cluster.client() as client:
         inbox = client.listen("all")
-        heard = pool.submit(lambda: sorted(next(inbox).event["x"] for _ in range(400)))
+        received = pool.submit(lambda: sorted(next(inbox).event["x"] for _ in range(400)))
         values = list(range(4)) * 100
         assert list(pool.map(matched, [client] * 400, values, timeout=WAIT_S)) == [[str(x)] for x in values]
-        assert heard.result(WAIT_S) == sorted(values)
+        assert received.result(WAIT_S) == sorted(values)
         rest = pool.submit(list, inbox)
         client.ping()
         client.close()

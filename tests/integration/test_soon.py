@@ -35,17 +35,19 @@ def accepted(cluster: Cluster) -> int:
 
 @pytest.mark.parametrize("ids", [True, False])
 def test_each_publication_gets_its_own_answer(cluster: Cluster, ids: bool) -> None:
-    told: list[Pending] = []
+    completed: list[Pending] = []
     with cluster.client() as client:
         handles = [client.publish([{"x": i}])[0].tolist() for i in range(EVENTS)]
         before = accepted(cluster)
         with stopped(cluster):  # so that they are coalesced and answered in one message
-            sent = [client.publish_soon([{"x": i}], ids=ids, on_answer=told.append) for i in range(EVENTS)]
+            sent = [
+                client.publish_soon([{"x": i}], ids=ids, on_answer=completed.append) for i in range(EVENTS)
+            ]
             wait_until(lambda: accepted(cluster) - before == EVENTS, "they are accepted")
-            assert client.receive() == 0 and not told
-        while len(told) < EVENTS:
+            assert client.receive() == 0 and not completed
+        while len(completed) < EVENTS:
             assert client.receive(60.0)
-        assert sorted(map(id, told)) == sorted(map(id, sent))
+        assert sorted(map(id, completed)) == sorted(map(id, sent))
         assert [pending.result()[0].tolist() for pending in sent] == handles
         if ids:
             assert [pending.result().ids_of(0) for pending in sent] == [[f"n{i}"] for i in range(EVENTS)]
@@ -87,11 +89,11 @@ def test_late_answer_after_a_timeout_is_ignored(cluster: Cluster) -> None:
 
 
 def test_closing_fails_pending_publications(cluster: Cluster) -> None:
-    told: list[Pending] = []
+    completed: list[Pending] = []
     with stopped(cluster):
         with cluster.client() as client:
-            sent = [client.publish_soon([{"x": i}], on_answer=told.append) for i in range(4)]
-        assert told == sent
+            sent = [client.publish_soon([{"x": i}], on_answer=completed.append) for i in range(4)]
+        assert completed == sent
         for pending in sent:
             with pytest.raises(PubSubError, match="closed"):
                 pending.result()

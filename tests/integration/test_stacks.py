@@ -102,7 +102,7 @@ def test_refused_events_are_reported_in_their_own_batch(client: Client) -> None:
 def test_coalesced_batch_over_a_limit_is_split(client: Client) -> None:
     """All batches are at the match limit, or one exceeds it and only that one is refused."""
     many = {"x": np.ones(900, np.int64), "y": np.zeros(900, np.int64), "z": np.zeros(900, np.int64)}
-    assert compare(client, [many] * 4) == 5, "the stack and each of them"
+    assert compare(client, [many] * 4) == 5, "the coalesced batch and then each part"
     more = {name: np.tile(column, 2) for name, column in many.items()}
     stream = client.publish_stream([many, many, more, many], in_flight=IN_FLIGHT)
     assert [len(next(stream)), len(next(stream))] == [900, 900]

@@ -60,7 +60,7 @@ def test_nested_events_are_flattened(event: dict[str, Any], flat: dict[str, Any]
 
 
 @pytest.mark.parametrize(
-    ("event", "said"),
+    ("event", "message"),
     [
         (None, "not an object"),
         ([{"a": 1}], "not an object"),
@@ -73,10 +73,10 @@ def test_nested_events_are_flattened(event: dict[str, Any], flat: dict[str, Any]
         ({"a": {1, 2}}, "unsupported type"),
     ],
 )
-def test_invalid_events_are_refused(event: Any, said: str) -> None:
+def test_invalid_events_are_refused(event: Any, message: str) -> None:
     with pytest.raises(EventError) as caught:
         flatten_event(event)
-    assert said in str(caught.value)
+    assert message in str(caught.value)
 
 
 @pytest.mark.parametrize(

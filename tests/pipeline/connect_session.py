@@ -17,8 +17,8 @@ from pubsub_cluster.pipeline.spark.session import get_session
 def main() -> None:
     """Run the commands from standard input."""
     done = [CliRunner().invoke(pipeline, arguments) for arguments in json.load(sys.stdin)]
-    told = [[one.exit_code, one.stdout, str(one.exception or "")] for one in done]
-    json.dump({"session": type(get_session()).__module__, "commands": told}, sys.stdout)
+    reported = [[one.exit_code, one.stdout, str(one.exception or "")] for one in done]
+    json.dump({"session": type(get_session()).__module__, "commands": reported}, sys.stdout)
 
 
 if __name__ == "__main__":

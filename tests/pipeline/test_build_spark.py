@@ -185,8 +185,8 @@ def test_the_command_builds_from_lines_and_tables(spark: SparkSession, tmp_path:
     arguments += ["--output", str(tmp_path / "layout"), "--json"]
     done = CliRunner().invoke(pipeline, arguments[1:])
     assert done.exit_code == 1, done.output
-    told = json.loads(done.stdout)
-    assert (told["subscriptions"], told["refused"], told["generation"]) == (3, {"bad_text": 1}, 1)
+    reported = json.loads(done.stdout)
+    assert (reported["subscriptions"], reported["refused"], reported["generation"]) == (3, {"bad_text": 1}, 1)
     made = open_folder(tmp_path / "layout")
     changes = [
         c for one in made.changes for _, group in map_changes(made.folder / one.file).groups for c in group

@@ -60,10 +60,12 @@ def test_remote_session_gives_the_same_results_as_a_local_one(
         capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    told = json.loads(done.stdout)
-    assert told["session"] == "pyspark.sql.connect.session"
-    assert [code for code, _, _ in told["commands"]] == [1, 1, 0, 1, 0, 0], told["commands"]
-    prepared, counted, built, found, grouped, streamed = (json.loads(out) for _, out, _ in told["commands"])
+    reported = json.loads(done.stdout)
+    assert reported["session"] == "pyspark.sql.connect.session"
+    assert [code for code, _, _ in reported["commands"]] == [1, 1, 0, 1, 0, 0], reported["commands"]
+    prepared, counted, built, found, grouped, streamed = (
+        json.loads(out) for _, out, _ in reported["commands"]
+    )
     assert prepared["codes"] == {"bad_text": 1}
     assert counted["events"] == 10 and built["subscriptions"] == 2 and streamed["matches"] == len(MATCHED)
     assert matched(tmp_path / "matches" / "outcome=match") == MATCHED

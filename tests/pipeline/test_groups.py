@@ -42,8 +42,8 @@ def test_spark_groups_equal_locally_formed_groups(spark: SparkSession, tmp_path:
     rows = [(float(rng.normal(10, 4)), str(rng.choice(list("abcd")))) for _ in range(400)]
     events = spark.createDataFrame(rows, "price double, kind string").repartition(2).persist()
 
-    told: list[str] = []
-    found = find_groups(events, layout, ["price", "kind"], OPTIONS, cells=6, tasks=3, tell=told.append)
+    reported: list[str] = []
+    found = find_groups(events, layout, ["price", "kind"], OPTIONS, cells=6, tasks=3, tell=reported.append)
     members = {(row.group, row.owner) for row in found.members.collect()}
     found.release()
     grid, weights = found.groups.grid, found.events
@@ -53,7 +53,7 @@ def test_spark_groups_equal_locally_formed_groups(spark: SparkSession, tmp_path:
     assert (found.owner_count, weights.event_count, weights.refused) == (30, 400, 0)
     assert found.groups.to_json() == local.groups.to_json()
     assert members == {(n, owner) for n in range(4) for owner in local.members_of(n)}
-    assert len(told) == 4
+    assert len(reported) == 4
 
     sides = [(f"owner{n % 5}", n / 2, n / 2 + 3, None, None) for n in range(20)]
     kind = "owner string, price_lo double, price_hi double, kind_lo double, kind_hi double"
@@ -103,7 +103,7 @@ def test_command_writes_groups_and_reports_skipped_input(spark: SparkSession, tm
     assert "cannot be read" in rejected[1][2]
     assert "Rejected: 1 event that the catalogue's schema refuses" in result.stderr
     assert [group["size"] for group in body["groups"]] == [1, 2]
-    assert body["catch_all_probability"] == 0.25, "of the second event, which interests nobody"
+    assert body["catch_all_probability"] == 0.25, "the second event matches no owner"
     members = pq.read_table(output / "members").to_pylist()
     assert sorted((row["group"], row["owner"]) for row in members) == [(0, "ann"), (1, "ann"), (1, "bob")]
     kept = json.loads((output / "groups.json").read_text())
@@ -118,6 +118,6 @@ def test_worker_error_is_reported() -> None:
     from pubsub_cluster.pipeline.spark.failures import job_errors
 
     raised = "pubsub_cluster.base.errors.StoreError: the part is damaged"
-    told = pytest.raises(ClusterError, match=r"a job on Spark failed; seen .*the part is damaged")
-    with told, job_errors():
+    reported = pytest.raises(ClusterError, match=r"a job on Spark failed; seen .*the part is damaged")
+    with reported, job_errors():
         raise PythonException(message=f"An exception\nTraceback:\n  File 'x'\n{raised}\n\n")

@@ -15,17 +15,17 @@ from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.pipeline.spark.java import find_java, find_java_home, java_version, spark_version
 
 
-def write_java(folder: Path, says: str) -> Path:
+def write_java(folder: Path, output: str) -> Path:
     """Write a script that prints a version and echoes its options."""
     java = folder / "bin" / "java"
     java.parent.mkdir(parents=True)
-    java.write_text(f'#!/bin/sh\necho \'{says}\' >&2\nfor option in "$@"; do echo "$option"; done\n')
+    java.write_text(f'#!/bin/sh\necho \'{output}\' >&2\nfor option in "$@"; do echo "$option"; done\n')
     java.chmod(0o700)
     return java
 
 
 @pytest.mark.parametrize(
-    ("says", "version"),
+    ("output", "version"),
     [
         ('openjdk version "17.0.15" 2025-04-15', 17),
         ('java version "1.8.0_402"', 8),
@@ -33,8 +33,8 @@ def write_java(folder: Path, says: str) -> Path:
         ("no version at all", None),
     ],
 )
-def test_versions_are_read(tmp_path: Path, says: str, version: int | None) -> None:
-    assert java_version(str(write_java(tmp_path, says))) == version
+def test_versions_are_read(tmp_path: Path, output: str, version: int | None) -> None:
+    assert java_version(str(write_java(tmp_path, output))) == version
 
 
 def test_invalid_java_has_no_version(tmp_path: Path) -> None:

@@ -199,8 +199,8 @@ def test_event_types_are_validated_on_every_route(spark: SparkSession, tmp_path:
 def test_the_command_explains_and_reports(spark: SparkSession, tmp_path: Path) -> None:
     command = ["pipeline", "match", "--layout", str(layout_of(tmp_path, BASIC))]
     put(tmp_path / "a.parquet", event_id=[1], amount=[20])
-    said = CliRunner().invoke(cli, [*command, str(tmp_path / "a.parquet"), "--explain"]).output
-    assert "route: direct, because it is local Parquet" in said and "without column: country" in said
+    output = CliRunner().invoke(cli, [*command, str(tmp_path / "a.parquet"), "--explain"]).output
+    assert "route: direct, because it is local Parquet" in output and "without column: country" in output
     command += ["--output", str(tmp_path / "out")]
     done = CliRunner().invoke(cli, [*command, str(tmp_path / "a.parquet")])
     assert done.exit_code == 0 and "have no column: country" in done.stderr

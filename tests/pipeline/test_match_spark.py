@@ -96,7 +96,7 @@ def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: 
     finally:
         (place / "events" / "c.parquet").unlink()
     assert summary["matches"] == len(naive_pairs())
-    assert [Path(told["file"]).name for told in summary["rejects"]] == ["c.parquet"]
+    assert [Path(reported["file"]).name for reported in summary["rejects"]] == ["c.parquet"]
     written = spark.read.schema(result.schema).parquet(str(tmp_path / "out" / "outcome=match"))
     assert pairs(written) == naive_pairs()
     spark.conf.set("spark.sql.sources.partitionOverwriteMode", "dynamic")
@@ -115,8 +115,8 @@ def test_invalid_events_are_reported_as_rejects(spark: SparkSession, place: Path
     )
     result = match_events(frame.coalesce(1), place / "layout", json="body").cache()
     assert [row["event_id"] for row in matches(result).collect()] == ["y"]
-    told = rejects(result).collect()
-    assert sorted((row["rows"], row["first"]) for row in told) == [(1, "x"), (1, "z")]
+    reported = rejects(result).collect()
+    assert sorted((row["rows"], row["first"]) for row in reported) == [(1, "x"), (1, "z")]
     result.unpersist()
 
 

@@ -210,14 +210,14 @@ def test_bad_file_does_not_affect_other_files(tmp_path: Path) -> None:
         for number in range(2)
     ]
     rows = run_slices(tmp_path / "layout", [(0, slices)])
-    told = {}
+    reported = {}
     for row in rows:
         if row["reject"] is not None:
             one = json.loads(row["reject"])
-            told[Path(one["file"]).stem] = (one["rows"], one["reason"])
-    assert set(told) == {"torn", "damaged"}
-    assert told["torn"] == (0, "the file cannot be read as Parquet")
-    assert told["damaged"] == (3, "a row group cannot be read")
+            reported[Path(one["file"]).stem] = (one["rows"], one["reason"])
+    assert set(reported) == {"torn", "damaged"}
+    assert reported["torn"] == (0, "the file cannot be read as Parquet")
+    assert reported["damaged"] == (3, "a row group cannot be read")
     whole = [(row["event_id"], row["id"]) for row in rows if row["reject"] is None]
     assert sorted(whole) == sorted(
         expected_rows(range(10))
@@ -240,8 +240,8 @@ def test_events_that_break_the_schema_are_counted_by_reason(tmp_path: Path) -> N
     write_folder(tmp_path / "layout", SUBSCRIPTIONS[:2], schema)
     write_events(tmp_path / "a.parquet", symbol=["ABC", "??", None, "ABC", "!!", *["XYZ"] * 5])
     rows = run_slices(tmp_path / "layout", [(0, [FileSlice(str(tmp_path / "a.parquet"), 0, 0, 1, 1)])])
-    told = [json.loads(row["reject"]) for row in rows if row["reject"] is not None]
-    assert [(one["rows"], one["first"]) for one in told] == [(2, "1")]
+    reported = [json.loads(row["reject"]) for row in rows if row["reject"] is not None]
+    assert [(one["rows"], one["first"]) for one in reported] == [(2, "1")]
     matched = {row["event_id"] for row in rows if row["reject"] is None and row["id"] == "dear"}
     assert matched == {5, 6, 7, 8, 9}
 

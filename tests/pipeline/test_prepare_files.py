@@ -132,8 +132,8 @@ def test_only_duplicate_and_bad_subscription_lines_are_dropped(spark: SparkSessi
         assert set(rows) == {"x", "y", "a.ndjson:5"}
         value = int(kept[-1])
         assert json.loads(rows["x"]["expr"]) == {"attr": "n", "op": "=", "value": value}
-        told = {row["code"]: (Path(row["file"]).name, row["row"]) for row in rows_of(found.rejects)}
-        assert told == {
+        reported = {row["code"]: (Path(row["file"]).name, row["row"]) for row in rows_of(found.rejects)}
+        assert reported == {
             "bad_text": ("a.ndjson", 2),
             "duplicate_id": place,
             "unreadable": ("c.ndjson.gz", None),
@@ -151,11 +151,11 @@ def test_commands_report_rejects_with_reasons(spark: SparkSession, tmp_path: Pat
     raw.write_text("number,name,more\n1,a,x\nNA,b,y\nmany,c,z\n")
     command = ["pipeline", "prepare", "events", str(raw), "--schema", str(schema), "--map", "number=n"]
     command += ["--missing", "NA", "--output", str(tmp_path / "out")]
-    said = CliRunner().invoke(cli, command)
-    assert said.exit_code == 1, said.output
-    assert "3 rows of 1 file: 2 events, 1 rejected" in said.stdout
-    assert "1  attribute 'n' has domain integer and takes a 64-bit integer" in said.stdout
-    assert "Ignored undeclared columns: more" in said.stderr
+    output = CliRunner().invoke(cli, command)
+    assert output.exit_code == 1, output.output
+    assert "3 rows of 1 file: 2 events, 1 rejected" in output.stdout
+    assert "1  attribute 'n' has domain integer and takes a 64-bit integer" in output.stdout
+    assert "Ignored undeclared columns: more" in output.stderr
     again = CliRunner().invoke(cli, [*command, "--json"])
     assert again.exit_code == 1
     assert json.loads(again.stdout)["error"]["condition"] == "the output exists"

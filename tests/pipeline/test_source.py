@@ -178,7 +178,7 @@ def test_losses_are_reported(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
 def wait_until(condition: Any) -> None:
     deadline_s = time.monotonic() + WAIT_S
     while not condition():
-        assert time.monotonic() < deadline_s, "it did not come to pass in time"
+        assert time.monotonic() < deadline_s, "timed out"
         time.sleep(0.05)
 
 
@@ -191,8 +191,8 @@ def test_sink_publishes_events_and_source_reads_notifications(spark: SparkSessio
         client.subscribe("item = 'tea'", id="tea", owner="ann")
         client.subscribe("price >= 0", id="all", owner="bob")
         options = {"dataDir": str(cluster.data_dir), "eventIdColumn": "event_id"}
-        told = spark.readStream.format(FORMAT).options(**options).option("owner", "ann").load()
-        table = told.writeStream.format("memory").queryName("told").outputMode("append")
+        reported = spark.readStream.format(FORMAT).options(**options).option("owner", "ann").load()
+        table = reported.writeStream.format("memory").queryName("told").outputMode("append")
         query = table.option("checkpointLocation", str(tmp_path / "checkpoint")).start()
         try:
             wait_until(lambda: client.status()["listeners"] == 1)
@@ -229,8 +229,8 @@ def test_an_account_writes_and_reads_over_tcp(spark: SparkSession, tmp_path: Pat
         with Client(endpoint=endpoint, credentials=file, timeout_s=WAIT_S) as client:
             client.subscribe("id = 1", id="one", owner="ann")
         options = {"endpoint": endpoint, "credentials": str(file)}
-        told = spark.readStream.format(FORMAT).options(**options, owner="ann").load()
-        table = told.writeStream.format("memory").queryName("of_account")
+        reported = spark.readStream.format(FORMAT).options(**options, owner="ann").load()
+        table = reported.writeStream.format("memory").queryName("of_account")
         query = table.option("checkpointLocation", str(tmp_path / "checkpoint")).start()
         try:
             wait_until(lambda: owner.status()["listeners"] == 1 or query.exception())
@@ -240,7 +240,7 @@ def test_an_account_writes_and_reads_over_tcp(spark: SparkSession, tmp_path: Pat
         finally:
             query.stop()
     assert [row["ids"] for row in spark.table("of_account").collect()] == [["one"]]
-    shipped = pickle.dumps(ClusterSource(options).writer(told.schema, overwrite=False))
+    shipped = pickle.dumps(ClusterSource(options).writer(reported.schema, overwrite=False))
     assert not any(account[name].encode() in shipped for name in ("secret_key", "token"))
 
 
@@ -257,7 +257,7 @@ def test_a_micro_batch_that_is_replayed_is_not_matched_again(spark: SparkSession
             assert sink.start().awaitTermination(WAIT_S)
             (tmp_path / "checkpoint" / "commits" / "0").unlink()  # simulates a kill before the commit
             (tmp_path / "checkpoint" / "commits" / ".0.crc").unlink(missing_ok=True)
-        told = [next(notified) for _ in range(3)]
+        reported = [next(notified) for _ in range(3)]
         notified.timeout_s = 0.2
-        assert sorted(one.event["event_id"] for one in [*told, *notified]) == [3, 4, 5]
+        assert sorted(one.event["event_id"] for one in [*reported, *notified]) == [3, 4, 5]
         assert client.status()["counters"]["events_matched"] == 6

@@ -114,13 +114,13 @@ def check_folder(found: Statistics, folder: Path) -> None:
     assert plain(found.frequencies) == plain(expected)
     assert expected.event_count == 1_420 - 142 and "event_id" not in expected.attributes
     assert expected.attributes["side"].totals.numbers == expected.event_count  # ranks
-    told = {(Path(line["file"]).name, line["reason"]): line for line in found.rejects}
-    assert told["text.parquet", "the file cannot be read as Parquet"]["rows"] == 0
-    group = told["damaged.parquet", "a row group cannot be read"]
+    reported = {(Path(line["file"]).name, line["reason"]): line for line in found.rejects}
+    assert reported["text.parquet", "the file cannot be read as Parquet"]["rows"] == 0
+    group = reported["damaged.parquet", "a row group cannot be read"]
     assert (group["rows"], group["first"]) == (100, "row 100")
-    stolen = [line for (name, _), line in told.items() if name == "0.parquet"]
+    stolen = [line for (name, _), line in reported.items() if name == "0.parquet"]
     assert [(line["rows"], line["first"], line["seen"]) for line in stolen] == [(40, "row 9", "stolen")]
-    assert len(told) == 7
+    assert len(reported) == 7
 
 
 def test_file_slices_give_the_same_counts_as_one_process(folder: Path) -> None:
@@ -226,11 +226,11 @@ def test_command_writes_importable_statistics_and_reports_rejects(
     assert "statistics" in pipeline.commands
     done = CliRunner().invoke(cli, [*command, "--json"])
     assert done.exit_code == 1  # some could not be counted
-    told = orjson.loads(done.stdout)
-    lines = {line["attribute"]: line for line in told["attributes"]}
+    reported = orjson.loads(done.stdout)
+    lines = {line["attribute"]: line for line in reported["attributes"]}
     assert {value for value, _ in lines["side"]["top"]} == {"buy", "sell"} and lines["side"]["exact"]
     assert plain(read_frequencies(output / STATISTICS_FILE).frequencies) == plain(expected_of(folder))
     assert "text.parquet: 0 rows: the file cannot be read as Parquet" in done.stderr
     monkeypatch.setenv("COLUMNS", "200")
-    text = page(told["attributes"])
+    text = page(reported["attributes"])
     assert "'S5' 6.57 %" in text and "exact" in text and "0.25 22.2 %" in text

@@ -195,9 +195,9 @@ def test_command_reports_each_micro_batch(spark: SparkSession, tmp_path: Path) -
     ]
     arguments = ["stream", *map(str, arguments), "--once", "--json", "--files", "2", "--no-ids"]
     done = CliRunner().invoke(pipeline, [*arguments, "--format", "json"])
-    told = [json.loads(line) for line in done.stdout.splitlines()]
+    reported = [json.loads(line) for line in done.stdout.splitlines()]
     assert done.exit_code == 1 and "b.json: 1 rows" in done.stderr, done.output
-    assert [(one["batch_id"], one["events"], one["matches"], one["rejected_rows"]) for one in told] == [
+    assert [(one["batch_id"], one["events"], one["matches"], one["rejected_rows"]) for one in reported] == [
         (0, 5, 2, 2)
     ]
     rows = spark.read.parquet(str(tmp_path / "output")).where("outcome = 'match'").collect()
@@ -258,9 +258,13 @@ def test_unreadable_file_is_reported_and_the_stream_continues(spark: SparkSessio
     arguments = ["stream", str(events), "--once", "--ids", "--json"]
     arguments += [str(part) for name in names for part in (f"--{name}", tmp_path / name)]
     done = CliRunner().invoke(pipeline, arguments)
-    (told,) = map(json.loads, done.stdout.splitlines())
-    assert done.exit_code == 1 and (told["events"], told["matches"], told["rejected_rows"]) == (6, 5, 2)
-    rejects = [(Path(one["file"]).name, one["rows"], one["reason"]) for one in told["rejects"]]
+    (reported,) = map(json.loads, done.stdout.splitlines())
+    assert done.exit_code == 1 and (reported["events"], reported["matches"], reported["rejected_rows"]) == (
+        6,
+        5,
+        2,
+    )
+    rejects = [(Path(one["file"]).name, one["rows"], one["reason"]) for one in reported["rejects"]]
     assert rejects == [
         ("lacks.parquet", 2, "the event has no id"),
         ("torn.parquet", 0, "the file cannot be read as Parquet"),
@@ -268,8 +272,8 @@ def test_unreadable_file_is_reported_and_the_stream_continues(spark: SparkSessio
     assert f"Rejected: {events / 'torn.parquet'}: 0 rows" in done.stderr
     write_events(events, 4)
     done = CliRunner().invoke(pipeline, arguments)
-    (told,) = map(json.loads, done.stdout.splitlines())
-    assert done.exit_code == 0 and told["batch_id"] == 1 and not told["rejects"]
+    (reported,) = map(json.loads, done.stdout.splitlines())
+    assert done.exit_code == 0 and reported["batch_id"] == 1 and not reported["rejects"]
     assert table(spark, tmp_path) == expected(0, "new") + expected(1, "new")
 
 

@@ -76,7 +76,7 @@ def nodes(path: Path) -> list[ast.AST]:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def spared() -> Iterator[None]:
+def without_garbage_collection() -> Iterator[None]:
     """Disable garbage collection here, and free the million AST nodes before later tests."""
     gc.disable()
     yield

@@ -69,15 +69,15 @@ def test_events_are_normalised(event: dict[str, Any], expected: dict[str, Any]) 
 
 
 @pytest.mark.parametrize(
-    ("event", "said"),
+    ("event", "message"),
     [
         ({"a": {1: 2}}, "not a string"),
         ({"a": b"x"}, "not a valid JSON scalar"),
         ({"a": float("nan")}, "not a valid JSON scalar"),
     ],
 )
-def test_invalid_events_are_refused(event: dict[str, Any], said: str) -> None:
-    with pytest.raises(EventError, match=said):
+def test_invalid_events_are_refused(event: dict[str, Any], message: str) -> None:
+    with pytest.raises(EventError, match=message):
         normalise(event)
 
 
@@ -121,7 +121,7 @@ def test_a_users_file_extends_the_table(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("document", "said"),
+    ("document", "message"),
     [
         ("[[logsource]", "not TOML"),
         ("[[sources]]", "unknown tables"),
@@ -134,10 +134,10 @@ def test_a_users_file_extends_the_table(tmp_path: Path) -> None:
         ("[[alias]]\nfield = 'x'", "invalid .* entry"),
     ],
 )
-def test_bad_mapping_files_are_refused(document: str, said: str, tmp_path: Path) -> None:
+def test_bad_mapping_files_are_refused(document: str, message: str, tmp_path: Path) -> None:
     path = tmp_path / "own.toml"
     path.write_text(document)
-    with pytest.raises(ExpressionError, match=said):
+    with pytest.raises(ExpressionError, match=message):
         default_logsources().extended(path)
 
 

@@ -10,7 +10,7 @@ import pytest
 pytest.importorskip("sigma.rule", reason="pySigma is not installed")
 
 from pubsub_cluster.language.expression import And, Atom, Operator
-from tests.support.sigma_cases import body_of, importer_says, loaded, refusal
+from tests.support.sigma_cases import body_of, importer_matches, loaded, refusal
 from tests.support.sigma_oracle import Oracle
 
 
@@ -283,7 +283,7 @@ def test_importer_and_oracle_give_the_expected_result(name: str, tmp_path: Path)
     for expected, events in ((True, yes), (False, no)):
         for event in events:
             assert oracle.holds(event) is expected, f"the oracle on {event}"
-            assert importer_says(rule, event) is expected, f"the importer on {event}: {rule.expression}"
+            assert importer_matches(rule, event) is expected, f"the importer on {event}: {rule.expression}"
 
 
 SYSMON = "Microsoft-Windows-Sysmon/Operational"
@@ -334,7 +334,7 @@ def test_log_source_restricts_matches(source: str, tmp_path: Path) -> None:
     rule, oracle = loaded(detection, tmp_path, source), Oracle(body_of(detection, source))
     for expected, events in zip((True, False), SOURCES[source], strict=True):
         for event in events:
-            assert oracle.holds(event) is expected and importer_says(rule, event) is expected, event
+            assert oracle.holds(event) is expected and importer_matches(rule, event) is expected, event
 
 
 BY_PYSIGMA = "the parser refuses it: "  # what follows is pySigma's wording

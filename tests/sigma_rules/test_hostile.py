@@ -24,7 +24,7 @@ from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.rules import load_rules
-from tests.support.sigma_cases import RULE_ID, importer_says, load_text, loaded, refusal, rule_text
+from tests.support.sigma_cases import RULE_ID, importer_matches, load_text, loaded, refusal, rule_text
 
 PLAIN = "sel:\n  Image: x\ncondition: sel"
 MEGABYTE = DEFAULT_LIMITS.string_size_bytes_max
@@ -85,7 +85,7 @@ def test_inconsistent_or_truncated_archive_is_refused_by_member(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    ("detection", "said"),
+    ("detection", "message"),
     [
         (f"sel:\n  a: '{'*a?b' * 10_000}'\ncondition: sel", "LIKE pattern"),
         ("sel:\n  a|re: 'a{999999999}'\ncondition: sel", "does not compile"),
@@ -94,8 +94,8 @@ def test_inconsistent_or_truncated_archive_is_refused_by_member(tmp_path: Path) 
         (f"sel:\n  a|windash: '{' -a' * 5_000}'\ncondition: sel", "dash"),
     ],
 )
-def test_patterns_with_multiplying_cost_are_refused(detection: str, said: str, tmp_path: Path) -> None:
-    assert said in refusal(detection, tmp_path)
+def test_patterns_with_multiplying_cost_are_refused(detection: str, message: str, tmp_path: Path) -> None:
+    assert message in refusal(detection, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -111,14 +111,14 @@ def test_patterns_with_multiplying_cost_are_refused(detection: str, said: str, t
 )
 def test_large_patterns_are_answered(value: str, holds_on: str, fails_on: str, tmp_path: Path) -> None:
     rule = loaded(f"sel:\n  {value}\ncondition: sel", tmp_path)
-    assert importer_says(rule, {"a": holds_on}) is True
-    assert importer_says(rule, {"a": fails_on}) is False
+    assert importer_matches(rule, {"a": holds_on}) is True
+    assert importer_matches(rule, {"a": fails_on}) is False
 
 
 @pytest.mark.parametrize("opened", ["(", "not ("])
 def test_conditions_may_nest_64_deep(opened: str, tmp_path: Path) -> None:
     rule = loaded(f"sel:\n  a: x\ncondition: {opened * 64}sel{')' * 64}", tmp_path)
-    assert importer_says(rule, {"a": "x"}) is True
+    assert importer_matches(rule, {"a": "x"}) is True
 
 
 def test_many_long_needles_match_like_the_naive_matcher() -> None:

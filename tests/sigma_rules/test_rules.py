@@ -17,7 +17,7 @@ from pubsub_cluster.language.syntax.json_form import expression_to_json
 from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 from pubsub_cluster.sigma_rules.rules import load_rules
-from tests.support.sigma_cases import RULE_ID, importer_says, load_text, loaded, refusal, rule_text
+from tests.support.sigma_cases import RULE_ID, importer_matches, load_text, loaded, refusal, rule_text
 
 DETECTION = "sel:\n    a: x\ncondition: sel"
 OTHER_ID = "5f0b3b7e-3a0e-4f0e-9d5c-000000000002"
@@ -74,12 +74,12 @@ def test_file_may_have_several_documents(tmp_path: Path) -> None:
     assert [rule.id for rule in found.rules] == [RULE_ID]
     assert [each.logsource.product for each in found.not_applicable] == ["macos"]
     reasons = [each.reason for each in found.refused]
-    for reason, said in zip(
+    for reason, message in zip(
         reasons,
         ["has this id", "time modifier", "YAML mapping", "correlation rules", "not YAML"],
         strict=True,
     ):
-        assert said in reason
+        assert message in reason
     assert found.refused[1].where.endswith("(document 3)") and found.refused[1].id == OTHER_ID
 
 
@@ -94,12 +94,14 @@ def test_a_users_log_source_makes_a_rule_applicable(tmp_path: Path) -> None:
     assert load_rules([path]).not_applicable[0].reason.endswith("category firewall")
     own.write_text('[[logsource]]\ncategory = "firewall"\nwhere = { kind = ["proxy", 7] }')
     (rule,) = load_rules([path], default_logsources().extended(own)).rules
-    assert importer_says(rule, {"a": "x", "kind": "PROXY"}) and importer_says(rule, {"a": "x", "kind": 7})
-    assert not importer_says(rule, {"a": "x"})
+    assert importer_matches(rule, {"a": "x", "kind": "PROXY"}) and importer_matches(
+        rule, {"a": "x", "kind": 7}
+    )
+    assert not importer_matches(rule, {"a": "x"})
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
         (b"\xff\xfe\x00", "not YAML"),
         (b"a: \xc3", "not YAML"),
@@ -116,12 +118,12 @@ def test_a_users_log_source_makes_a_rule_applicable(tmp_path: Path) -> None:
         (b"x" * (FILE_SIZE_BYTES_MAX + 1), "too large"),
     ],
 )
-def test_bad_files_are_refused_with_a_reason(data: bytes, said: str, tmp_path: Path) -> None:
+def test_bad_files_are_refused_with_a_reason(data: bytes, message: str, tmp_path: Path) -> None:
     path = tmp_path / "bad.yml"
     path.write_bytes(data)
     found = load_rules([path])
     assert not found.rules and len(found.refused) == 1
-    assert found.refused[0].reason and said in found.refused[0].reason
+    assert found.refused[0].reason and message in found.refused[0].reason
 
 
 def test_yaml_aliases_do_not_expand_exponentially(tmp_path: Path) -> None:
@@ -142,7 +144,7 @@ def test_yaml_aliases_do_not_expand_exponentially(tmp_path: Path) -> None:
 )
 def test_deeply_nested_conditions_load(condition: str, tmp_path: Path) -> None:
     rule = loaded(f"sel:\n    a: x\ncondition: {condition}", tmp_path)
-    assert isinstance(importer_says(rule, {"a": "x"}), bool)
+    assert isinstance(importer_matches(rule, {"a": "x"}), bool)
 
 
 @pytest.mark.parametrize("depth", [200, 1_000])
@@ -155,20 +157,20 @@ def test_conditions_nested_too_deep_are_refused(depth: int, tmp_path: Path) -> N
 def test_parentheses_and_double_negations_do_not_count_as_nesting(depth: int, tmp_path: Path) -> None:
     found = load_text(rule_text(f"sel:\n    a: x\ncondition: {'(' * depth}sel{')' * depth}"), tmp_path)
     assert len(found.rules) + len(found.refused) == 1
-    assert importer_says(loaded(f"sel:\n    a: x\ncondition: {'not ' * 100}sel", tmp_path), {"a": "x"})
+    assert importer_matches(loaded(f"sel:\n    a: x\ncondition: {'not ' * 100}sel", tmp_path), {"a": "x"})
 
 
 def test_hostile_patterns_are_answered_or_refused(tmp_path: Path) -> None:
     begin = time.monotonic()
     stars = loaded(f"sel:\n    a: '{'x*' * 10_000}y'\ncondition: sel", tmp_path)
-    assert not importer_says(stars, {"a": "x" * 100_000})
-    assert importer_says(stars, {"a": "x" * 10_000 + "y"})
+    assert not importer_matches(stars, {"a": "x" * 100_000})
+    assert importer_matches(stars, {"a": "x" * 10_000 + "y"})
     mixed = loaded(f"sel:\n    a: '{'x*?' * 10_000}'\ncondition: sel", tmp_path)
-    assert not importer_says(mixed, {"a": "x" * 100})
+    assert not importer_matches(mixed, {"a": "x" * 100})
     slow = loaded("sel:\n    a|re: '(a+)+$'\n    b|re: '(x|x)*y'\ncondition: sel", tmp_path)
-    assert not importer_says(slow, {"a": "a" * 50_000 + "b", "b": "x" * 50_000})
+    assert not importer_matches(slow, {"a": "a" * 50_000 + "b", "b": "x" * 50_000})
     names = loaded(f"{'a' * 200}: {{a: x}}\ncondition: 1 of {'*a' * 60}", tmp_path)
-    assert importer_says(names, {"a": "x"})
+    assert importer_matches(names, {"a": "x"})
     assert "does not compile" in refusal("sel:\n    a|re: '((a{900}){900}){900}'\ncondition: sel", tmp_path)
     assert time.monotonic() - begin < 60, "nothing here takes more than a moment"
 
@@ -183,7 +185,7 @@ def test_language_limits_apply_to_rules(tmp_path: Path) -> None:
 def test_a_rule_whose_clauses_would_be_billions_is_loaded(tmp_path: Path) -> None:
     filters = "\n".join(f"f_{n}: {{a{n}: [1, 2, x], b{n}|contains: [y, z]}}" for n in range(30))
     rule = loaded(f"s: {{c: 1}}\n{filters}\ncondition: s and not 1 of f_*", tmp_path)
-    assert importer_says(rule, {"c": 1, "a3": 1}) and not importer_says(
+    assert importer_matches(rule, {"c": 1, "a3": 1}) and not importer_matches(
         rule, {"c": "1", "a3": "X", "b3": "_Z"}
     )
     form = JsonCompiler().normal_form(expression_to_json(rule.expression))

@@ -73,7 +73,7 @@ class FakeCluster:
         return [message.op for message in self.seen if message.op != Op.HELLO]
 
     def push(self, owner: str, **fields: Any) -> None:
-        """Send a notification to whoever registered last for the owner."""
+        """Send a notification to the owner's latest listener."""
         frames = notify_frames({"owner": owner, **fields})
         self._outbox.append(lambda socket: socket.send_multipart([self._identities[owner], *frames]))
 

@@ -61,7 +61,7 @@ def refusal(detection: str, folder: Path, source: str = "") -> str:
     return refused.reason
 
 
-def importer_says(rule: Rule, event: dict[str, Any]) -> bool:
+def importer_matches(rule: Rule, event: dict[str, Any]) -> bool:
     """The naive matcher's answer for a rule on a raw event."""
     return holds(rule.expression, flatten_event(normalise(event)))
 

@@ -10,7 +10,7 @@ from pubsub_cluster.system.cpu_caches import USUAL_SECOND_LEVEL_BYTES, second_le
 
 
 @pytest.mark.parametrize(
-    ("told", "expected"),
+    ("caches", "expected"),
     [
         ([("1", "32K"), ("1", "48K"), ("2", "2048K"), ("3", "300M")], 2 << 20),
         ([("2", "1M")], 1 << 20),
@@ -22,10 +22,10 @@ from pubsub_cluster.system.cpu_caches import USUAL_SECOND_LEVEL_BYTES, second_le
     ],
 )
 def test_second_level_cache_size_is_read_from_sysfs(
-    tmp_path: Path, told: list[tuple[str, str]], expected: int
+    tmp_path: Path, caches: list[tuple[str, str]], expected: int
 ) -> None:
     (tmp_path / "index9").mkdir()  # no information
-    for number, (level, size) in enumerate(told):
+    for number, (level, size) in enumerate(caches):
         folder = tmp_path / f"index{number}"
         folder.mkdir()
         (folder / "level").write_text(f"{level}\n")

@@ -67,7 +67,7 @@ def test_only_the_given_work_runs_at_low_priority() -> None:
         process.run_at_low_priority(lambda: 1 // 0)
 
 
-GENTLE_MODULE = """
+PRIORITY_MODULE = """
 import json, os, sys, threading
 
 def facts():
@@ -82,7 +82,7 @@ def main():
 """
 
 
-def gently_started(folder: Path, module: str, nice: int = 0) -> subprocess.CompletedProcess[str]:
+def start_at_low_priority(folder: Path, module: str, nice: int = 0) -> subprocess.CompletedProcess[str]:
     environment = child_environment()
     environment["PYTHONPATH"] += f"{os.pathsep}{folder}"
     command = [sys.executable, "-S", low_priority.__file__, "12", str(os.getpid()), module, "--parent", "7"]
@@ -97,8 +97,8 @@ def gently_started(folder: Path, module: str, nice: int = 0) -> subprocess.Compl
 
 @pytest.mark.parametrize("nice", [0, 15])
 def test_low_priority_start_restores_priority_after_importing(tmp_path: Path, nice: int) -> None:
-    (tmp_path / "tells.py").write_text(GENTLE_MODULE)
-    done = gently_started(tmp_path, "tells", nice)
+    (tmp_path / "tells.py").write_text(PRIORITY_MODULE)
+    done = start_at_low_priority(tmp_path, "tells", nice)
     assert done.returncode == 7 and not done.stderr, done.stderr
     mine = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, 19)
     arguments, imported, ran, _ = json.loads(done.stdout)
@@ -122,12 +122,12 @@ def test_low_priority_start_ends_with_its_parent_during_import(tmp_path: Path) -
     assert done.returncode == -signal.SIGKILL
     pid, stop_s = int(done.stdout), time.monotonic() + 20.0
     while Path(f"/proc/{pid}").exists() and "Z" not in Path(f"/proc/{pid}/stat").read_text().split()[2]:
-        assert time.monotonic() < stop_s, "it goes on importing, for nobody"
+        assert time.monotonic() < stop_s, "it keeps importing without its parent"
         time.sleep(0.01)
 
 
 def test_failed_low_priority_start_reports_the_error_and_exits(tmp_path: Path) -> None:
-    done = gently_started(tmp_path, "is_not_there")
+    done = start_at_low_priority(tmp_path, "is_not_there")
     assert done.returncode == 1
     assert done.stderr.rstrip().endswith("ModuleNotFoundError: No module named 'is_not_there'")
     assert done.stderr.count("Traceback") == 1
@@ -138,15 +138,15 @@ import os, signal, sys
 from pubsub_cluster.system.process import on_stop
 number = int(sys.argv[1])
 signal.signal(signal.SIGHUP, signal.SIG_IGN if "outlives" in sys.argv else signal.SIG_DFL)
-told = []
-on_stop(lambda: told.append(number))
+stops = []
+on_stop(lambda: stops.append(number))
 os.kill(os.getpid(), number)
-print(len(told))
+print(len(stops))
 """
 
 
 @pytest.mark.parametrize(
-    ("number", "how", "told"),
+    ("number", "how", "stop_count"),
     [
         (signal.SIGINT, "", 1),
         (signal.SIGTERM, "outlives", 1),
@@ -154,12 +154,12 @@ print(len(told))
         (signal.SIGHUP, "outlives", 0),  # nohup
     ],
 )
-def test_termination_signals_stop_the_process_cleanly(number: int, how: str, told: int) -> None:
+def test_termination_signals_stop_the_process_cleanly(number: int, how: str, stop_count: int) -> None:
     command = [sys.executable, "-c", STOPPED_BY, str(int(number)), how]
     ended = subprocess.run(
         command, capture_output=True, text=True, timeout=30, env=child_environment(), check=True
     )
-    assert int(ended.stdout) == told
+    assert int(ended.stdout) == stop_count
 
 
 def test_exit_lowers_the_priority_of_all_threads() -> None:

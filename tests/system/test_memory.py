@@ -36,7 +36,7 @@ def resident_code_kb(library: str) -> int:
     return total
 
 
-@pytest.mark.skipif(not SMAPS.exists(), reason="this system does not tell what is in memory")
+@pytest.mark.skipif(not SMAPS.exists(), reason="this system does not report resident memory")
 def test_released_code_pages_are_reloaded_on_use() -> None:
     text = "define i32 @f() {\n  ret i32 1\n}\n"
     llvmlite.binding.parse_assembly(text)
@@ -71,7 +71,7 @@ print(at_work - before, anonymous_kb() - before)
 """
 
 
-@pytest.mark.skipif(not SMAPS.exists(), reason="this system does not tell what is in memory")
+@pytest.mark.skipif(not SMAPS.exists(), reason="this system does not report resident memory")
 def test_memory_freed_by_a_thread_is_released() -> None:
     command = [sys.executable, "-c", THREAD_WORKS]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
@@ -144,4 +144,4 @@ def test_dropped_pages_keep_their_contents() -> None:
         assert view.sum() == 5_000
     finally:
         made.unlink()
-    assert list(forget_pages(np.zeros(4))) == [], "of the heap nothing is forgotten"
+    assert list(forget_pages(np.zeros(4))) == [], "heap pages are never dropped"

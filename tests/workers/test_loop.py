@@ -22,9 +22,9 @@ SETUP = wire.Setup(0, 1, "c", "s", "r", "n", 0, {}, {})
 def test_worker_sends_heartbeats_while_preparing_a_swap(monkeypatch: Any) -> None:
     """A long delta takes longer than the silence after which the coordinator kills a worker."""
     loop = WorkerLoop("inproc://nobody", 0, None)
-    said: list[Any] = []
+    messages: list[Any] = []
     now_s = 0.0
-    monkeypatch.setattr(loop, "_send", said.append)
+    monkeypatch.setattr(loop, "_send", messages.append)
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
 
     def work() -> list[Any]:
@@ -36,7 +36,7 @@ def test_worker_sends_heartbeats_while_preparing_a_swap(monkeypatch: Any) -> Non
 
     monkeypatch.setattr(loop, "_swap", SimpleNamespace(is_pending=True, work=work, idle=lambda forget: []))
     loop.run()
-    beats = [message for message in said if isinstance(message, wire.Heartbeat)]
+    beats = [message for message in messages if isinstance(message, wire.Heartbeat)]
     assert 2 <= len(beats) <= 4
 
 
@@ -53,13 +53,13 @@ def test_a_worker_that_only_catches_up_still_sends_heartbeats(monkeypatch):
 
 def test_unmappable_layout_is_reported_and_the_worker_continues(monkeypatch: Any) -> None:
     loop = WorkerLoop("inproc://nobody", 0, None)
-    said: list[Any] = []
+    messages: list[Any] = []
     dropped: list[int] = []
-    monkeypatch.setattr(loop, "_send", said.append)
+    monkeypatch.setattr(loop, "_send", messages.append)
     loop._matcher = SimpleNamespace(drop=dropped.append)
     loop._handle(wire.AttachLayout(7, "pubsub-0badc0de-1-1-layout-7", (0,) * 10, b"", "catalogue"))
     loop._context.destroy(linger=0)
-    (refused,) = said
+    (refused,) = messages
     assert isinstance(refused, wire.LayoutRefused)
     assert refused.generation == 7 and "is missing" in refused.error["condition"]
     assert dropped == [7]
@@ -105,7 +105,7 @@ def test_worker_survives_the_drop_of_any_generation(
     idle_loop._handle(wire.DropLayout(generation))
     idle_loop.run()
     assert not idle_loop._swap.is_pending and idle_loop._matcher.engine.layout(generation) is None
-    assert given_back == [True], "once, at rest"
+    assert given_back == [True], "once, when idle"
 
 
 def test_a_worker_that_has_freed_nothing_keeps_its_memory(

@@ -111,10 +111,10 @@ def test_listener_notices_a_restart_despite_other_replies() -> None:
 @pytest.mark.parametrize("timeout_s", [0.5, HEARTBEAT_S, 60.0])
 def test_quiet_cluster_that_answers_greetings_counts_as_alive(timeout_s: float) -> None:
     connection = connected("a")
-    told: list[None] = []
+    reports: list[None] = []
     watches = [
         HeartbeatMonitor(connection, ("me", None), timeout_s, each)
-        for each in (None, lambda: told.append(None))
+        for each in (None, lambda: reports.append(None))
     ]
     for turn in range(1, 40):
         now_s = turn * (HEARTBEAT_S + 0.001)  # a waiter wakes slightly later than requested
@@ -122,20 +122,20 @@ def test_quiet_cluster_that_answers_greetings_counts_as_alive(timeout_s: float) 
         sent = [one for one in due if one.send]
         assert len(sent) == 1, "one greeting serves both"
         greet(connection, sent[0], "a", now_s + 0.0015)
-    assert not told
+    assert not reports
 
 
 def test_unanswered_greeting_is_reported_once_or_raised() -> None:
     connection = connected("a")
-    told: list[None] = []
-    patient = HeartbeatMonitor(connection, ("me", None), 60.0, lambda: told.append(None))
+    reports: list[None] = []
+    patient = HeartbeatMonitor(connection, ("me", None), 60.0, lambda: reports.append(None))
     other = HeartbeatMonitor(connection, ("me", None), 1.0, None)
     for watch in (patient, other):
         watch.look(HEARTBEAT_S)
-    assert not told
+    assert not reports
     for turn in (2, 3):
         patient.look(turn * HEARTBEAT_S)
-    assert len(told) == 1
+    assert len(reports) == 1
     with pytest.raises(ReplyTimeoutError, match="listening for `me`"):
         other.look(3 * HEARTBEAT_S)
     other.look(3.1 * HEARTBEAT_S)  # a second wait gets the full timeout again
@@ -143,9 +143,9 @@ def test_unanswered_greeting_is_reported_once_or_raised() -> None:
 
 def test_recovery_after_a_reported_silence_is_reported() -> None:
     connection = connected("a")
-    told: list[str] = []
+    reports: list[str] = []
     watch = HeartbeatMonitor(
-        connection, ("me", None), 60.0, lambda: told.append("gone"), lambda: told.append("back")
+        connection, ("me", None), 60.0, lambda: reports.append("gone"), lambda: reports.append("back")
     )
     asked = NOTHING
     for turn in range(1, 12):
@@ -154,7 +154,7 @@ def test_recovery_after_a_reported_silence_is_reported() -> None:
         asked = due if due.send else asked
         if turn in (4, 5, 9):
             greet(connection, asked, "a", now_s + 0.0015)
-    assert told == ["gone", "back", "gone", "back", "gone"]
+    assert reports == ["gone", "back", "gone", "back", "gone"]
 
 
 def test_an_unanswered_greeting_means_a_new_connection() -> None:

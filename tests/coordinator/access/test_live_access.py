@@ -242,11 +242,11 @@ def test_tenants_with_the_same_names_see_only_their_own(login):
         events = [{name: number, "by": f"<{number}>"}, {"by": f"<{number}>"}]
         assert client.publish(events, ids=True, batch_id=name, valid_until=until_us).ids == [name]
     for number, client in enumerate(clients):
-        heard = [next(iter(listener)) for listener in listeners[number]]
-        assert [(one.event["by"], one.publisher, list(one.ids)) for one in heard] == [
+        received = [next(iter(listener)) for listener in listeners[number]]
+        assert [(one.event["by"], one.publisher, list(one.ids)) for one in received] == [
             (f"<{number}>", "p", ids) for ids in ([name], [name], [], [name])
         ]
-        assert heard[-1].owner == name
+        assert received[-1].owner == name
         assert [listener.queued_count for listener in listeners[number]] == [0, 0, 0, 0]
         assert [one.id for one in client.subscriptions()] == [name]
         (described,) = client.describe_many([name])

@@ -65,11 +65,11 @@ def merged_of(events: list[list[int]]) -> Merged:
     return Merged(offsets, rows.astype(np.uint64) * np.uint64(10), rows)
 
 
-def plainly_told(
+def reference_notifications(
     events: list[list[int]], catalogue: Rows, numbers: dict[str, int], sequences: dict[int, int]
 ) -> list[tuple[int, int, int, list[int]]]:
     """The reference: (event, number, sequence, rows) of each notification."""
-    told = []
+    notifications = []
     for event_idx, rows in enumerate(events):
         by_number: dict[int, list[int]] = defaultdict(list)
         for row in sorted(rows):
@@ -77,9 +77,9 @@ def plainly_told(
             if number is not None:
                 by_number[number].append(row)
         for number in sorted(by_number):
-            told.append((event_idx, number, sequences[number], by_number[number]))
+            notifications.append((event_idx, number, sequences[number], by_number[number]))
             sequences[number] += 1
-    return told
+    return notifications
 
 
 @given(
@@ -103,16 +103,19 @@ def test_notifications_agree_with_the_reference(
         numbers = {f"o{owner}": listeners.add(b"c", f"o{owner}").number for owner in sorted(wanted)}
         listening = wanted
         rows = [[row for row in event if row < len(owner_of_row)] for event in events]
-        expected = plainly_told(rows, catalogue, numbers, sequences)
-        told = build_notifications(merged_of(rows), listeners, catalogue, OWNERS)
-        if told is None:
+        expected = reference_notifications(rows, catalogue, numbers, sequences)
+        notifications = build_notifications(merged_of(rows), listeners, catalogue, OWNERS)
+        if notifications is None:
             assert expected == []
             continue
-        rows_told = [told.rows[low:high].tolist() for low, high in itertools.pairwise(told.offsets.tolist())]
-        columns = (told.event, told.number, told.sequence)
-        got = list(zip(*(column.tolist() for column in columns), rows_told, strict=True))
+        notified_rows = [
+            notifications.rows[low:high].tolist()
+            for low, high in itertools.pairwise(notifications.offsets.tolist())
+        ]
+        columns = (notifications.event, notifications.number, notifications.sequence)
+        got = list(zip(*(column.tolist() for column in columns), notified_rows, strict=True))
         assert got == expected
-        assert told.handles.tolist() == [10 * row for *_, rows in expected for row in rows]
+        assert notifications.handles.tolist() == [10 * row for *_, rows in expected for row in rows]
 
 
 @given(
@@ -123,7 +126,7 @@ def test_record_has_the_columns_of_the_selected_entries(event: list[set[int]], d
     """The second of three events is selected; its entries are the rows in ``event``."""
     rows = [row for entry in [{99}, *event, {98}] for row in sorted(entry)]
     count = len(event) + 2
-    told = NotificationBatch(
+    notifications = NotificationBatch(
         np.array([0, *[1] * len(event), 2]),
         np.arange(count, dtype=np.int32),
         np.arange(count, dtype=np.uint64) + np.uint64(100),
@@ -133,7 +136,7 @@ def test_record_has_the_columns_of_the_selected_entries(event: list[set[int]], d
     )
     chosen = sorted(data.draw(st.sets(st.integers(1, len(event)), min_size=1)))
     catalogue: Any = Rows([])
-    found = record_columns(told, np.array(chosen, np.int64), catalogue)
+    found = record_columns(notifications, np.array(chosen, np.int64), catalogue)
     ids = [f"s{row}".encode() for entry in chosen for row in sorted(event[entry - 1])]
     assert found.number.tolist() == chosen and found.sequence.tolist() == [100 + entry for entry in chosen]
     assert found.offsets.tolist() == np.cumsum([0, *[len(event[entry - 1]) for entry in chosen]]).tolist()
@@ -160,8 +163,12 @@ def test_reused_owner_number_continues_its_sequence(monkeypatch: pytest.MonkeyPa
     assert build_notifications(merged_of([[0]]), listeners, catalogue, 2) is not None
     listeners.remove(b"c", "o0")
     assert listeners.add(b"c", "o1").number == first
-    told = build_notifications(merged_of([[0, 1]]), listeners, catalogue, 2)
-    assert told is not None and told.sequence.tolist() == [1] and told.rows.tolist() == [1]
+    notifications = build_notifications(merged_of([[0, 1]]), listeners, catalogue, 2)
+    assert (
+        notifications is not None
+        and notifications.sequence.tolist() == [1]
+        and notifications.rows.tolist() == [1]
+    )
 
 
 def test_names_are_looked_up_once_per_catalogue_and_change_of_listeners() -> None:
@@ -187,20 +194,20 @@ def test_dropped_notifications_are_counted_and_reported_with_the_next_push() -> 
 
     def notify(size_bytes: int = 4) -> None:
         event = b'"' + b"x" * size_bytes + b'"'
-        desk.notify(merged_of([[0], [0]]), catalogue, 1, "p", "b", lambda idxs: [event for _ in idxs])
+        dispatcher.notify(merged_of([[0], [0]]), catalogue, 1, "p", "b", lambda idxs: [event for _ in idxs])
 
-    desk = Dispatcher(send)
+    dispatcher = Dispatcher(send)
     catalogue: Any = Rows([0])
-    assert desk.listen(b"c", "o0") == {"owner": "o0", "number": 0, "sequence": 0, "records": None}
+    assert dispatcher.listen(b"c", "o0") == {"owner": "o0", "number": 0, "sequence": 0, "records": None}
     notify()
     room[0] = False
     notify()
     room[0] = True
     notify(NOTIFIED_SIZE_BYTES_MAX // 2)
     notify()
-    assert desk.listen(b"d", "o0")["sequence"] == 8
+    assert dispatcher.listen(b"d", "o0")["sequence"] == 8
     assert [(push["dropped"], [one["sequence"] for one in push["events"]]) for push in pushes] == [
         (0, [0, 1]),
         (4, [6, 7]),
     ]
-    assert (desk.sent, desk.dropped) == (4, 4)
+    assert (dispatcher.sent, dispatcher.dropped) == (4, 4)

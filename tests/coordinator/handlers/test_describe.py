@@ -43,7 +43,7 @@ def plain(value: Any) -> Any:
     return orjson.loads(orjson.dumps(value))
 
 
-class Desk:
+class Harness:
     """A registry whose changes are durable at once."""
 
     def __init__(self, folder: Path) -> None:
@@ -71,46 +71,46 @@ class Desk:
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Iterator[Desk]:
-    made = Desk(tmp_path)
+def harness(tmp_path: Path) -> Iterator[Harness]:
+    made = Harness(tmp_path)
     yield made
     made.store.close()
 
 
-def test_expression_is_returned_as_written(desk: Desk) -> None:
-    stage = desk.registry
+def test_expression_is_returned_as_written(harness: Harness) -> None:
+    stage = harness.registry
     tree = {"attr": "b", "op": "=", "value": 1}
-    desk.keep(
+    harness.keep(
         stage.stage_subscribe({"id": "a", "expr": "x  =  1"}),
         stage.stage_subscribe({"id": "b", "expr": tree}),
     )
-    desk.keep(stage.stage_unsubscribe("b"), stage.stage_update({"id": "a", "expr": "y > 2"}))
-    desk.keep(stage.stage_subscribe({"id": "b", "expr": tree}))
-    desk.flush()
-    told = plain(describe(desk.registry, desk.store, ["a", "none", "b"], True))
-    assert [each.get("expr") for each in told] == ["y > 2", None, tree]
-    assert told[1]["error"]["code"] == "unknown_id"
+    harness.keep(stage.stage_unsubscribe("b"), stage.stage_update({"id": "a", "expr": "y > 2"}))
+    harness.keep(stage.stage_subscribe({"id": "b", "expr": tree}))
+    harness.flush()
+    described = plain(describe(harness.registry, harness.store, ["a", "none", "b"], True))
+    assert [each.get("expr") for each in described] == ["y > 2", None, tree]
+    assert described[1]["error"]["code"] == "unknown_id"
     again = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
-    again.replay(desk.store.replay)
-    assert plain(describe(again, desk.store, ["a"], True))[0]["expr"] == "y > 2"
+    again.replay(harness.store.replay)
+    assert plain(describe(again, harness.store, ["a"], True))[0]["expr"] == "y > 2"
     with pytest.raises(ProtocolError, match="too many ids"):
-        describe(desk.registry, desk.store, ["a"] * (DESCRIBED_EXPRESSIONS_MAX + 1), True)
+        describe(harness.registry, harness.store, ["a"] * (DESCRIBED_EXPRESSIONS_MAX + 1), True)
 
 
-def test_pages_show_the_live_subscriptions_once(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    stage, source, live = desk.registry, random.Random(1), dict[str, str]()
+def test_pages_show_the_live_subscriptions_once(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage, source, live = harness.registry, random.Random(1), dict[str, str]()
     for number in range(200):
         if live and source.random() < 0.3:
-            desk.keep(stage.stage_unsubscribe(name := source.choice(sorted(live))))
+            harness.keep(stage.stage_unsubscribe(name := source.choice(sorted(live))))
             del live[name]
         elif live and source.random() < 0.3:
             name = source.choice(sorted(live))
-            desk.keep(stage.stage_update({"id": name, "expr": f"u = {number}"}))
+            harness.keep(stage.stage_update({"id": name, "expr": f"u = {number}"}))
             live[name] = f"u = {number}"
         else:
-            desk.keep(stage.stage_subscribe({"id": f"n{number}", "expr": f"x = {number}"}))
+            harness.keep(stage.stage_subscribe({"id": f"n{number}", "expr": f"x = {number}"}))
             live[f"n{number}"] = f"x = {number}"
-    desk.flush()
+    harness.flush()
     for limits in (
         {},
         {"LISTED_MAX": 7},
@@ -121,14 +121,14 @@ def test_pages_show_the_live_subscriptions_once(desk: Desk, monkeypatch: pytest.
         for name, value in limits.items():
             monkeypatch.setattr(handle_order if name == "FOLLOWED_ROWS_MAX" else describe_module, name, value)
         stage.by_handle = HandleOrder()
-        pages = desk.pages()
+        pages = harness.pages()
         listed = [item for page in pages for item in page]
         assert len(listed) == len(live) and dict(listed) == live
         assert (len(pages) > 1) is bool(limits)
         monkeypatch.undo()
     for wrong in (-1, "x", True, 1 << 63):
         with pytest.raises(ProtocolError):
-            list_page(stage, desk.store, wrong)
+            list_page(stage, harness.store, wrong)
 
 
 class Written:
@@ -141,7 +141,7 @@ class Written:
         return {version: self.by_version[version] for version in versions if version in self.by_version}
 
 
-class LivingCatalogue:
+class ChangingCatalogue:
     """A catalogue that changes, is compacted and restarts between the pages of a listing."""
 
     def __init__(self, seed: int) -> None:
@@ -188,7 +188,7 @@ class LivingCatalogue:
         self.registry.replay(lambda: iter(changes))
         self.registry.start_at(before.version, before.next_handle)
 
-    def live_on(self) -> None:
+    def mutate(self) -> None:
         """Make a change, which sometimes renumbers the rows."""
         for _ in range(self.source.randrange(4)):
             name = self.source.choice(sorted(self.live))
@@ -208,10 +208,10 @@ class LivingCatalogue:
     async def ask(self, op: Op, cursor: dict[str, Any]) -> Any:
         """Answer a client's request for a page."""
         assert op is Op.LIST
-        self.live_on()
+        self.mutate()
         store: Any = self.written
         page = list_page(self.registry, store, cursor.get("after"))
-        self.live_on()
+        self.mutate()
         return SimpleNamespace(header=plain(page))
 
 
@@ -221,7 +221,7 @@ def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.Monkey
     monkeypatch.setattr(handle_order, "FOLLOWED_ROWS_MAX", 60)
     disturbed = 0
     for seed in range(60):
-        catalogue = LivingCatalogue(seed)
+        catalogue = ChangingCatalogue(seed)
         before = {handle for handle, _ in catalogue.live.values()}
         catalogue.history = {
             handle: {orjson.loads(catalogue.written.by_version[version])}
@@ -238,31 +238,31 @@ def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.Monkey
     assert disturbed > 60
 
 
-def test_subscriptions_that_were_made_together_are_read_at_once(desk: Desk) -> None:
-    desk.keep(*(desk.registry.stage_subscribe({"id": f"s{i}", "expr": f"x = {i}"}) for i in range(20)))
-    desk.flush()
+def test_subscriptions_that_were_made_together_are_read_at_once(harness: Harness) -> None:
+    harness.keep(*(harness.registry.stage_subscribe({"id": f"s{i}", "expr": f"x = {i}"}) for i in range(20)))
+    harness.flush()
     with mock.patch.object(change_log, "decode_changes", wraps=change_log.decode_changes) as decoded:
-        told = plain(describe(desk.registry, desk.store, [f"s{i}" for i in range(20)], True))
-    assert [one["expr"] for one in told] == [f"x = {i}" for i in range(20)]
+        described = plain(describe(harness.registry, harness.store, [f"s{i}" for i in range(20)], True))
+    assert [one["expr"] for one in described] == [f"x = {i}" for i in range(20)]
     assert decoded.call_count == 1
 
 
-def test_a_damaged_record_hides_no_others(desk: Desk, tmp_path: Path) -> None:
+def test_a_damaged_record_hides_no_others(harness: Harness, tmp_path: Path) -> None:
     for name in "abc":
-        desk.keep(desk.registry.stage_subscribe({"id": name, "expr": f"x = '{name}'"}))
-    desk.flush()
+        harness.keep(harness.registry.stage_subscribe({"id": name, "expr": f"x = '{name}'"}))
+    harness.flush()
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("UPDATE changes SET body = x'00' WHERE first_version = 2")
-    told = plain(describe(desk.registry, desk.store, ["a", "b", "none", "c"], True))
-    assert [one.get("expr") for one in told] == ["x = 'a'", None, None, "x = 'c'"]
-    assert [told[at]["error"]["code"] for at in (1, 2)] == [StoreError.code, "unknown_id"]
+    described = plain(describe(harness.registry, harness.store, ["a", "b", "none", "c"], True))
+    assert [one.get("expr") for one in described] == ["x = 'a'", None, None, "x = 'c'"]
+    assert [described[at]["error"]["code"] for at in (1, 2)] == [StoreError.code, "unknown_id"]
 
 
-def test_missing_change_log_is_reported(desk: Desk, tmp_path: Path) -> None:
-    desk.keep(desk.registry.stage_subscribe({"id": "a", "expr": "x = 1"}))
-    desk.flush()
+def test_missing_change_log_is_reported(harness: Harness, tmp_path: Path) -> None:
+    harness.keep(harness.registry.stage_subscribe({"id": "a", "expr": "x = 1"}))
+    harness.flush()
     (tmp_path / STORE_FILE).unlink()
-    assert describe(desk.registry, desk.store, ["a"], True)[0]["error"]["code"] == StoreError.code
+    assert describe(harness.registry, harness.store, ["a"], True)[0]["error"]["code"] == StoreError.code
     assert not (tmp_path / STORE_FILE).exists()
 
 

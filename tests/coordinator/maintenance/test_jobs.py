@@ -131,7 +131,7 @@ def test_compaction_survives_a_kill_at_any_point(
 
 
 @pytest.mark.parametrize(
-    ("damage", "said"),
+    ("damage", "message"),
     [
         (lambda data: data[: len(data) // 2], "truncated"),
         (lambda data: data[:10], "file type is not recognised|truncated"),
@@ -141,7 +141,7 @@ def test_compaction_survives_a_kill_at_any_point(
     ],
 )
 def test_corrupt_snapshot_is_reported_and_skipped(
-    history: tuple[Path, Registry], caplog: pytest.LogCaptureFixture, damage: Any, said: str
+    history: tuple[Path, Registry], caplog: pytest.LogCaptureFixture, damage: Any, message: str
 ) -> None:
     data_dir, _ = history
     (path,) = (data_dir / SNAPSHOT_DIR).glob("*.packed")
@@ -149,7 +149,7 @@ def test_corrupt_snapshot_is_reported_and_skipped(
     lineage = ChangeLog(data_dir, "full").lineage
     with newest_snapshot(data_dir, lineage, SCHEMA, 1 << 40) as found:
         assert found is None
-    assert any(word in caplog.text for word in said.split("|"))
+    assert any(word in caplog.text for word in message.split("|"))
 
 
 def test_snapshot_of_another_log_is_skipped(history: tuple[Path, Registry]) -> None:
@@ -211,9 +211,9 @@ def test_a_backup_restores_the_subscriptions_of_its_version(
     task = task_for(data_dir, registry, path)
     with table(data_dir) as connection:
         found = live_changes(connection, data_dir / STORE_FILE, registry.version)
-        told = write_backup(connection, task, found)
+        summary = write_backup(connection, task, found)
     expected, version = contents(registry), registry.version
-    assert told["subscriptions"] == len(expected)
+    assert summary["subscriptions"] == len(expected)
     store = ChangeLog(data_dir, "full")
     store.start()
     change_at_random(registry, store, 500, 3)
@@ -275,13 +275,13 @@ def test_a_backup_that_cannot_be_restored_changes_nothing(
         write_backup(connection, task, live_changes(connection, data_dir / STORE_FILE, registry.version))
     before = sorted(entry.name for entry in data_dir.rglob("*"))
     whole = path.read_bytes()
-    for data, said in (
+    for data, message in (
         (whole[:-100], "truncated"),
         (whole[:200] + b"?" + whole[201:], "damaged"),
         (b"{}", "file type is not recognised"),
     ):
         path.write_bytes(data)
-        with pytest.raises(StoreError, match=said):
+        with pytest.raises(StoreError, match=message):
             prepare_restore(task_for(data_dir, registry, path))
     path.write_bytes(whole)
     with pytest.raises(StoreError, match="different schema"):

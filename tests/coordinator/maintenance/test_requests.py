@@ -18,29 +18,29 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from tests.support.collaborators import with_only
 
 
-def desk_at_work() -> MaintenanceService:
+def new_service() -> MaintenanceService:
     """A service without a real process; `dies` simulates the death of one."""
     return with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs={})
 
 
-def dies(desk: MaintenanceService) -> None:
+def dies(service: MaintenanceService) -> None:
     """The maintenance process takes the first task and is killed."""
-    job = desk._waiting.popleft()
+    job = service._waiting.popleft()
     job.attempts += 1
-    desk._running = job
-    desk._process = SimpleNamespace(stdout=io.BytesIO(), returncode=-9)  # type: ignore[assignment]
-    desk._finish(1.0)
+    service._running = job
+    service._process = SimpleNamespace(stdout=io.BytesIO(), returncode=-9)  # type: ignore[assignment]
+    service._finish(1.0)
 
 
 def test_task_is_retried_a_few_times_after_its_process_dies() -> None:
-    desk = desk_at_work()
-    job = desk.submit("backup", "r1", "/a/file")
+    service = new_service()
+    job = service.submit("backup", "r1", "/a/file")
     for _ in range(ATTEMPTS_MAX - 1):
-        dies(desk)
-        assert job.state == "waiting" and list(desk._waiting) == [job]
-    dies(desk)
+        dies(service)
+        assert job.state == "waiting" and list(service._waiting) == [job]
+    dies(service)
     assert job.state == "failed" and job.error is not None and "died" in job.error["condition"]
-    assert not desk._waiting
+    assert not service._waiting
 
 
 @pytest.mark.parametrize("what", ["table", "processes"])
@@ -49,20 +49,20 @@ def test_task_that_cannot_start_fails_alone(
 ) -> None:
     """Neither a missing log nor a failure to spawn the process ends the coordinator."""
     store = ChangeLog(tmp_path, "full")
-    desk = desk_at_work()
+    service = new_service()
     if what == "table":
         store.path.unlink()
-        monkeypatch.setattr(desk, "_task", lambda job: store.stored_schema())
+        monkeypatch.setattr(service, "_task", lambda job: store.stored_schema())
     else:
-        monkeypatch.setattr(desk, "_task", lambda job: {})
+        monkeypatch.setattr(service, "_task", lambda job: {})
         monkeypatch.setattr(subprocess, "Popen", no_more_processes)
-    job = desk.submit("backup", "r1", "/a/file")
-    desk.tick(1.0)
+    job = service.submit("backup", "r1", "/a/file")
+    service.tick(1.0)
     store.close()
     assert job.state == "failed" and job.error is not None
     assert ("removed or replaced" if what == "table" else "could not be started") in job.error["condition"]
     assert not store.path.exists() or what == "processes"
-    assert desk._process is None and not desk._waiting
+    assert service._process is None and not service._waiting
 
 
 def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
@@ -71,26 +71,28 @@ def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
     monkeypatch.setattr(time, "monotonic", lambda: 0.0)
     registry = SimpleNamespace(version=0, live_count=0)
     config = SimpleNamespace(snapshot_after=10)
-    desk = with_only(MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={})
+    service = with_only(
+        MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={}
+    )
 
     def is_due(now_s: float, version: int, live_count: int) -> bool:
         registry.version, registry.live_count = version, live_count
-        return desk._snapshot_is_due(now_s)
+        return service._snapshot_is_due(now_s)
 
     assert is_due(0.0, 100, 100), "many changes, and more go on"
     snapshot = Job(0, "snapshot")
     snapshot.seconds = 3.0
-    desk._done(snapshot, {"version": 100, "subscriptions": 100}, now_s=3.0)
+    service._done(snapshot, {"version": 100, "subscriptions": 100}, now_s=3.0)
     assert not is_due(4.0, 110, 110), "few changes, and more go on"
-    assert not is_due(5.0, 300, 199), "it rests for ten times as long as it took"
-    assert is_due(5.0, 301, 200), "a start would have to take half of them from their changes"
+    assert not is_due(5.0, 300, 199), "the pause is ten times its duration"
+    assert is_due(5.0, 301, 200), "a start would have to replay half of them"
     assert not is_due(32.9, 302, 199) and is_due(33.1, 303, 199)
     snapshot.seconds = 1.0
-    desk._done(snapshot, {"version": 303, "subscriptions": 0}, now_s=34.0)
+    service._done(snapshot, {"version": 303, "subscriptions": 0}, now_s=34.0)
     assert not is_due(35.0, 900, 0) and not is_due(36.0, 1_500, 99), "many changes, of which little stays"
-    desk._done(snapshot, {"version": 1_500, "subscriptions": 600}, now_s=37.0)
+    service._done(snapshot, {"version": 1_500, "subscriptions": 600}, now_s=37.0)
     assert not is_due(38.0, 1_798, 898) and is_due(38.0, 1_799, 899), "a third of a large one is more"
-    desk._failed(Job(0, "snapshot"), {"condition": "no room", "code": "store_failed"}, now_s=40.0)
+    service._failed(Job(0, "snapshot"), {"condition": "no room", "code": "store_failed"}, now_s=40.0)
     assert not is_due(41.0, 9_000, 8_000), "the next one would fail too"
 
 
@@ -99,14 +101,14 @@ def no_more_processes(*_: Any, **__: Any) -> None:
 
 
 def test_invalid_path_or_number_is_refused() -> None:
-    desk = desk_at_work()
+    service = new_service()
     for path in (None, 5, "relative", "/a\0b"):
         with pytest.raises(ProtocolError, match="path"):
-            desk.submit("backup", "r1", path)
-    job = desk.submit("verify", "r2")
+            service.submit("backup", "r1", path)
+    job = service.submit("verify", "r2")
     for number in (True, "1", [job.number], {}, None, job.number + 1):
         with pytest.raises(ProtocolError, match="no such job"):
-            desk.job(number)
+            service.job(number)
 
 
 def test_task_requested_before_a_restore_runs_after_it() -> None:
@@ -118,7 +120,7 @@ def test_task_requested_before_a_restore_runs_after_it() -> None:
 
 
 def test_job_id_of_an_earlier_incarnation_is_not_reused() -> None:
-    before, after = desk_at_work(), desk_at_work()
+    before, after = new_service(), new_service()
     mine = before.submit("backup", "r1", "/a/file")
     after.submit("backup", "r2", "/another/file")
     with pytest.raises(ProtocolError, match="no such job"):

@@ -78,15 +78,15 @@ def test_a_respawn_loop_backs_off() -> None:
 
 
 def test_repeatedly_failing_builds_are_retried() -> None:
-    desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0))
+    tuner = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0))
     for number in range(2_000):
-        desk.building = Build(number, "asked for", 0.0)
-        desk.failed(BuildFailed(number, {}), 0.0)
-    assert desk.paused_until_s == 60.0
+        tuner.building = Build(number, "asked for", 0.0)
+        tuner.failed(BuildFailed(number, {}), 0.0)
+    assert tuner.paused_until_s == 60.0
     for number in range(2_000):  # with an epoch: the next epoch waits, not the next generation
-        desk.building = Build(number, "asked for", 0.0, epoch=1)
-        desk.failed(BuildFailed(number, {}), 0.0)
-    assert desk.policy.reclaim_from_s == 600.0
+        tuner.building = Build(number, "asked for", 0.0, epoch=1)
+        tuner.failed(BuildFailed(number, {}), 0.0)
+    assert tuner.policy.reclaim_from_s == 600.0
 
 
 def test_only_the_first_build_after_a_drift_replans():
@@ -119,32 +119,32 @@ def test_live_rows_are_counted_or_estimated() -> None:
     [(1, 0, 1.0), (1, 10_000, 1.0), (1_000, 0, 0.05), (1_000, 10_000, 1.0)],
 )
 def test_samples_are_taken_periodically(event_count: int, held: int, interval_s: float) -> None:
-    desk = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True)
-    desk.policy.sample_count = held
-    desk.lend(0, 100.0)
-    assert not desk.wants_sample(event_count, 200.0)  # it has not released its chunk
-    desk.lent_chunk = None
-    assert not desk.wants_sample(event_count, 100.0 + 0.9 * interval_s)
-    assert desk.wants_sample(event_count, 100.0 + 1.1 * interval_s)
+    tuner = TunerState(Owner("c", 1, 1), RebuildPolicy(30.0), ready=True)
+    tuner.policy.sample_count = held
+    tuner.lend(0, 100.0)
+    assert not tuner.wants_sample(event_count, 200.0)  # it has not released its chunk
+    tuner.lent_chunk = None
+    assert not tuner.wants_sample(event_count, 100.0 + 0.9 * interval_s)
+    assert tuner.wants_sample(event_count, 100.0 + 1.1 * interval_s)
 
 
 def test_build_that_hung_at_low_priority_is_retried_at_normal_priority() -> None:
-    catalogue, desk = (
+    catalogue, tuner = (
         CatalogueWriter.in_memory(1),
         TunerState(Owner("c0c0c0c0", 1, 1), RebuildPolicy(30.0), ready=True),
     )
     waits = []
     for now_s in (0.0, 1_000.0, 2_000.0):
-        desk.policy.asked = desk.ready = True
-        request = desk.fold(catalogue, 0, 0, False, now_s)
+        tuner.policy.asked = tuner.ready = True
+        request = tuner.fold(catalogue, 0, 0, False, now_s)
         assert request is not None
         waits.append(request.can_wait)
         if now_s:
-            desk.built(Built(request.generation, "", (), 0, [], {}), now_s)
+            tuner.built(Built(request.generation, "", (), 0, [], {}), now_s)
         else:
-            assert desk.hangs(999.0)
-            desk.died(999.0)
-            desk.paused_until_s = 0.0
+            assert tuner.hangs(999.0)
+            tuner.died(999.0)
+            tuner.paused_until_s = 0.0
     assert waits == [True, False, True]
 
 
@@ -183,7 +183,7 @@ def test_batch_survives_a_resize_and_a_death_in_the_old_pool() -> None:
         out += scheduler.worker_ready(worker_idx, 0.0)
     assert out == [Resized(2, 1)]
     out = scheduler.worker_died(0, 0, 0.0)
-    assert [i for i in out if isinstance(i, SpawnWorker)], "nobody is left who could answer"
+    assert [i for i in out if isinstance(i, SpawnWorker)], "no worker is left to answer"
     scheduler.worker_spawned(0, 1.0)
     scheduler.worker_hello(0, SETUP, 1.0)
     (task,) = [i.message for i in scheduler.worker_ready(0, 1.0) if isinstance(i, SendWorker)]
@@ -214,7 +214,7 @@ def test_only_deaths_while_matching_poison_a_batch() -> None:
     scheduler.worker_died(0, task_id + 1, 4.0)  # the first one's page was lost with its worker
     task_id = next_task(scheduler, 5.0)
     scheduler.worker_died(0, task_id, 5.0)
-    assert sorted(scheduler.batches) == [first, second], "one death at either of them is no reason"
+    assert sorted(scheduler.batches) == [first, second], "one death in each is not poison"
     task_id = next_task(scheduler, 6.0)
     (refused,) = [i for i in scheduler.worker_died(0, task_id, 6.0) if isinstance(i, BatchRefused)]
     assert refused.batch_no == first and isinstance(refused.error, PoisonBatchError)
@@ -262,7 +262,7 @@ class Line:
 def test_publishers_take_turns() -> None:
     line = Line()
     flood = [line.publish("flood") for _ in range(8)]
-    assert line.scheduler.has_room(is_short=True), "large batches of others keep no group from its turn"
+    assert line.scheduler.has_room(is_short=True), "large batches of others do not delay a group"
     group = line.publish(None)
     assert not line.scheduler.has_room(), "one group that waits is enough"
     other = [line.publish("other") for _ in range(2)]
@@ -302,7 +302,7 @@ def test_each_worker_of_a_pool_has_its_own_place() -> None:
     pool_manager = PoolManager(2, 2)
     assert sorted(worker.place for worker in pool_manager.workers.values()) == [0, 1, 2, 3]
     assert [worker.place for worker in pool_manager.resize(2, 3, [4, 5])] == [4, 5]
-    assert [worker.place for worker in pool_manager.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "another team"
+    assert [worker.place for worker in pool_manager.resize(3, 1, [6, 7, 8])] == [0, 1, 2], "a new pool"
 
 
 def test_a_start_does_not_wait_for_the_workers_of_a_resize() -> None:

@@ -79,7 +79,7 @@ class SchedulerMachine(RuleBasedStateMachine):
                     worker = self.workers.get(worker_idx)
                     assert worker is not None, "a message to a dead worker"
                     if isinstance(message, wire.Setup) and 0 in self.scheduler.generations:
-                        assert message.catalogue_segment == "catalogue1", "generation 0 is over it"
+                        assert message.catalogue_segment == "catalogue1", "generation 0 uses it"
                     if isinstance(message, wire.Task):
                         assert message.slot_idx not in worker.slots.values(), "a slot used twice"
                         assert message.generation in self.scheduler.workers[worker_idx].attached
@@ -123,7 +123,7 @@ class SchedulerMachine(RuleBasedStateMachine):
                 case KillWorker(worker_idx):
                     self.die(worker_idx)
                 case WorkerGone(worker_idx):
-                    assert self.workers.get(worker_idx) is None, "forgotten and alive"
+                    assert self.workers.get(worker_idx) is None, "a forgotten worker is alive"
                     assert worker_idx not in self.scheduler.workers
                     self.to_spawn.discard(worker_idx)
                 case Resized(shards, replicas):
@@ -193,7 +193,7 @@ class SchedulerMachine(RuleBasedStateMachine):
         sent = [i for i in instructions if isinstance(i, SendWorker) and isinstance(i.message, wire.Task)]
         shards = self.scheduler.pool_manager.pool.shards
         if nobody_waited and not shares_scan:
-            assert had_room == (len(sent) == shards), "room is what lets a task out to every shard"
+            assert had_room == (len(sent) == shards), "a task needs a free slot on every shard"
         assert no_group_waited or not had_room
         self.shards_of[batch_no] = shards
         if is_group:
@@ -235,7 +235,7 @@ class SchedulerMachine(RuleBasedStateMachine):
             self.carry_out(self.scheduler.withdraw())
         elif self.scheduler.is_mapped:
             self.carry_out(self.scheduler.release_held())
-            assert self.published[-1] == held, "the catalogue has moved and its generation is not in force"
+            assert self.published[-1] == held, "the catalogue has moved and its generation is not active"
 
     @rule(worker_idx=st.integers(0, WORKERS_MAX - 1), page_count=st.integers(1, 3), is_shared=st.booleans())
     def deliver(self, worker_idx: int, page_count: int, is_shared: bool) -> None:
@@ -259,7 +259,7 @@ class SchedulerMachine(RuleBasedStateMachine):
             case wire.DropLayout():
                 pass
             case wire.Shutdown():
-                assert not worker.slots, "told to leave with a task"
+                assert not worker.slots, "asked to leave with a task"
                 self.die(worker_idx)
             case wire.Task(task_id):
                 batch_no = self.scheduler.run_of(worker_idx, task_id).batch_no
@@ -342,17 +342,17 @@ class SchedulerMachine(RuleBasedStateMachine):
                 self.deliver_next(worker_idx, 1)
         assert not self.open, "a batch was never answered"
         live = {self.published[-1]} | ({0} if self.catalogue() == "catalogue1" else set())
-        assert set(self.scheduler.generations) == live, "an old generation was never given back"
+        assert set(self.scheduler.generations) == live, "an old generation was never released"
         pool_manager = self.scheduler.pool_manager
         assert (pool_manager.pool.shards, pool_manager.pool.replica_count) == self.wanted, (
-            "a resize never came to its end"
+            "a resize never finished"
         )
         assert pool_manager.pools == [pool_manager.pool] and not pool_manager.leaving
         assert sorted(pool_manager.workers) == sorted(
             worker.worker_idx for worker in pool_manager.pool.members
         )
         made = {f"catalogue{epoch}" for epoch in self.epoch_of.values()}
-        assert made - self.unlinked == {self.catalogue()}, "an old catalogue was never given back"
+        assert made - self.unlinked == {self.catalogue()}, "an old catalogue was never released"
 
 
 SchedulerMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=50, deadline=None)

@@ -40,7 +40,7 @@ REQUESTS: list[tuple[str, Op, list[Any]]] = [
 ]
 
 
-class Life:
+class Incarnation:
     """One incarnation of a registry with its change log and change queue."""
 
     def __init__(self, folder: Path) -> None:
@@ -49,20 +49,20 @@ class Life:
         self.registry.replay(self.store.replay)
         self.answers: dict[str, list[dict[str, Any]]] = {}
         recalled = RecoveredRequests(self.store, self.registry.answer_of)
-        self.desk = ChangeQueue(self.registry, self.store, self.answer, None, recalled)
+        self.queue = ChangeQueue(self.registry, self.store, self.answer, None, recalled)
 
     def answer(self, key: tuple[str, ...], fields: dict[str, Any]) -> None:
         self.answers[key[-1]] = orjson.loads(orjson.dumps(fields["results"]))
 
-    def run(self, requests: list[tuple[str, Op, list[Any]]] = REQUESTS) -> Life:
+    def run(self, requests: list[tuple[str, Op, list[Any]]] = REQUESTS) -> Incarnation:
         """Run all requests in order, then close."""
         for name, op, items in requests:
-            self.desk.submit(b"c", ("change", op, name), op, items)
-        while self.desk.busy:
-            self.desk.work()
+            self.queue.submit(b"c", ("change", op, name), op, items)
+        while self.queue.busy:
+            self.queue.work()
         self.store.start()
         self.store.close()
-        self.desk.committed()
+        self.queue.committed()
         return self
 
     def live(self) -> list[dict[str, Any]]:
@@ -92,14 +92,14 @@ def cut(folder: Path, version: int) -> None:
 
 def test_request_is_applied_once_across_a_restart(tmp_path: Path) -> None:
     (tmp_path / "whole").mkdir()
-    whole = Life(tmp_path / "whole").run()
+    whole = Incarnation(tmp_path / "whole").run()
     assert whole.registry.version == 13 and len(whole.answers) == len(REQUESTS)
     for version in range(14):
         folder = tmp_path / f"cut{version}"
         folder.mkdir()
-        Life(folder).run()
+        Incarnation(folder).run()
         cut(folder, version)
-        again = Life(folder)
+        again = Incarnation(folder)
         durable = again.registry.version
         again.run()
         assert again.answers == whole.answers, version
@@ -111,27 +111,27 @@ def test_request_is_applied_once_across_a_restart(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["RECALLED_GROUPS_MAX", "RECALLED_SIZE_BYTES_MAX", "REQUEST_SIZE_BYTES_MAX"])
 def test_remembered_requests_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.setattr(request_origins, name, 1)
-    Life(tmp_path).run()
-    again = Life(tmp_path).run()
+    Incarnation(tmp_path).run()
+    again = Incarnation(tmp_path).run()
     assert (again.answers["b again"][0]["handle"] == 9) is (name != "REQUEST_SIZE_BYTES_MAX")
-    assert again.answers["made"][0]["handle"] > 9, "made once more"
+    assert again.answers["made"][0]["handle"] > 9, "applied twice"
 
 
 def test_retry_after_a_refused_slice_is_recognised_with_another_slice_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     requests = [("mixed", Op.SUBSCRIBE, [{"expr": "x ="}] * 2 + [{"expr": f"x = {n}"} for n in range(3)])]
-    first = Life(tmp_path).run(requests)
+    first = Incarnation(tmp_path).run(requests)
     monkeypatch.setattr(change_queue, "SLICE_ITEMS_LEAST", 3)
     monkeypatch.setattr(change_queue, "SLICE_ITEMS_MOST", 3)
-    again = Life(tmp_path).run(requests)
+    again = Incarnation(tmp_path).run(requests)
     assert again.answers == first.answers
     assert again.registry.version == first.registry.version == 3
 
 
 def test_unreadable_change_is_not_applied_again(tmp_path: Path) -> None:
-    Life(tmp_path).run()
-    again = Life(tmp_path)
+    Incarnation(tmp_path).run()
+    again = Incarnation(tmp_path)
     with contextlib.closing(sqlite3.connect(tmp_path / "catalogue.sqlite")) as connection, connection:
         damage = "UPDATE changes SET body = x'90' WHERE request = 'subscribe made' AND first_item = 2"
         connection.execute(damage)

@@ -43,35 +43,35 @@ class StoppedStore:
 @pytest.mark.parametrize("kept", [True, False])
 def test_refusal_waits_for_the_commit_of_the_change_that_caused_it(kept: bool) -> None:
     store, answers = StoppedStore(), {}
-    desk = ChangeQueue(new_registry(), store, lambda key, fields: answers.update({key: fields["results"]}))
+    queue = ChangeQueue(new_registry(), store, lambda key, fields: answers.update({key: fields["results"]}))
     for number in (1, 2):
-        desk.submit(f"c{number}".encode(), (str(number),), Op.SUBSCRIBE, [{"id": "same", "expr": EXPR}])
-        desk.work()
-    assert answers == {}, "told before it was true"
+        queue.submit(f"c{number}".encode(), (str(number),), Op.SUBSCRIBE, [{"id": "same", "expr": EXPR}])
+        queue.work()
+    assert answers == {}, "answered before the commit"
     store.reports = [Committed(1, None if kept else StoreError("the disk is full"))]
-    assert desk.committed() is kept
+    assert queue.committed() is kept
     codes = [answers[(str(number),)][0].get("error", {}).get("code", "ok") for number in (1, 2)]
     assert codes == (["ok", "duplicate_id"] if kept else ["store_failed", "store_failed"])
-    assert desk.idle
+    assert queue.idle
 
 
 def test_connections_take_turns_and_are_bounded() -> None:
     store = StoppedStore()
-    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
+    queue = ChangeQueue(new_registry(), store, lambda key, fields: None)
     items = [{"expr": EXPR}] * 300
     for number in range(REQUESTS_PER_CONNECTION_MAX):
-        desk.submit(b"bulk", ("bulk", str(number)), Op.SUBSCRIBE, items)
+        queue.submit(b"bulk", ("bulk", str(number)), Op.SUBSCRIBE, items)
     with pytest.raises(BusyError):
-        desk.submit(b"bulk", ("bulk", "more"), Op.SUBSCRIBE, items)
-    desk.submit(b"single", ("single",), Op.SUBSCRIBE, [{"expr": EXPR, "id": "mine"}])
-    desk.work()
-    desk.work()
+        queue.submit(b"bulk", ("bulk", "more"), Op.SUBSCRIBE, items)
+    queue.submit(b"single", ("single",), Op.SUBSCRIBE, [{"expr": EXPR, "id": "mine"}])
+    queue.work()
+    queue.work()
     with pytest.raises(DuplicateIdError):
-        desk._registry.stage_subscribe({"expr": EXPR, "id": "mine"})
+        queue._registry.stage_subscribe({"expr": EXPR, "id": "mine"})
 
 
 def test_groups_committed_together_are_applied_in_order() -> None:
-    together, one_by_one = desk_with_changes(), desk_with_changes()
+    together, one_by_one = queue_with_changes(), queue_with_changes()
     store: Any = together._store
     single: Any = one_by_one._store
     assert together.committed()
@@ -87,19 +87,19 @@ def test_groups_committed_together_are_applied_in_order() -> None:
 def test_committed_groups_are_applied_in_bounded_steps() -> None:
     """The groups have 2, 1, 1, 1, 2 and 1 changes; an oversized group is applied alone."""
     for most, versions in ((3, [3, 5, 8]), (1, [2, 3, 4, 5, 7, 8]), (9, [8])):
-        desk = desk_with_changes()
+        queue = queue_with_changes()
         seen = []
-        while not seen or desk.reported:
-            assert desk.committed(most)
-            seen.append(desk._registry.version)
+        while not seen or queue.reported:
+            assert queue.committed(most)
+            seen.append(queue._registry.version)
         assert seen == versions
-        assert desk.idle and not desk.committed(most)
+        assert queue.idle and not queue.committed(most)
 
 
-def desk_with_changes() -> ChangeQueue:
+def queue_with_changes() -> ChangeQueue:
     """Return a queue whose groups are all committed but not yet applied."""
     store = StoppedStore()
-    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
+    queue = ChangeQueue(new_registry(), store, lambda key, fields: None)
     requests: list[tuple[Op, list[Any]]] = [
         (Op.SUBSCRIBE, [{"id": "a", "expr": EXPR}, {"id": "b", "expr": EXPR}]),
         (Op.UPDATE, [{"id": "b", "expr": {"attr": "x", "op": "=", "value": 2}}]),
@@ -109,21 +109,23 @@ def desk_with_changes() -> ChangeQueue:
         (Op.UNSUBSCRIBE, ["c"]),
     ]
     for number, (op, items) in enumerate(requests):
-        desk.submit(b"one", (str(number),), op, items)
-        desk.work()
+        queue.submit(b"one", (str(number),), op, items)
+        queue.work()
     store.reports = [Committed(number + 1, None) for number in range(len(requests))]
-    return desk
+    return queue
 
 
 def test_slice_size_adapts_to_elapsed_time() -> None:
-    desk = ChangeQueue(new_registry(), StoppedStore(), lambda key, fields: None)
+    queue = ChangeQueue(new_registry(), StoppedStore(), lambda key, fields: None)
     sizes = []
     for took_s in (0.0, 0.0, SLICE_S, 2 * SLICE_S, *[0.0] * 9, *[1.0] * 9):
-        desk._fit_slices(Op.UNSUBSCRIBE, took_s)
-        sizes.append(desk._slice_items[Op.UNSUBSCRIBE])
+        queue._fit_slices(Op.UNSUBSCRIBE, took_s)
+        sizes.append(queue._slice_items[Op.UNSUBSCRIBE])
     assert sizes[:4] == [384, 576, 576, 288]
     assert (sizes[12], sizes[-1]) == (SLICE_ITEMS_MOST, SLICE_ITEMS_LEAST)
-    assert desk._slice_items[Op.SUBSCRIBE] == SLICE_ITEMS_LEAST, "how fast removals are says nothing of these"
+    assert queue._slice_items[Op.SUBSCRIBE] == SLICE_ITEMS_LEAST, (
+        "the speed of removals does not apply to these"
+    )
 
 
 @pytest.mark.parametrize("kept", [True, False])
@@ -131,14 +133,14 @@ def test_uncommitted_changes_are_bounded(monkeypatch: pytest.MonkeyPatch, kept: 
     """The bound holds at any slice size."""
     monkeypatch.setattr(change_queue, "CHANGES_OUTSTANDING_MAX", 5)
     store = StoppedStore()
-    desk = ChangeQueue(new_registry(), store, lambda key, fields: None)
+    queue = ChangeQueue(new_registry(), store, lambda key, fields: None)
     for number in range(9):
-        desk.submit(b"one", (str(number),), Op.SUBSCRIBE, [{"expr": EXPR}, {"expr": EXPR}])
+        queue.submit(b"one", (str(number),), Op.SUBSCRIBE, [{"expr": EXPR}, {"expr": EXPR}])
     for groups in (3, 6, 9):
-        while desk.busy:
-            desk.work()
+        while queue.busy:
+            queue.work()
         assert store.groups == groups
         error = None if kept else StoreError("the disk is full")
         store.reports = [Committed(group, error) for group in range(groups - 2, groups + 1)]
-        assert desk.committed() is kept
-    assert desk.idle and desk._change_count == 0
+        assert queue.committed() is kept
+    assert queue.idle and queue._change_count == 0

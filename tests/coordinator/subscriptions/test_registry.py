@@ -73,7 +73,7 @@ def as_received(op: Op, items: list[Any]) -> list[Any]:
     return list(found.header["items"])
 
 
-def told(staged: list[tuple[Change, Any] | Exception]) -> list[Any]:
+def decoded(staged: list[tuple[Change, Any] | Exception]) -> list[Any]:
     """Return the results of staging, with decoded expressions."""
     found: list[Any] = []
     for one in staged:
@@ -100,8 +100,8 @@ def content(registry: Registry) -> list[Any]:
 def test_bulk_staging_equals_staging_one_by_one() -> None:
     """The fast path for common items, against the general one."""
     one, many = new_registry(), new_registry()
-    expected = told([staged_alone(one, item) for item in ITEMS])
-    assert told(many.stage_many(Op.SUBSCRIBE, as_received(Op.SUBSCRIBE, ITEMS))) == expected
+    expected = decoded([staged_alone(one, item) for item in ITEMS])
+    assert decoded(many.stage_many(Op.SUBSCRIBE, as_received(Op.SUBSCRIBE, ITEMS))) == expected
     changes = sum(isinstance(entry, tuple) for entry in expected)
     assert 8 < changes < len(ITEMS)
     one.apply(changes)
@@ -109,8 +109,8 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     assert content(many) == content(one)
     assert many._staging.reserved == NO_COUNTS
     updates = [{**item, "id": "a"} for item in ITEMS]
-    expected = told([staged_alone(one, item, "update") for item in updates])
-    assert told(many.stage_many(Op.UPDATE, as_received(Op.UPDATE, updates))) == expected
+    expected = decoded([staged_alone(one, item, "update") for item in updates])
+    assert decoded(many.stage_many(Op.UPDATE, as_received(Op.UPDATE, updates))) == expected
     changes = sum(isinstance(entry, tuple) for entry in expected)
     one.apply(changes)
     many.apply(changes)
@@ -197,10 +197,10 @@ def test_metadata_with_a_non_json_number_is_refused() -> None:
 
 
 def described(registry: Registry, subscription_id: str) -> dict[str, Any]:
-    told: dict[str, Any] = orjson.loads(
+    decoded: dict[str, Any] = orjson.loads(
         orjson.dumps(describe(registry, cast(ChangeLog, None), [subscription_id]))
     )[0]
-    return told
+    return decoded
 
 
 def test_previously_stored_metadata_is_returned_unchanged() -> None:

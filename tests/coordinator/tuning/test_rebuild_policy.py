@@ -43,7 +43,7 @@ def test_delta_is_folded_when_idle_costly_or_large() -> None:
     assert reason(policy, 10.0) == "large delta"
     policy = built(100_000)
     policy.changed(199_999, 10.0)
-    assert reason(policy, 10.0) is None, "nobody says that it costs anything"
+    assert reason(policy, 10.0) is None, "no cost has been reported"
     policy.changed(200_000, 10.0)
     assert reason(policy, 10.0) == "large delta"
     policy = built(1_000_000)

@@ -26,14 +26,14 @@ class Parts:
     """The parts of a coordinator that settings act on."""
 
     def __init__(self, data_dir: Path, **settings: Any) -> None:
-        self.said: list[Tune] = []
+        self.sent: list[Tune] = []
         self.config = ClusterConfig(data_dir=data_dir, **settings)
         self.tuner = SimpleNamespace(policy=SimpleNamespace(retune_interval_s=0.0), summary={})
         self.self_check = SimpleNamespace(row_count=0)
         self.multicast = SimpleNamespace(rule=MulticastRule())
         self.groups = SimpleNamespace(group_count=0)
-        self.backend = SimpleNamespace(send_tuner=self.said.append)
-        self.knobs = RuntimeSettings(
+        self.backend = SimpleNamespace(send_tuner=self.sent.append)
+        self.settings = RuntimeSettings(
             config=self.config,
             backend=self.backend,
             tuner=self.tuner,
@@ -46,101 +46,103 @@ class Parts:
 
 def test_settings_survive_a_restart_and_can_be_reset(tmp_path: Path) -> None:
     first = Parts(tmp_path, self_check_rows=7)
-    assert first.knobs.status()["set"] == [] and first.self_check.row_count == 7
-    first.knobs.set("bm_max", 5000)
-    first.knobs.set("self_check_rows", 3)
-    assert first.said[-1].thresholds.bm_max == 5000.0
+    assert first.settings.status()["set"] == [] and first.self_check.row_count == 7
+    first.settings.set("bm_max", 5000)
+    first.settings.set("self_check_rows", 3)
+    assert first.sent[-1].thresholds.bm_max == 5000.0
 
     second = Parts(tmp_path, self_check_rows=9)
-    status = second.knobs.status()
+    status = second.settings.status()
     assert status["bm_max"] == 5000.0 and status["set"] == ["bm_max", "self_check_rows"]
     assert second.self_check.row_count == status["self_check_rows"] == 3
-    second.knobs.tell_tuner()
-    assert second.said[-1].thresholds.bm_max == 5000.0
-    second.knobs.set("bm_max", None)
-    second.knobs.set("self_check_rows", None)
-    status = second.knobs.status()
+    second.settings.tell_tuner()
+    assert second.sent[-1].thresholds.bm_max == 5000.0
+    second.settings.set("bm_max", None)
+    second.settings.set("self_check_rows", None)
+    status = second.settings.status()
     assert status["bm_max"] == "auto" and status["self_check_rows"] == 9 and status["set"] == []
     assert Parts(tmp_path, self_check_rows=5).self_check.row_count == 5
 
 
 def test_group_count_and_multicast_threshold_can_be_set(tmp_path: Path) -> None:
     first = Parts(tmp_path)
-    status = first.knobs.status()
+    status = first.settings.status()
     assert status["multicast_threshold"] == "auto" and status["multicast_groups"] == GROUPS_DEFAULT
     assert first.groups.group_count == GROUPS_DEFAULT and first.multicast.rule == MulticastRule()
-    first.knobs.set("multicast_threshold", 0.15)
-    first.knobs.set("multicast_groups", 7)
+    first.settings.set("multicast_threshold", 0.15)
+    first.settings.set("multicast_groups", 7)
     assert first.multicast.rule == MulticastRule(0.15) and first.groups.group_count == 7
 
     second = Parts(tmp_path)
-    assert second.knobs.status()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
-    second.knobs.set("multicast_threshold", None)
-    assert second.multicast.rule == MulticastRule() and second.knobs.status()["multicast_threshold"] == "auto"
+    assert second.settings.status()["multicast_threshold"] == 0.15 and second.groups.group_count == 7
+    second.settings.set("multicast_threshold", None)
+    assert (
+        second.multicast.rule == MulticastRule() and second.settings.status()["multicast_threshold"] == "auto"
+    )
     for name, value in (("multicast_threshold", 1.5), ("multicast_groups", -1), ("multicast_groups", 2_000)):
         with pytest.raises(LimitError, match=name):
-            second.knobs.set(name, value)
+            second.settings.set(name, value)
     with pytest.raises(ProtocolError, match="whole"):
-        second.knobs.set("multicast_groups", 1.5)
+        second.settings.set("multicast_groups", 1.5)
     with pytest.raises(LimitError, match="out of range"):
-        second.knobs.set("bm_max", 1e300)
+        second.settings.set("bm_max", 1e300)
 
 
 def test_the_tree_setting_is_still_accepted_and_stored(tmp_path: Path) -> None:
     first = Parts(tmp_path)
-    assert first.knobs.status()["tree"] == "auto"
-    first.knobs.tell_tuner()
-    assert describe_settings(first.knobs.status())["tree"] == "auto (default)"
+    assert first.settings.status()["tree"] == "auto"
+    first.settings.tell_tuner()
+    assert describe_settings(first.settings.status())["tree"] == "auto (default)"
     for value, word in ((0, "off"), (1, "on")):
-        first.knobs.set("tree", value)
-        assert first.knobs.status()["tree"] == value
-        assert describe_settings(first.knobs.status())["tree"] == f"{word} (set)"
+        first.settings.set("tree", value)
+        assert first.settings.status()["tree"] == value
+        assert describe_settings(first.settings.status())["tree"] == f"{word} (set)"
     second = Parts(tmp_path)
-    second.knobs.tell_tuner()
-    assert second.knobs.status()["tree"] == 1
-    second.knobs.set("tree", None)
-    assert second.knobs.status()["tree"] == "auto"
+    second.settings.tell_tuner()
+    assert second.settings.status()["tree"] == 1
+    second.settings.set("tree", None)
+    assert second.settings.status()["tree"] == "auto"
     with pytest.raises(ProtocolError, match="whole"):
-        second.knobs.set("tree", 0.5)
+        second.settings.set("tree", 0.5)
     with pytest.raises(LimitError, match="tree"):
-        second.knobs.set("tree", 2)
+        second.settings.set("tree", 2)
 
 
 def test_tables_stay_frozen_after_a_start(tmp_path: Path) -> None:
     first = Parts(tmp_path)
     first.tuner.summary = {"subscriptions": 10, "tables": [TABLE]}
-    first.knobs.freeze(True)
-    assert first.said[-1].frozen == FROZEN
+    first.settings.freeze(True)
+    assert first.sent[-1].frozen == FROZEN
     first.tuner.summary = {"subscriptions": 10, "tables": []}
-    first.knobs.freeze(True)  # again: they are frozen already
+    first.settings.freeze(True)  # again: they are frozen already
     second = Parts(tmp_path)
-    assert second.knobs.status()["frozen"] is True
-    second.knobs.tell_tuner()
-    assert second.said[-1].frozen == FROZEN
-    second.knobs.freeze(False)
-    assert second.said[-1].frozen is None and second.knobs.status()["frozen"] is False
-    assert Parts(tmp_path).knobs.status()["frozen"] is False
+    assert second.settings.status()["frozen"] is True
+    second.settings.tell_tuner()
+    assert second.sent[-1].frozen == FROZEN
+    second.settings.freeze(False)
+    assert second.sent[-1].frozen is None and second.settings.status()["frozen"] is False
+    assert Parts(tmp_path).settings.status()["frozen"] is False
 
 
 def test_freeze_before_any_layout_applies_to_the_first_layout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     parts = Parts(tmp_path)
-    parts.knobs.freeze(True)
+    parts.settings.freeze(True)
     parts.tuner.summary = {"subscriptions": 0, "tables": []}
-    parts.knobs.layout_built()
-    assert [message.frozen for message in parts.said] == [None]
+    parts.settings.layout_built()
+    assert [message.frozen for message in parts.sent] == [None]
     parts = Parts(tmp_path)  # a start that finds them frozen has no layout either
     parts.tuner.summary = {"subscriptions": 10, "tables": [TABLE]}
     with monkeypatch.context() as patch:
         patch.setattr(settings_module, "write_settings", failing)
-        parts.knobs.layout_built()  # logged; the coordinator keeps running
-    assert parts.said == []
-    parts.knobs.layout_built()
-    assert parts.said[-1].frozen == FROZEN
+        parts.settings.layout_built()  # logged; the coordinator keeps running
+    assert parts.sent == []
+    parts.settings.layout_built()
+    assert parts.sent[-1].frozen == FROZEN
     parts.tuner.summary = {"subscriptions": 10, "tables": []}
-    parts.knobs.layout_built()
-    assert len(parts.said) == 1
+    parts.settings.layout_built()
+    assert len(parts.sent) == 1
 
 
 def failing(*_: Any) -> None:
@@ -149,18 +151,18 @@ def failing(*_: Any) -> None:
 
 def test_setting_that_cannot_be_stored_is_not_applied(tmp_path: Path) -> None:
     parts = Parts(tmp_path)
-    parts.knobs.set("rp_min", 10)
-    before = parts.knobs.status()
+    parts.settings.set("rp_min", 10)
+    before = parts.settings.status()
     (tmp_path / f"{SETTINGS_FILE}.part").mkdir()  # blocks the write
     with pytest.raises(StoreError, match="could not be saved"):
-        parts.knobs.set("bm_max", 1)
+        parts.settings.set("bm_max", 1)
     with pytest.raises(LimitError, match="above `rp_min`"):
-        parts.knobs.set("b_min", 11)
+        parts.settings.set("b_min", 11)
     for name, value in (("bm_min", None), ("bm_max", "5"), ("self_check_rows", 1.5)):
         with pytest.raises(ProtocolError):
-            parts.knobs.set(name, value)
-    assert parts.knobs.status() == before and len(parts.said) == 1
-    assert Parts(tmp_path).knobs.status() == before
+            parts.settings.set(name, value)
+    assert parts.settings.status() == before and len(parts.sent) == 1
+    assert Parts(tmp_path).settings.status() == before
 
 
 @pytest.mark.parametrize(
@@ -177,11 +179,11 @@ def test_setting_that_cannot_be_stored_is_not_applied(tmp_path: Path) -> None:
 def test_start_ignores_invalid_stored_settings(tmp_path: Path, content: bytes) -> None:
     (tmp_path / SETTINGS_FILE).write_bytes(content)
     parts = Parts(tmp_path)
-    assert parts.knobs.status()["set"] == [] and not parts.knobs.status()["frozen"]
+    assert parts.settings.status()["set"] == [] and not parts.settings.status()["frozen"]
     assert (tmp_path / SETTINGS_FILE).read_bytes() == content
 
 
 def test_unknown_keys_do_not_drop_the_known_settings(tmp_path: Path, caplog) -> None:
     (tmp_path / SETTINGS_FILE).write_text('{"values": {"rp_min": 10, "later": 1}, "new": 1}')
-    assert Parts(tmp_path).knobs.status()["set"] == ["rp_min"]
+    assert Parts(tmp_path).settings.status()["set"] == ["rp_min"]
     assert "`later`" in caplog.text and "'new'" in caplog.text

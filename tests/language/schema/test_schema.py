@@ -220,7 +220,7 @@ def test_timestamp_parsing_agrees_with_datetime(local: datetime, offset_minutes:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         ({"name": "", "domain": "integer"}, "without a name"),
         ({"name": 5, "domain": "integer"}, "without a name"),
@@ -236,8 +236,8 @@ def test_timestamp_parsing_agrees_with_datetime(local: datetime, offset_minutes:
         ({"name": "x", "domain": "hierarchical", "values": ("",)}, "empty segment"),
     ],
 )
-def test_invalid_declarations_are_refused(arguments: dict[str, Any], said: str) -> None:
-    with pytest.raises(CallerError, match=said):
+def test_invalid_declarations_are_refused(arguments: dict[str, Any], message: str) -> None:
+    with pytest.raises(CallerError, match=message):
         Attribute(**arguments)
 
 
@@ -297,7 +297,7 @@ def test_wrong_argument_types_name_the_expected_type(wrong: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("declaration", "said", "remedy"),
+    ("declaration", "message", "remedy"),
     [
         ({"name": "price", "domain": "int"}, "attribute 'price': unknown domain", "'integer'"),
         ({"name": "price"}, "attribute 'price': it has no domain", ""),
@@ -311,9 +311,9 @@ def test_wrong_argument_types_name_the_expected_type(wrong: Any) -> None:
     ],
 )
 def test_invalid_declaration_names_its_attribute_and_suggests_a_fix(
-    declaration: dict[str, Any], said: str, remedy: str
+    declaration: dict[str, Any], message: str, remedy: str
 ) -> None:
-    with pytest.raises(CallerError, match=said) as caught:
+    with pytest.raises(CallerError, match=message) as caught:
         Schema.from_json({"attributes": [declaration]})
     assert remedy in str(caught.value.remedy)
 

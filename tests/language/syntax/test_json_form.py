@@ -80,7 +80,7 @@ def test_json_is_parsed_to_the_expected_tree(obj: Any, expected: Expression) -> 
 
 
 @pytest.mark.parametrize(
-    ("obj", "said"),
+    ("obj", "message"),
     [
         (None, "is not an object"),
         ([], "is not an object"),
@@ -154,8 +154,8 @@ def test_json_is_parsed_to_the_expected_tree(obj: Any, expected: Expression) -> 
         ({**atom("10.0.0.0/8", "in_network"), "ignore_case": True}, "cannot ignore case"),
     ],
 )
-def test_errors_quote_the_invalid_input(obj: Any, said: str) -> None:
-    with pytest.raises(ExpressionError, match=said) as refused:
+def test_errors_quote_the_invalid_input(obj: Any, message: str) -> None:
+    with pytest.raises(ExpressionError, match=message) as refused:
         expression_from_json(obj)
     assert refused.value.caller_fault
 

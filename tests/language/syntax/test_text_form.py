@@ -128,7 +128,7 @@ def test_formatted_text_is_readable() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "position", "said"),
+    ("text", "position", "message"),
     [
         ("", 0, "name of an attribute"),
         ("a =", 3, "expected a constant"),
@@ -173,8 +173,8 @@ def test_formatted_text_is_readable() -> None:
         ("€ = 1", 0, "unexpected character"),
     ],
 )
-def test_errors_point_at_the_position(text: str, position: int, said: str) -> None:
-    with pytest.raises(TextSyntaxError, match=said) as refused:
+def test_errors_point_at_the_position(text: str, position: int, message: str) -> None:
+    with pytest.raises(TextSyntaxError, match=message) as refused:
         parse_text(text)
     error = refused.value
     assert error.fields["position"] == position

@@ -156,7 +156,7 @@ def _read_all(facts: dict[str, Any], pipe: Connection) -> None:
     """Read as fast as possible; report errors, the records read and the number of overruns."""
     reader = RingReader(facts)
     wrong = read = 0
-    last, told = -1, (False, False)
+    last, reported = -1, (False, False)
     pipe.send("ready")
     while (end := pipe.recv()) >= 0:
         while pipe.poll():
@@ -171,8 +171,8 @@ def _read_all(facts: dict[str, Any], pipe: Connection) -> None:
             number = int.from_bytes(record[:8], "little")
             wrong += number <= last or record[8:] != bytes([number % 251]) * (len(record) - 8)
             last, read = number, read + 1
-        if (state := (reader.lapped_count > 0, read > 0)) != told:
-            told = state
+        if (state := (reader.lapped_count > 0, read > 0)) != reported:
+            reported = state
             pipe.send(state)
     pipe.send((wrong, read, reader.lapped_count))
 

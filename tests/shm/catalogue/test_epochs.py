@@ -32,7 +32,7 @@ IDS = st.sampled_from([f"id{number}" for number in range(12)])
 OWNERS = st.sampled_from(["ann", "bo", "é", "default"])
 
 
-def told(reader: CatalogueReader, windows: int, rows: Iterable[int]) -> list[Any]:
+def row_contents(reader: CatalogueReader, windows: int, rows: Iterable[int]) -> list[Any]:
     """Return the contents of rows independently of numbering."""
     return [
         (
@@ -83,7 +83,7 @@ def test_copy_equals_a_fresh_load(load: list[tuple[NewRow, bool]], now_us: int) 
     )
     copied = CatalogueWriter(store, counts)
     rows = range(len(live))
-    assert told(CatalogueReader.of(copied), counts.windows, rows) == told(
+    assert row_contents(CatalogueReader.of(copied), counts.windows, rows) == row_contents(
         CatalogueReader.of(fresh), fresh.counts().windows, rows
     )
     used = {predicate for row in live if row not in over for predicate in used_predicates(row)}
@@ -141,8 +141,8 @@ class EpochMachine(RuleBasedStateMachine):
         reference = CatalogueWriter.in_memory(1)
         form = self.registry._staging.expressions.normalised(item["expr"])
         reference.append(answer["handle"], text_id, owner, form, None, until)
-        (said,) = told(CatalogueReader.of(reference), reference.counts().windows, [0])
-        self.staged.append((text_id, (answer["handle"], owner, said)))
+        (row_content,) = row_contents(CatalogueReader.of(reference), reference.counts().windows, [0])
+        self.staged.append((text_id, (answer["handle"], owner, row_content)))
         if lasts:
             self.apply(len(self.staged))
 
@@ -215,16 +215,16 @@ class EpochMachine(RuleBasedStateMachine):
     @rule()
     def accept(self) -> None:
         catalogue = self.registry.catalogue
-        seen = sorted(said for _, _, said in self.model.values())
+        seen = sorted(row_content for _, _, row_content in self.model.values())
         self.batch = (CatalogueReader.of(catalogue), catalogue.counts(), self.registry.version, seen)
 
     @invariant()
-    def what_is_live_is_told(self) -> None:
+    def live_rows_equal_the_model(self) -> None:
         catalogue = self.registry.catalogue
         assert self.registry.live_count == len(self.model)
         assert self.registry.dead_count == catalogue.counts().rows - len(self.model)
         assert seen_by(CatalogueReader.of(catalogue), catalogue.counts(), self.registry.version) == sorted(
-            said for _, _, said in self.model.values()
+            row_content for _, _, row_content in self.model.values()
         )
         for text_id, (handle, owner, _) in self.model.items():
             _, row, described = self.registry.live(text_id)
@@ -232,7 +232,7 @@ class EpochMachine(RuleBasedStateMachine):
             assert (described.handle, described.owner) == (handle, owner)
 
     @invariant()
-    def a_batch_sees_its_moment(self) -> None:
+    def batch_sees_its_version(self) -> None:
         if self.batch is not None:
             reader, counts, version, seen = self.batch
             assert seen_by(reader, counts, version) == seen
@@ -240,7 +240,7 @@ class EpochMachine(RuleBasedStateMachine):
 
 def seen_by(reader: CatalogueReader, counts: Any, version: int) -> list[Any]:
     live = np.flatnonzero(~is_removed(reader.columns, slice(0, counts.rows), version))
-    return sorted(told(reader, counts.windows, live.tolist()))
+    return sorted(row_contents(reader, counts.windows, live.tolist()))
 
 
 EpochMachine.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)

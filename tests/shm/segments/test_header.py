@@ -36,7 +36,7 @@ def test_a_stamp_reads_back(kind: str, layout: int, generation: int, pid: int, s
 
 
 @pytest.mark.parametrize(
-    ("offset_bytes", "said"),
+    ("offset_bytes", "message"),
     [
         (0, "magic"),
         (8, "layout version"),
@@ -48,9 +48,9 @@ def test_a_stamp_reads_back(kind: str, layout: int, generation: int, pid: int, s
         (56, "payload size"),
     ],
 )
-def test_each_field_is_checked_at_attach(segment: Segment, offset_bytes: int, said: str) -> None:
+def test_each_field_is_checked_at_attach(segment: Segment, offset_bytes: int, message: str) -> None:
     segment.array("u1", offset_bytes, 1)[0] ^= 1
-    with pytest.raises(SegmentError, match=said) as caught:
+    with pytest.raises(SegmentError, match=message) as caught:
         Segment.attach(segment.name)
     assert "expected" in str(caught.value) and "found" in str(caught.value)
     assert {"expected", "found"} <= caught.value.fields.keys()

@@ -36,7 +36,7 @@ def test_invalid_line_gets_a_reason(line: bytes) -> None:
 # -- the prefilter ------------------------------------------------------------------------------------------
 
 
-def sieve(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
+def prefilter(*literals: str, operator: Operator = Operator.CONTAINS) -> Any:
     return compile_line_filter(Atom(None, operator, literal, ignore_case=True) for literal in literals)
 
 
@@ -45,14 +45,14 @@ def test_prefilter_folds_case_like_predicates() -> None:
     folding = {char: fold(char) for char in same if fold(char).isascii()}
     assert folding  # the Kelvin sign and the long s
     for char, letter in folding.items():
-        test = sieve(f"ab{letter}")
+        test = prefilter(f"ab{letter}")
         assert test(json.dumps({"x": f"AB{char}"}).encode())
         assert test(json.dumps({"x": f"AB{char}"}, ensure_ascii=False).encode())
 
 
 @pytest.mark.parametrize("literal", ["1.5", "-3", "1e5", '"\\', ""])
 def test_unselective_prefilter_is_not_built(literal: str) -> None:
-    assert sieve(literal) is None
+    assert prefilter(literal) is None
     assert compile_line_filter([Atom(None, Operator.MATCHES, "abc")]) is None
 
 
@@ -62,7 +62,7 @@ def test_unselective_prefilter_is_not_built(literal: str) -> None:
 def test_prefilter_passes_every_line_with_a_literal(
     literal: str, before: str, after: str, as_ascii: bool, star: str
 ) -> None:
-    test = sieve(literal + star, operator=Operator.LIKE if star else Operator.CONTAINS)
+    test = prefilter(literal + star, operator=Operator.LIKE if star else Operator.CONTAINS)
     text = before + literal.swapcase() + after
     if test is not None and fold(literal) in fold(text):
         try:

@@ -61,7 +61,7 @@ def test_grid_uses_attributes_that_distinguish_owners() -> None:
     grid = grid_of(owned_catalogue(stripes), EVENTS, list(range(SIDE)))
     assert grid is not None
     assert [(one.attribute, one.cell_count) for one in grid.dimensions] == [("x", SIDE + 1)], (
-        "everybody takes every z, and nobody asks for y"
+        "all owners take every z, and none tests y"
     )
 
 

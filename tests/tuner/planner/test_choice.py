@@ -52,8 +52,8 @@ def test_tables_are_built_only_if_probes_are_cheap(catalogue: Case) -> None:
     assert {tuple(sorted(table["attributes"])) for table in cheap["tables"]} >= {("a", "b")}
     assert sum(table["clauses"] for table in cheap["tables"]) >= 400
     assert all(0 < table["clusters"] <= table["clauses"] for table in cheap["tables"])
-    dear = build(catalogue, constants=DEFAULT_CONSTANTS._replace(probe_ns=1e6))
-    assert shown(catalogue, dear)["tables"] == []
+    expensive = build(catalogue, constants=DEFAULT_CONSTANTS._replace(probe_ns=1e6))
+    assert shown(catalogue, expensive)["tables"] == []
 
 
 def test_no_tables_are_built_without_space(catalogue: Case) -> None:
@@ -79,12 +79,12 @@ def test_labels_of_sampled_events_are_kept() -> None:
 
 
 def test_failed_measurement_keeps_the_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
-    def says(text: str) -> Measurement:
+    def measurement_printing(text: str) -> Measurement:
         monkeypatch.setattr(constants_module.sys, "executable", "/bin/echo")
         monkeypatch.setattr(constants_module, "MEASURE_MODULE", text)
         return Measurement()
 
-    assert says("{}nonsense").result() == DEFAULT_CONSTANTS
+    assert measurement_printing("{}nonsense").result() == DEFAULT_CONSTANTS
     monkeypatch.setattr(constants_module.sys, "executable", "/nowhere/python")
     assert Measurement().is_done()
     assert Measurement().result() == DEFAULT_CONSTANTS

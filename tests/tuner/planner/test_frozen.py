@@ -100,7 +100,7 @@ def test_frozen_tables_survive_an_epoch_and_missing_attributes() -> None:
     store = CatalogueStore.private(4 * SIZE)
     counts, _ = copy_live_rows(old.columns, writer.counts(), 2, store, 0)
     new = CatalogueReader.of_family(store.family)
-    assert new.attribute_name(0) != old.attribute_name(0), "the epoch must number attributes anew"
+    assert new.attribute_name(0) != old.attribute_name(0), "the epoch must renumber the attributes"
     live = LiveTables()  # as the tuner restarts with an epoch
     live.frozen = frozen
     layout = build_layout(new, counts, 2, None, 2, configuration=live.configure)

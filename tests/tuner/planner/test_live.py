@@ -31,7 +31,7 @@ from tests.support.matching_cases import raw_batch
 
 SIZE, STEP = 3_000, 600
 CONSTANTS = CostConstants(entry_ns=20.0)
-"""Checks are dear, so that a few thousand subscriptions are worth tables."""
+"""Checks are expensive, so that a few thousand subscriptions are worth tables."""
 
 MEASURED = {"is_done": lambda: True, "result": lambda: DEFAULT_CONSTANTS}
 WORKLOAD = Drift("small", SIZE, seed=3, fixed=1, drawn_from=16, new_values=35)
@@ -121,16 +121,16 @@ def test_tables_follow_changes_and_every_layout_matches_correctly() -> None:
             assert all(name.startswith("a") for name in record["attributes"]) and record["moved"] >= 0
             if decision.kind == CREATED and decision is live.decisions[-1]:
                 check_moved(layout, decision)
-        books = live._dynamic.clustering if live._dynamic else None
+        clustering = live._dynamic.clustering if live._dynamic else None
         if live._dynamic is not None:
             check_sums(live._dynamic)
-        assert (books is None) == (turn == 0) and (books is None or len(books.numbers) == SIZE)
+        assert (clustering is None) == (turn == 0) and (clustering is None or len(clustering.numbers) == SIZE)
         events = WORKLOAD.events(3, False, first=turn).value
         events[0, :] = WORKLOAD.predicates(changing.inserted, changing.inserted + 1)[1][0, 0]
         changing.check(layout, Events(WORKLOAD.domains, events))
     assert first > 0 and CREATED in kinds and REMOVED in kinds
-    assert books is not None
-    attributes = {way >> 1 for table in books.tables for way in books.ways(table)}
+    assert clustering is not None
+    attributes = {way >> 1 for table in clustering.tables for way in clustering.ways(table)}
     names = {changing.catalogue.attribute_name(attribute) for attribute in attributes}
     assert names <= {f"a{number}" for number in range(16, 32)}, "the tables of the beginning are gone"
 
@@ -149,7 +149,7 @@ def test_sampling_noise_does_not_count_as_drift() -> None:
     known = _merge_if_stable(before, near, 1_000)
     assert known is not None and known.nu.tolist() == [0.1, 0.2, 0.3, 0.4]
     assert known.present.tolist() == [0.9, 0.5, 0.7]
-    assert _merge_if_stable(before, near, 1_000_000) is None, "so many events know better"
+    assert _merge_if_stable(before, near, 1_000_000) is None, "the larger sample takes precedence"
     assert _merge_if_stable(before, atoms_with([0.1, 0.2, 0.0], [0.5, 0.5]), 1_000) is None
 
 
@@ -272,8 +272,8 @@ def test_an_empty_catalogue_has_no_tables() -> None:
 def test_failed_build_leaves_consistent_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """An error while applying changes must not recur in every generation."""
     loop = process.TunerLoop("inproc://nobody")
-    said: list[Any] = []
-    monkeypatch.setattr(loop, "_send", said.append)
+    messages: list[Any] = []
+    monkeypatch.setattr(loop, "_send", messages.append)
 
     def failing(*_: Any, **__: Any) -> None:
         raise IndexError("half of it was done")
@@ -290,8 +290,8 @@ def test_failed_build_leaves_consistent_state(monkeypatch: pytest.MonkeyPatch) -
         monkeypatch.setattr(loop, f"_{name}", part, raising=False)  # what `TunerSetup` would make
     loop._build(BuildLayout(3, tuple(NO_COUNTS), 1, "catalogue"))
     loop._context.destroy(linger=0)
-    (told_of,) = said
-    assert isinstance(told_of, BuildFailed) and "half of it was done" in str(told_of.error)
+    (reported,) = messages
+    assert isinstance(reported, BuildFailed) and "half of it was done" in str(reported.error)
     assert loop._live is not before
 
 
@@ -322,9 +322,9 @@ def test_constants_are_not_measured_from_a_low_priority_thread(monkeypatch: pyte
 
 def test_constants_are_measured_once_there_are_enough_subscriptions(monkeypatch: pytest.MonkeyPatch) -> None:
     loop = process.TunerLoop("inproc://nobody")
-    told_of: list[Any] = []
+    reported: list[Any] = []
     monkeypatch.setattr(process, "Measurement", lambda: SimpleNamespace(**MEASURED))
-    monkeypatch.setattr(loop, "_send", told_of.append)
+    monkeypatch.setattr(loop, "_send", reported.append)
     monkeypatch.setattr(loop, "_build", lambda _: None)
     loop._measure_at_s = 0.0
     for clauses, is_measured in (
@@ -337,4 +337,4 @@ def test_constants_are_measured_once_there_are_enough_subscriptions(monkeypatch:
             loop._measure()
         assert (loop._constants is not None) == is_measured
     loop._context.destroy(linger=0)
-    assert told_of == [Measured(DEFAULT_CONSTANTS._asdict())]
+    assert reported == [Measured(DEFAULT_CONSTANTS._asdict())]

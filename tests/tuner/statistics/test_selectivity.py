@@ -81,8 +81,8 @@ def test_sample_report_counts_the_events_taken(monkeypatch: pytest.MonkeyPatch) 
     """Otherwise one large batch would seem to replace the whole sample, and trigger a build."""
     payload = payload_from_dicts([{"a": number} for number in range(4_000)])
     loop = process.TunerLoop("inproc://nobody")
-    said: list[Any] = []
-    monkeypatch.setattr(loop, "_send", said.append)
+    messages: list[Any] = []
+    monkeypatch.setattr(loop, "_send", messages.append)
     slab = SimpleNamespace(read=lambda _: (payload.header, payload.buffers))
     parts = {"slab": slab, "events": PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)}
     for name, part in parts.items():
@@ -90,5 +90,7 @@ def test_sample_report_counts_the_events_taken(monkeypatch: pytest.MonkeyPatch) 
     for _ in range(5):
         loop._sample(Sample(3))
     loop._context.destroy(linger=0)
-    assert said[0] == SampleTaken(3, 1_024, 1_024)
-    assert [message.held_count for message in said] == np.cumsum([one.event_count for one in said]).tolist()
+    assert messages[0] == SampleTaken(3, 1_024, 1_024)
+    assert [message.held_count for message in messages] == np.cumsum(
+        [one.event_count for one in messages]
+    ).tolist()

@@ -80,7 +80,7 @@ def needles_of(machine: int, machines: Any) -> dict[int, bytes]:
 def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: Any, out: Any) -> int:
     """See `automaton.search_text`; folds as the language does."""
     data, start, stop = text
-    told, stamp = stamps
+    reported, stamp = stamps
     found, count = out
     searched = data[start:stop].tobytes()
     if machines.folds[machine]:
@@ -89,8 +89,8 @@ def search_text(text: Any, machine: Any, machines: Any, folding: Any, stamps: An
     needles = needles_of(int(machine), machines)
     for end in range(1, len(searched) + 1):
         for needle, wanted in needles.items():
-            if told[needle] != stamp and searched[:end].endswith(wanted):
-                told[needle] = stamp
+            if reported[needle] != stamp and searched[:end].endswith(wanted):
+                reported[needle] = stamp
                 outputs = machines.output[machines.output_start[needle] : machines.output_start[needle + 1]]
                 found[count : count + len(outputs)] = outputs
                 count += len(outputs)
@@ -152,7 +152,7 @@ def find_bits(
     """See `bits.find_bits`."""
     row, turn, count, slow_count, any_group, _ = scalars
     out_event, out_bit = out
-    told, slow_row, slow_group, span = slow
+    reported, slow_row, slow_group, span = slow
     while row < len(rows.event):
         group = int(any_group if turn else rows.group[row])
         at = rows.data, rows.start[row], rows.stop[row]
@@ -175,7 +175,7 @@ def find_bits(
             for machine in groups.automaton[2 * group : 2 * group + 2]:
                 if machine != NO_AUTOMATON:
                     table.state[STAMP] += 1
-                    stamps = told, table.state[STAMP]
+                    stamps = reported, table.state[STAMP]
                     count = search_text(at, machine, machines, folding, stamps, (out_bit, count))
             outputs, count = out_bit[before:count].tolist(), before
             kept_max = groups.kept_max if min(outputs, default=0) >= 0 else groups.known_max

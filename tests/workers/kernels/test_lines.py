@@ -53,7 +53,7 @@ def projected(lines: list[bytes]) -> list[dict[str, Any] | None]:
     return objects
 
 
-def projected_plainly(line: bytes) -> dict[str, Any]:
+def reference_projection(line: bytes) -> dict[str, Any]:
     """The reference, by a decoder; raises where the line is no event."""
     event = flat(line)
     return {name: event[name] for name in read_of(event).fields if event.get(name) is not None}
@@ -87,7 +87,7 @@ def written(draw: st.DrawFn) -> bytes:
 def test_projection_keeps_only_the_read_fields(lines: list[bytes]) -> None:
     for line, found in zip(lines, projected(lines), strict=True):
         if found is not None:
-            expected = projected_plainly(line)
+            expected = reference_projection(line)
             assert found == expected
             assert list(map(repr, found.values())) == [repr(expected[name]) for name in found]
 
@@ -142,7 +142,7 @@ SPECIAL = [
 
 
 def test_ordinary_lines_are_projected_in_the_kernel() -> None:
-    assert projected(ORDINARY) == [projected_plainly(line) for line in ORDINARY]
+    assert projected(ORDINARY) == [reference_projection(line) for line in ORDINARY]
 
 
 @pytest.mark.parametrize("line", SPECIAL)

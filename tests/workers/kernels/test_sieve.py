@@ -16,7 +16,7 @@ lines = st.lists(
 )
 
 
-def passing_plainly(wanted: list[str], some: list[bytes]) -> list[bool]:
+def reference_passing(wanted: list[str], some: list[bytes]) -> list[bool]:
     """The reference: every literal is looked for in every line."""
     return [
         any(char in line.decode() for char in "\u017f\u212a")
@@ -27,7 +27,7 @@ def passing_plainly(wanted: list[str], some: list[bytes]) -> list[bool]:
 
 @given(literals, lines)
 def test_lines_with_a_literal_pass(wanted: list[str], some: list[bytes]) -> None:
-    assert LinePrefilter(literal.encode() for literal in wanted).passing(some) == passing_plainly(
+    assert LinePrefilter(literal.encode() for literal in wanted).passing(some) == reference_passing(
         wanted, some
     )
 
@@ -37,7 +37,7 @@ def test_literal_is_found_at_every_position(literal: str, before: int, after: in
     line = b"-" * before + literal.upper().encode() + b"-" * after
     cut = [line[:before], line[before + 1 :], line]
     found = LinePrefilter([literal.encode()]).passing(cut)
-    assert found == passing_plainly([literal], cut)
+    assert found == reference_passing([literal], cut)
     assert found[2]
 
 

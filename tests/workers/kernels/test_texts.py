@@ -31,9 +31,9 @@ def needles_of(found: list[tuple[bool, dict[str, list[int]]]]) -> list[Automaton
     """Return machines whose needles are folded as they must be, some bound to an end of the text."""
     ends = (b"", b""), (b"\xfe", b""), (b"", b"\xff"), (b"\xfe", b"\xff")
     machines = []
-    for folds, told in found:
+    for folds, stamps in found:
         needles: dict[bytes, list[int]] = {}
-        for number, (word, output) in enumerate(told.items()):
+        for number, (word, output) in enumerate(stamps.items()):
             before, after = ends[number % 4]
             needles[before + (word.lower() if folds else word).encode() + after] = output
         machines.append(AutomatonNeedles(folds, needles))
@@ -147,8 +147,8 @@ def test_find_bits_agrees_with_the_reference(
 def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -> list[Any]:
     """Return all outputs of a run over rows, enlarging the buffers on each overflow."""
     table, row_count = fresh_table(), len(rows.event)
-    told = needle_stamps(search._automata)
-    slow = (told, *(np.full(times * row_count, -1, np.int32) for times in (2, 2)))
+    stamps = needle_stamps(search._automata)
+    slow = (stamps, *(np.full(times * row_count, -1, np.int32) for times in (2, 2)))
     spans = np.full(4 * row_count, -1, np.int64)
     out = np.full(room, -1, np.int32), np.full(room, -1, np.int32)
     steps: list[Any] = []
@@ -168,8 +168,8 @@ def bits_found(run: ModuleType, search: TextSearch, rows: TextRows, room: int) -
             out = np.concatenate((out[0], wider)), np.concatenate((out[1], wider))
         else:
             table = fresh_table()
-    told_bits = [column[: at[2]].tolist() for column in out]
-    return [steps, told_bits, *(column.tolist() for column in (*slow, spans)), kept_of(table)]
+    reported_bits = [column[: at[2]].tolist() for column in out]
+    return [steps, reported_bits, *(column.tolist() for column in (*slow, spans)), kept_of(table)]
 
 
 @settings(max_examples=60)
@@ -186,8 +186,8 @@ def test_keep_texts_agrees_with_the_reference(entered: list[tuple[int, str, list
         frozen(np.cumsum([0, *map(len, encoded)]).astype(np.int64)),
         frozen(np.array([group for group, _, _ in entered], np.int32)),
     ]
-    bit = np.array([one for *_, told in entered for one in told], np.int32)
-    offset = frozen(np.cumsum([0, *(len(told) for *_, told in entered)]).astype(np.int64))
+    bit = np.array([one for *_, stamps in entered for one in stamps], np.int32)
+    offset = frozen(np.cumsum([0, *(len(stamps) for *_, stamps in entered)]).astype(np.int64))
     results = []
     for run in (reference_text, bits):
         table = fresh_table()

@@ -123,4 +123,4 @@ def test_every_operator_agrees_with_the_naive_matcher(seed: int, limits: Limits)
             for way, rows in (("layout", layout_rows), ("delta", delta_rows)):
                 wrong = set(rows) ^ set(expected)
                 assert not wrong, (way, event, expressions[min(wrong)])
-                assert len(rows) == len(set(rows)), (way, "a row was told twice")
+                assert len(rows) == len(set(rows)), (way, "a row was returned twice")

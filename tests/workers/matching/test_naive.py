@@ -52,7 +52,7 @@ def check(case: object, draw: st.DataObject, limits: Limits) -> None:
         engine.attach_layout(1, layout, base_counts, np.frombuffer(mine, np.uint8))
         result = engine.match(raw, 1, catalogue.writer.counts(), shard_idx, shard_count)
         for event, rows in enumerate(rows_of_events(result)):
-            assert len(set(rows)) == len(rows), "one shard tells a row once"
+            assert len(set(rows)) == len(rows), "one shard returns a row once"
             assert all(row < base_count for row in found[event] & set(rows)), "a delta row has one shard"
             found[event] |= set(rows)
     assert [sorted(rows) for rows in found] == expected

@@ -37,7 +37,7 @@ HASHED: dict[str, Any] = {"is_direct": lambda radix, key_count: False}
 ALL_FRONTS = {"INTERVALS_MIN": 1, "COVERAGE_DIVISOR": 1 << 30}
 FRONTED: dict[str, Any] = {**ALL_FRONTS, "CLUSTER_ENTRIES_MAX": 20}
 COLLIDING: dict[str, Any] = {"EXACT_KEYS_MAX": 0, "INEXACT_MULTIPLIERS": (1,) * 6, **ALL_FRONTS}
-every_way = pytest.mark.parametrize(
+every_table_mode = pytest.mark.parametrize(
     "ways", [PLAIN, HASHED, FRONTED, COLLIDING], ids=["plain", "hashed", "fronted", "colliding"]
 )
 
@@ -64,7 +64,7 @@ def build(catalogue: Case, configuration: Configuration | None) -> LayoutArrays:
     return build_layout(catalogue.reader, counts, 1, None, 1, PARTITION_COUNT, known)
 
 
-@every_way
+@every_table_mode
 def test_any_table_configuration_agrees_with_the_naive_matcher(ways: dict[str, Any]) -> None:
     """With any tables, the shards return every matching row, each shard at most once."""
 
@@ -96,7 +96,7 @@ def check_shards(
         mine = np.array([p % count == shard for p in range(PARTITION_COUNT)], np.uint8)
         engine.attach_layout(1, layout, None, mine)
         for event, rows in enumerate(rows_of_events(engine.match(raw, 1, layout.counts))):
-            assert len(set(rows)) == len(rows), "one shard tells a row once"
+            assert len(set(rows)) == len(rows), "one shard returns a row once"
             found[event] |= set(rows)
     assert found == expected
 
@@ -124,7 +124,7 @@ def dense_case(seed: int) -> tuple[list[dict[str, Any]], list[dict[str, tuple[ob
     return expressions, events
 
 
-@every_way
+@every_table_mode
 @pytest.mark.parametrize("kind", [BY_LABEL, BY_CELL])
 def test_dense_tables_agree_with_the_naive_matcher(
     monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], kind: int
@@ -154,7 +154,7 @@ def compile_expression_of(expression: dict[str, Any]) -> Any:
     return compile_expression(expression_from_json(expression))
 
 
-@every_way
+@every_table_mode
 @pytest.mark.parametrize("value_count", [5, 40])
 def test_event_with_more_keys_than_pending_probes_matches_correctly(
     monkeypatch: pytest.MonkeyPatch, ways: dict[str, Any], value_count: int

@@ -60,11 +60,11 @@ def run_retained(vector: dict[str, Any], matcher: Any) -> None:
             assert ["error" if isinstance(one, Exception) else one for one in found] == step["expect"], where
             continue
         try:
-            told = getattr(matcher, step["op"])(step)
+            result = getattr(matcher, step["op"])(step)
         except PubSubError as error:
             assert step.get("expect") == "error", f"{where}: {error}"
         else:
-            assert told == step.get("expect"), where
+            assert result == step.get("expect"), where
 
 
 def _matching(form: NormalForm, given: list[Any], parts: int, schema: Schema) -> list[int]:

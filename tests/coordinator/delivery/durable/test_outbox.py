@@ -62,7 +62,9 @@ class OutboxMachine(RuleBasedStateMachine):
         self.outbox = Outbox(BOUNDS)
         self.waiting: list[tuple[RecordHeader, str]] = []
         self.batches = 0
-        self.told: dict[int, dict[int, Key]] = defaultdict(dict)  # by receiver and sequence, if durable
+        self.expected_keys: dict[int, dict[int, Key]] = defaultdict(
+            dict
+        )  # by receiver and sequence, if durable
         self.pushed: dict[int, set[int]] = defaultdict(set)  # sequences, on the present connection
         self.retry: Settled | None = None
 
@@ -122,7 +124,7 @@ class OutboxMachine(RuleBasedStateMachine):
             self.disk.keep(staged)
             for share in staged.shares:
                 for idx in range(share.count):
-                    self.told[share.queue][share.first + idx] = (batch_id, idx)
+                    self.expected_keys[share.queue][share.first + idx] = (batch_id, idx)
             self.outbox.committed(staged.number)
 
     @rule()
@@ -148,11 +150,11 @@ class OutboxMachine(RuleBasedStateMachine):
             push = self.outbox.next_push(receiver)
             if push is None:
                 continue
-            assert push.share.record.number in self.disk.records, "told before it was durable"
+            assert push.share.record.number in self.disk.records, "sent before it was durable"
             count = min(count, push.count_max)
             for sequence in range(push.sequence, push.sequence + count):
-                assert sequence not in self.pushed[receiver.number], "told twice on one connection"
-                assert sequence in self.told[receiver.number]
+                assert sequence not in self.pushed[receiver.number], "sent twice on one connection"
+                assert sequence in self.expected_keys[receiver.number]
                 self.pushed[receiver.number].add(sequence)
             self.outbox.pushed(push, count)
             receiver.is_blocked = blocked
@@ -195,7 +197,7 @@ class OutboxMachine(RuleBasedStateMachine):
         assert new == {one.number for one in self.every() if (one.number, 4) not in stored}
 
     @invariant()
-    def what_is_kept_is_a_run_and_within_bounds(self) -> None:
+    def backlog_is_contiguous_and_bounded(self) -> None:
         for receiver in self.every():
             sequences = [s for share in receiver.shares for s in range(share.first, share.last + 1)]
             assert not sequences or sequences[-1] == receiver.next - 1
@@ -281,16 +283,16 @@ def test_unreadable_record_becomes_a_gap(window: int) -> None:
     outbox.queues.connect(receiver, b"c", window)
     assert [outbox.lost(number) for number in (2, 3, 3, 5)] == [1, 1, 0, 1]
     assert (receiver.head, receiver.dropped) == (1, 6)
-    told = []
+    expected_keys = []
     for _ in range(20):
         push = outbox.next_push(receiver)
         if push is None:
-            if told[-1] > receiver.acked:
-                outbox.acknowledge(receiver.number, told[-1])
+            if expected_keys[-1] > receiver.acked:
+                outbox.acknowledge(receiver.number, expected_keys[-1])
             continue
-        told += range(push.sequence, push.sequence + push.count_max)
+        expected_keys += range(push.sequence, push.sequence + push.count_max)
         outbox.pushed(push, push.count_max)
-    assert told == [1, 2, 7, 8]
+    assert expected_keys == [1, 2, 7, 8]
     assert receiver.waiting_count == 0, "nothing is kept of the last one, either"
 
 
@@ -303,7 +305,7 @@ def test_only_sent_notifications_can_be_acknowledged() -> None:
     assert outbox.acknowledge(77, 1) is None, "a forgotten receiver"
     outbox.acknowledge(receiver.number, 2)
     outbox.acknowledge(receiver.number, 1)
-    assert receiver.acked == 2, "acknowledging goes forward alone"
+    assert receiver.acked == 2, "acknowledgements only move forward"
 
 
 def test_receivers_are_limited_and_their_numbers_are_never_reused() -> None:

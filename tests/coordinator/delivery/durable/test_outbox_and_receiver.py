@@ -29,7 +29,7 @@ class PairMachine(RuleBasedStateMachine):
         self.disk = Disk()
         self.disk.receivers[1] = StoredQueue(1, "ann", "a", 0, 1, 0)
         self.disk.last_receiver = 1
-        self.on_their_way: list[tuple[RecordHeader, str, int]] = []  # not yet on disk
+        self.uncommitted: list[tuple[RecordHeader, str, int]] = []  # not yet on disk
         self.unanswered: list[tuple[str, int]] = []
         self.batches = 0
         self.answered: set[Key] = set()
@@ -68,7 +68,7 @@ class PairMachine(RuleBasedStateMachine):
         if staged is None:
             self.answer(batch_id, count)
         else:
-            self.on_their_way.append((staged, batch_id, count))
+            self.uncommitted.append((staged, batch_id, count))
 
     def answer(self, batch_id: str, count: int) -> None:
         self.answered.update((batch_id, idx) for idx in range(count))
@@ -82,9 +82,9 @@ class PairMachine(RuleBasedStateMachine):
     @rule(is_answered=st.booleans())
     def commit(self, is_answered: bool) -> None:
         """Store a record; the coordinator may die before the publisher is answered."""
-        if not self.on_their_way:
+        if not self.uncommitted:
             return
-        staged, batch_id, count = self.on_their_way.pop(0)
+        staged, batch_id, count = self.uncommitted.pop(0)
         self.disk.keep(staged)
         if is_answered:
             self.outbox.committed(staged.number)
@@ -95,10 +95,10 @@ class PairMachine(RuleBasedStateMachine):
 
     @rule()
     def refuse(self) -> None:
-        if self.on_their_way:
-            self.outbox.failed(self.on_their_way[0][0].number)
-            self.unanswered += [(batch_id, count) for _, batch_id, count in self.on_their_way]
-            self.on_their_way.clear()
+        if self.uncommitted:
+            self.outbox.failed(self.uncommitted[0][0].number)
+            self.unanswered += [(batch_id, count) for _, batch_id, count in self.uncommitted]
+            self.uncommitted.clear()
 
     @rule(death=DEATHS)
     def settle(self, death: str | None) -> None:
@@ -107,12 +107,12 @@ class PairMachine(RuleBasedStateMachine):
             self.disk.settle(settled)
         self.die(death)
 
-    @rule(heard_count=st.integers(0, WINDOW), death=DEATHS)
-    def tell(self, heard_count: int, death: str | None) -> None:
+    @rule(received_count=st.integers(0, WINDOW), death=DEATHS)
+    def deliver(self, received_count: int, death: str | None) -> None:
         """Send as much as the window allows; a crash loses what is still in transit."""
         while self.push():
             pass
-        for _ in range(heard_count):
+        for _ in range(received_count):
             self.hear()
         self.die(death)
 
@@ -135,8 +135,8 @@ class PairMachine(RuleBasedStateMachine):
 
     def kill_coordinator(self) -> None:
         self.deaths += 1
-        self.unanswered += [(batch_id, count) for _, batch_id, count in self.on_their_way]
-        self.on_their_way.clear()
+        self.unanswered += [(batch_id, count) for _, batch_id, count in self.uncommitted]
+        self.uncommitted.clear()
         self.start_coordinator()
         self.listen()
 
@@ -165,7 +165,7 @@ class PairMachine(RuleBasedStateMachine):
         for _ in range(min(count, len(self.queue))):
             taken = self.queue.pop(0)
             key = (taken.batch_id, taken.event_index)
-            assert key not in self.taken_by_process, "told twice in one process"
+            assert key not in self.taken_by_process, "delivered twice in one process"
             self.taken_by_process.add(key)
             self.taken[key] += 1
             self.receipts.mark_processed(taken.sequence)
@@ -187,16 +187,16 @@ class PairMachine(RuleBasedStateMachine):
     # -- invariants ------------------------------------------------------------------------------
 
     @invariant()
-    def nobody_is_told_twice_without_a_death(self) -> None:
+    def no_duplicates_without_a_death(self) -> None:
         assert self.deaths or max(self.taken.values(), default=0) <= 1
 
     def teardown(self) -> None:
         """In the end every answered batch has been received, and nothing is stored."""
         for _ in range(2 * (self.batches + 1)):
             self.publish_again()
-            while self.on_their_way:
+            while self.uncommitted:
                 self.commit(True)
-            self.tell(WINDOW, None)
+            self.deliver(WINDOW, None)
             self.take(WINDOW)
             self.acknowledge(True, True, None)
         assert self.answered <= self.taken.keys(), "lost"
@@ -207,4 +207,4 @@ class PairMachine(RuleBasedStateMachine):
 
 
 PairMachine.TestCase.settings = settings(max_examples=300, stateful_step_count=25, deadline=None)
-test_pair_of_receiver_and_outbox = PairMachine.TestCase
+test_receiver_and_outbox_lose_and_repeat_nothing = PairMachine.TestCase

@@ -104,17 +104,17 @@ def test_a_lost_record_that_overflows_is_not_counted_again(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("damage", "said"),
+    ("damage", "message"),
     [
         ("DELETE FROM receivers", "1 of 1 queues are damaged or missing"),
         ("UPDATE receivers SET value = replace(value, 'ann', 'anj')", "1 of 1 queues"),
         ("UPDATE meta SET value = replace(value, '3', '2') WHERE key = 'state'", "state record is damaged"),
     ],
 )
-def test_damaged_receiver_or_count_fails_the_start(tmp_path: Path, damage: str, said: str) -> None:
+def test_damaged_receiver_or_count_fails_the_start(tmp_path: Path, damage: str, message: str) -> None:
     three_batches(tmp_path)
     execute(tmp_path, damage)
-    with pytest.raises(StoreError, match=said) as refused:
+    with pytest.raises(StoreError, match=message) as refused:
         OutboxDriver(tmp_path)
     assert "The file is damaged" in str(refused.value.remedy)
 

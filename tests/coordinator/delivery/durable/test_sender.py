@@ -11,12 +11,12 @@ from pubsub_cluster.client.notifications import notifications_from_bulk, notific
 from pubsub_cluster.coordinator.delivery.durable import sender
 from pubsub_cluster.protocol.messages import parse_message
 from pubsub_cluster.protocol.pushes import decode_durable_push
-from tests.coordinator.delivery.durable.test_receivers import Bench
+from tests.coordinator.delivery.durable.test_receivers import Harness
 
 OWNERS = ("ann", "bob", "cy")
 
 
-class BulkBench(Bench):
+class BulkHarness(Harness):
     """Decodes pushes as a client does."""
 
     def __init__(self, data_dir):
@@ -52,73 +52,73 @@ class BulkBench(Bench):
 
 
 @pytest.fixture
-def bench(tmp_path):
-    made = BulkBench(tmp_path).start()
+def harness(tmp_path):
+    made = BulkHarness(tmp_path).start()
     yield made
     made.service.close()
 
 
-def test_receivers_share_a_push_and_keep_their_own_windows(bench):
-    bench.connect(b"c", "ann")
-    bench.connect(b"c", "ann", "b")
-    bob = bench.connect(b"c", "bob", window=2)
-    bench.listen(b"old", "cy")
-    bench.publish("b1", 10, 11, 12, owners=OWNERS)
-    bench.until(lambda: bench.count() == 11)
+def test_receivers_share_a_push_and_keep_their_own_windows(harness):
+    harness.connect(b"c", "ann")
+    harness.connect(b"c", "ann", "b")
+    bob = harness.connect(b"c", "bob", window=2)
+    harness.listen(b"old", "cy")
+    harness.publish("b1", 10, 11, 12, owners=OWNERS)
+    harness.until(lambda: harness.count() == 11)
     everything = [(1, 10), (2, 11), (3, 12)]
-    assert bench.received == {
+    assert harness.received == {
         (b"c", "ann", "a"): everything,
         (b"c", "ann", "b"): everything,
         (b"c", "bob", "a"): everything[:2],
         (b"old", "cy", "a"): everything,
     }
-    assert [[push["op"] for push in bench.pushes[one]] for one in (b"c", b"old")] == [["bulk"], ["notify"]]
-    assert [bench.delivery.counters.of(owner).notifications for owner in OWNERS] == [6, 2, 3]
-    bench.receivers.acknowledge(bob, 1)
-    bench.until(lambda: bench.received[b"c", "bob", "a"] == everything)
+    assert [[push["op"] for push in harness.pushes[one]] for one in (b"c", b"old")] == [["bulk"], ["notify"]]
+    assert [harness.delivery.counters.of(owner).notifications for owner in OWNERS] == [6, 2, 3]
+    harness.receivers.acknowledge(bob, 1)
+    harness.until(lambda: harness.received[b"c", "bob", "a"] == everything)
 
 
 @pytest.mark.parametrize("limit", ["PUSH_SIZE_BYTES_MAX", "TURN_SIZE_BYTES_MAX"])
-def test_size_limits_and_a_full_connection_only_delay_delivery(bench, monkeypatch, limit):
+def test_size_limits_and_a_full_connection_only_delay_delivery(harness, monkeypatch, limit):
     monkeypatch.setattr(sender, limit, 50)
     for owner in OWNERS:
-        bench.connect(b"c", owner)
-    bench.room[b"c"] = False
-    bench.publish("b1", 10, 11, 12, owners=OWNERS)
-    bench.publish("b2", 13, owners=OWNERS)
-    bench.until(lambda: len(bench.kept) == 2)
-    assert bench.count() == 0
-    bench.room[b"c"] = True
-    bench.until(lambda: bench.count() == 12)
-    assert list(bench.received.values()) == [[(1, 10), (2, 11), (3, 12), (4, 13)]] * 3
-    assert len(bench.pushes[b"c"]) > 2
+        harness.connect(b"c", owner)
+    harness.room[b"c"] = False
+    harness.publish("b1", 10, 11, 12, owners=OWNERS)
+    harness.publish("b2", 13, owners=OWNERS)
+    harness.until(lambda: len(harness.kept) == 2)
+    assert harness.count() == 0
+    harness.room[b"c"] = True
+    harness.until(lambda: harness.count() == 12)
+    assert list(harness.received.values()) == [[(1, 10), (2, 11), (3, 12), (4, 13)]] * 3
+    assert len(harness.pushes[b"c"]) > 2
 
 
-def test_push_omits_events_of_other_receivers(bench):
+def test_push_omits_events_of_other_receivers(harness):
     for owner in OWNERS[:2]:
-        bench.connect(b"c", owner, window=1)
-    bench.publish("b1", 10, 11, owners=OWNERS)
-    bench.until(lambda: bench.count() == 2)
-    assert decode_durable_push(bench.last_frame).events == {0: b'{"price":10}'}
+        harness.connect(b"c", owner, window=1)
+    harness.publish("b1", 10, 11, owners=OWNERS)
+    harness.until(lambda: harness.count() == 2)
+    assert decode_durable_push(harness.last_frame).events == {0: b'{"price":10}'}
 
 
-def test_an_invalid_acknowledgement_does_not_stop_the_others(bench):
-    numbers = [bench.connect(b"c", owner) for owner in OWNERS]
-    bench.publish("b1", 10, 11, owners=OWNERS)
-    bench.until(lambda: bench.count() == 6)
+def test_an_invalid_acknowledgement_does_not_stop_the_others(harness):
+    numbers = [harness.connect(b"c", owner) for owner in OWNERS]
+    harness.publish("b1", 10, 11, owners=OWNERS)
+    harness.until(lambda: harness.count() == 6)
     with pytest.raises(ProtocolError, match="has not been sent"):
-        bench.receivers.acknowledge_many(numbers, [1, 3, 2], lambda _: None)
+        harness.receivers.acknowledge_many(numbers, [1, 3, 2], lambda _: None)
     for sequences in (2, [2]):
         with pytest.raises(ProtocolError, match="same length"):
-            bench.receivers.acknowledge_many(numbers, sequences, lambda _: None)
-    assert [bench.service.outbox.queues[number].acked for number in numbers] == [1, 0, 2]
+            harness.receivers.acknowledge_many(numbers, sequences, lambda _: None)
+    assert [harness.service.outbox.queues[number].acked for number in numbers] == [1, 0, 2]
 
 
-def test_counters_outlive_the_last_receiver(bench):
-    bench.connect(b"c", "ann")
-    bench.publish("b1", 10)
-    bench.until(lambda: bench.count() == 1)
-    bench.receivers.forget(b"c", "r", "ann", "a")
-    bench.until(lambda: "forgotten" in bench.replies[-1][1])
-    bench.delivery.listen(b"c", "ann")
-    assert bench.delivery.counters.of("ann").notifications == 1
+def test_counters_outlive_the_last_receiver(harness):
+    harness.connect(b"c", "ann")
+    harness.publish("b1", 10)
+    harness.until(lambda: harness.count() == 1)
+    harness.receivers.forget(b"c", "r", "ann", "a")
+    harness.until(lambda: "forgotten" in harness.replies[-1][1])
+    harness.delivery.listen(b"c", "ann")
+    assert harness.delivery.counters.of("ann").notifications == 1

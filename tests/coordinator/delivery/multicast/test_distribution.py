@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.notifications.notifications import NotificationB
 NUMBERS = 7
 
 
-def told_of(interested: dict[int, set[int]]) -> NotificationBatch:
+def notifications_of(interested: dict[int, set[int]]) -> NotificationBatch:
     """Return notifications with event and owner numbers but no matches."""
     pairs = [(event, number) for event in sorted(interested) for number in sorted(interested[event])]
     event, number = np.array(pairs, np.int64).reshape(-1, 2).T
@@ -42,28 +42,30 @@ def members_of(members: dict[int, set[int]]) -> Members:
     return Members({group: np.array(sorted(numbers), np.int32) for group, numbers in members.items()})
 
 
-def plain_way(interested: set[int], members: dict[int, set[int]], group: int, rule: MulticastRule) -> int:
+def reference_method(
+    interested: set[int], members: dict[int, set[int]], group: int, rule: MulticastRule
+) -> int:
     """The method for one event, step by step as the paper states it."""
     everybody = members[EVERYBODY]
     if (
         everybody
         and interested & everybody == everybody
-        and plainly_pays(len(everybody), len(everybody), rule)
+        and multicast_pays(len(everybody), len(everybody), rule)
     ):
         return EVERYBODY
     if group not in members or group == EVERYBODY:
         return UNICAST
-    heard = len(interested & members[group])
-    return group if plainly_pays(heard, len(members[group]), rule) else UNICAST
+    interested_count = len(interested & members[group])
+    return group if multicast_pays(interested_count, len(members[group]), rule) else UNICAST
 
 
-def plainly_pays(heard: int, size: int, rule: MulticastRule) -> bool:
-    if not heard:
+def multicast_pays(interested_count: int, size: int, rule: MulticastRule) -> bool:
+    if not interested_count:
         return False
     if rule.threshold is not None:
-        return heard >= rule.threshold * size
+        return interested_count >= rule.threshold * size
     costs = rule.costs
-    return heard * (costs.unicast_ns + costs.wasted_ns) >= costs.group_ns + size * costs.wasted_ns
+    return interested_count * (costs.unicast_ns + costs.wasted_ns) >= costs.group_ns + size * costs.wasted_ns
 
 
 numbers = st.sets(st.integers(0, NUMBERS - 1), max_size=NUMBERS)
@@ -82,15 +84,16 @@ def test_delivery_method_follows_the_papers_definition(
     events: dict[int, tuple[set[int], int]], groups: list[set[int]], rule: MulticastRule
 ) -> None:
     members = dict(enumerate(groups))
-    interested = {event: heard for event, (heard, _) in events.items()}
-    told, looked_up = told_of(interested), members_of(members)
+    interested = {event: interested_count for event, (interested_count, _) in events.items()}
+    notifications, looked_up = notifications_of(interested), members_of(members)
     group = np.array([events[event][1] for event in sorted(events)], np.int32)
-    way = decide(told, looked_up, group, rule)
+    way = decide(notifications, looked_up, group, rule)
     assert way.dtype == np.int32
     expected = {
-        event: plain_way(heard, members, number, rule) for event, (heard, number) in sorted(events.items())
+        event: reference_method(interested_count, members, number, rule)
+        for event, (interested_count, number) in sorted(events.items())
     }
-    assert dict(zip(told.events.tolist(), way.tolist(), strict=True)) == expected
+    assert dict(zip(notifications.events.tolist(), way.tolist(), strict=True)) == expected
 
     least = least_interested(looked_up, rule)
     assert all(len(interested[event]) >= least for event, chosen in expected.items() if chosen != UNICAST)
@@ -104,7 +107,7 @@ def test_delivery_method_follows_the_papers_definition(
         if chosen != UNICAST:
             records[chosen] += 1
             wasted[chosen] += len(going - interested[event])
-    found = account(told, looked_up, way)
+    found = account(notifications, looked_up, way)
     assert found.records.tolist() == [records[group] for group in members]
     assert found.receipts.tolist() == [records[group] * len(members[group]) for group in members]
     assert found.wasted.tolist() == [wasted[group] for group in members]
@@ -113,23 +116,27 @@ def test_delivery_method_follows_the_papers_definition(
 
 def test_threshold_extremes_give_pure_multicast_and_pure_unicast() -> None:
     """RIABOV-12."""
-    told = told_of({0: {1}, 1: {1, 2, 3}, 2: {9}})
+    notifications = notifications_of({0: {1}, 1: {1, 2, 3}, 2: {9}})
     members = members_of({0: {1, 2, 3, 4}, 1: {1, 2, 3, 4}})
     group = np.array([1, 1, 1], np.int32)
-    assert decide(told, members, group, MulticastRule(0.0)).tolist() == [1, 1, UNICAST], "9 is no member"
-    assert decide(told, members, group, MulticastRule(1.0)).tolist() == [UNICAST] * 3
+    assert decide(notifications, members, group, MulticastRule(0.0)).tolist() == [1, 1, UNICAST], (
+        "9 is no member"
+    )
+    assert decide(notifications, members, group, MulticastRule(1.0)).tolist() == [UNICAST] * 3
 
 
-@pytest.mark.parametrize(("heard", "way"), [(4, UNICAST), (5, 1)])
-def test_multicast_is_used_by_default_where_it_is_cheaper(heard: int, way: int) -> None:
+@pytest.mark.parametrize(("interested_count", "way"), [(4, UNICAST), (5, 1)])
+def test_multicast_is_used_by_default_where_it_is_cheaper(interested_count: int, way: int) -> None:
     """With u = 10, g = 20 and w = 2: 12 s >= 20 + 2 * 20 from 5 of 20 members on."""
-    told = told_of({0: set(range(heard))})
+    notifications = notifications_of({0: set(range(interested_count))})
     members = members_of({0: set(range(40)), 1: set(range(20))})
     rule = MulticastRule(None, DeliveryCosts(10.0, 20.0, 2.0))
-    assert decide(told, members, np.array([1], np.int32), rule).tolist() == [way]
+    assert decide(notifications, members, np.array([1], np.int32), rule).tolist() == [way]
 
 
 def test_events_go_by_unicast_if_no_member_has_joined() -> None:
-    told = told_of({3: {0, 1}})
-    assert decide(told, Members({}), np.array([1], np.int32), MulticastRule(0.0)).tolist() == [UNICAST]
-    assert account(told, Members({}), np.array([UNICAST], np.int32)).unicasts == 2
+    notifications = notifications_of({3: {0, 1}})
+    assert decide(notifications, Members({}), np.array([1], np.int32), MulticastRule(0.0)).tolist() == [
+        UNICAST
+    ]
+    assert account(notifications, Members({}), np.array([UNICAST], np.int32)).unicasts == 2

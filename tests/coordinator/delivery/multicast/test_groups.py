@@ -48,7 +48,7 @@ class Cluster:
     def __init__(self) -> None:
         self.owner = current_owner(CLUSTER)
         self.listeners, self.membership = Listeners(), Membership()
-        self.desk = GroupManager(self.owner, self.listeners, self.membership, EMPTY_SCHEMA, DEFAULT_LIMITS)
+        self.manager = GroupManager(self.owner, self.listeners, self.membership, EMPTY_SCHEMA, DEFAULT_LIMITS)
         # Listeners are numbered in the order of listening, catalogue owners in the order of subscribing.
         self.catalogue = owned_catalogue([(f"o{at}", QUARTERS[at % 4]) for at in reversed(range(8))])
         self.layout, self.sampled_events = 1, len(EVENTS)
@@ -71,14 +71,14 @@ class Cluster:
     def join(self, pause_s: float = 0.0) -> None:
         """Answer all invitations and advance the clock."""
         self.now_s += pause_s
-        for invitation in (*self.membership.tick(self.now_s), *self.desk.offer(self.now_s)):
+        for invitation in (*self.membership.tick(self.now_s), *self.manager.offer(self.now_s)):
             self.membership.token_seen(invitation.token)
         self.membership.tick(self.now_s)
 
     def wanted(self, pause_s: float = LOOK_S) -> FormGroups | None:
         self.now_s += pause_s
         situation = GroupingInput(self.catalogue, 0, self.layout, self.sampled_events)
-        return self.desk.wanted(situation, self.now_s)
+        return self.manager.wanted(situation, self.now_s)
 
     def settle(self) -> FormGroups | None:
         assert self.wanted() is None
@@ -90,14 +90,14 @@ class Cluster:
         rows: list[dict[str, Any]] = [{name: (value,) for name, value in one.items()} for one in EVENTS]
         reader = CatalogueReader.of(self.catalogue)
         made = form_group_map(reader, request, raw_batch(rows), self.owner)
-        self.desk.formed(GroupsFormed(request.number, *made), self.now_s)
+        self.manager.formed(GroupsFormed(request.number, *made), self.now_s)
         self.join()
 
     def groups(self) -> list[set[str]]:
         """Return the member names of each event's group; empty for unicast."""
         payload = payload_from_dicts(EVENTS)
         picked = list(range(len(EVENTS)))
-        found = self.desk.of_events(payload.header, payload.buffers, picked)
+        found = self.manager.of_events(payload.header, payload.buffers, picked)
         members: dict[int, set[str]] = {UNICAST: set()}
         for group in self.membership.current.members:
             numbers = self.membership.members(group).tolist()
@@ -126,7 +126,7 @@ def test_groups_are_formed_from_listening_owners(cluster: Cluster) -> None:
     assert request is not None and request.owners == [6, 2, 5, 1], "o7 has subscribed first"
     cluster.form(request)
     assert cluster.groups() == [interested(event, names[:4]) for event in EVENTS]
-    assert cluster.desk.status()["groups"] == len(cluster.membership.current.members) == 2
+    assert cluster.manager.status()["groups"] == len(cluster.membership.current.members) == 2
 
 
 def test_groups_are_found_for_selected_events_of_a_column_batch(cluster: Cluster) -> None:
@@ -135,7 +135,7 @@ def test_groups_are_found_for_selected_events_of_a_column_batch(cluster: Cluster
     columns = {name: np.array([event[name] for event in EVENTS]) for name in "yx"}
     payload = payload_from_columns(columns)
     picked = [0, 5, 9, 20]
-    found = cluster.desk.of_events(payload.header, payload.buffers, picked)
+    found = cluster.manager.of_events(payload.header, payload.buffers, picked)
     assert found.dtype == np.int32
     by_quarter = dict(zip([EVENTS[event]["x"] // 4 for event in picked], found.tolist(), strict=False))
     assert by_quarter[0] == UNICAST and sorted([by_quarter[1], by_quarter[2]]) == [1, 2]
@@ -174,17 +174,17 @@ def test_operator_can_change_the_group_count_or_disable_groups(cluster: Cluster)
     names = [f"o{at}" for at in range(4)]
     cluster.listen(*names)
     cluster.form(cluster.settle())
-    cluster.desk.group_count = 1
+    cluster.manager.group_count = 1
     request = cluster.wanted()
     assert request is not None and request.group_count == 1
     cluster.form(request)
     assert len(cluster.membership.current.members) == 1
-    cluster.desk.group_count = 0
+    cluster.manager.group_count = 0
     assert cluster.wanted() is None
     cluster.join()
     assert cluster.membership.current.members == {} and cluster.groups() == [set()] * len(EVENTS)
     assert cluster.wanted(60.0) is None
-    cluster.desk.group_count = 5
+    cluster.manager.group_count = 5
     cluster.form(cluster.wanted())
     assert cluster.groups() == [interested(event, names) for event in EVENTS]
 
@@ -196,24 +196,24 @@ def test_failed_group_build_is_retried_and_old_groups_stay(cluster: Cluster) -> 
     cluster.layout += 1
     request = cluster.wanted(LAYOUT_S)
     assert request is not None
-    cluster.desk.failed(GroupsFailed(request.number, {"error": "no room"}), cluster.now_s)
-    assert cluster.groups() == before and cluster.desk.status()["error"] == {"error": "no room"}
+    cluster.manager.failed(GroupsFailed(request.number, {"error": "no room"}), cluster.now_s)
+    assert cluster.groups() == before and cluster.manager.status()["error"] == {"error": "no room"}
     assert cluster.wanted(FAILURE_PAUSE_S / 2) is None
     cluster.form(cluster.wanted(FAILURE_PAUSE_S / 2))
-    assert "error" not in cluster.desk.status()
+    assert "error" not in cluster.manager.status()
 
 
 def test_segments_of_a_dead_tuner_are_removed(cluster: Cluster) -> None:
     cluster.listen("o1", "o2")
     request = cluster.settle()
-    assert request is not None and cluster.desk.asked_at_s == cluster.now_s
+    assert request is not None and cluster.manager.asked_at_s == cluster.now_s
     rows: list[dict[str, Any]] = [{name: (value,) for name, value in one.items()} for one in EVENTS]
     reader = CatalogueReader.of(cluster.catalogue)
     name, summary = form_group_map(reader, request, raw_batch(rows), cluster.owner)
     assert name == str(SegmentName(cluster.owner, "group_map", request.number))
-    cluster.desk.died(cluster.now_s)
-    assert list_segments(CLUSTER) == [] and cluster.desk.asked_at_s is None
-    cluster.desk.formed(GroupsFormed(request.number, name, summary), cluster.now_s)
+    cluster.manager.died(cluster.now_s)
+    assert list_segments(CLUSTER) == [] and cluster.manager.asked_at_s is None
+    cluster.manager.formed(GroupsFormed(request.number, name, summary), cluster.now_s)
     assert cluster.membership.offered is None, "it was not asked for any more"
 
 

@@ -33,7 +33,7 @@ def generation_of(number: int, groups: dict[int, set[int]]) -> GroupGeneration:
     return GroupGeneration(number, members)
 
 
-class Joining(RuleBasedStateMachine):
+class MembershipMachine(RuleBasedStateMachine):
     """Connections that answer invitations late, lose their subscriptions, connect and disconnect."""
 
     def __init__(self) -> None:
@@ -96,7 +96,7 @@ class Joining(RuleBasedStateMachine):
                 self.membership.token_lost(token)
 
     @rule(identity=st.sampled_from(CONNECTIONS))
-    def come_back(self, identity: bytes) -> None:
+    def reconnect(self, identity: bytes) -> None:
         """ZeroMQ subscribes again by itself, in no particular order."""
         if identity in self.away:
             self.away.discard(identity)
@@ -104,7 +104,7 @@ class Joining(RuleBasedStateMachine):
                 self.membership.token_seen(token)
 
     @invariant()
-    def nobody_is_counted_on_who_has_not_subscribed(self) -> None:
+    def joined_members_are_subscribed(self) -> None:
         membership = self.membership
         current = membership.current
         for group in (EVERYBODY, *current.members):
@@ -120,7 +120,7 @@ class Joining(RuleBasedStateMachine):
                     assert not is_member or (current.number, group) in self.topics[identity]
 
     @rule()
-    def in_the_end_everybody_has_joined(self) -> None:
+    def all_members_eventually_join(self) -> None:
         for _ in range(3):
             self.now_s += INVITE_AFTER_S
             self.deliver(self.membership.tick(self.now_s))
@@ -133,8 +133,8 @@ class Joining(RuleBasedStateMachine):
             assert all(self.membership.has_joined(identity, number) for number in numbers)
 
 
-Joining.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
-TestJoining = Joining.TestCase
+MembershipMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
+TestMembership = MembershipMachine.TestCase
 
 
 def test_record_reaches_only_joined_members() -> None:

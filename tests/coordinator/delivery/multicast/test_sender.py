@@ -46,7 +46,7 @@ EVENTS = st.lists(
     min_size=1,
     max_size=3,
 )
-Told = tuple[str, int]  # batch, event
+EventKey = tuple[str, int]  # batch, event
 
 
 class Ring:
@@ -63,21 +63,21 @@ class Wire:
     record_count = message_count = 0
     socket = None
 
-    def __init__(self, ears: list[Ear]) -> None:
+    def __init__(self, peers: list[Peer]) -> None:
         self.ring = Ring()
-        self._ears = ears
+        self._ears = peers
 
     def send(self, pieces: list[bytes], generation: int, group: int) -> None:
-        for ear in self._ears:
-            has_subscribed = (generation, group) in ear.topics.get(generation, ())
-            if has_subscribed and not ear.broken:
-                ear.records.append(b"".join(pieces))
+        for peer in self._ears:
+            has_subscribed = (generation, group) in peer.topics.get(generation, ())
+            if has_subscribed and not peer.broken:
+                peer.records.append(b"".join(pieces))
 
     def wake(self) -> None:
         """Do nothing; readers poll."""
 
 
-class Ear:
+class Peer:
     """A connection: its queued messages, its subscriptions and what its listeners have received."""
 
     def __init__(self, number: int) -> None:
@@ -91,22 +91,22 @@ class Ear:
         self.orderings: dict[str, ReorderBuffer] = {}
         self.numbers: dict[int, str] = {}
         self.begun: dict[str, int] = {}
-        self.heard: dict[str, list[tuple[Told, int]]] = {}
-        self.expected: dict[str, list[Told]] = {}
+        self.received: dict[str, list[tuple[EventKey, int]]] = {}
+        self.expected: dict[str, list[EventKey]] = {}
 
     def take(self, owner: str, ready: list[Any]) -> None:
-        self.heard[owner] += [((one.batch_id, one.event_index), one.dropped) for one in ready]
+        self.received[owner] += [((one.batch_id, one.event_index), one.dropped) for one in ready]
 
 
-class Delivering(RuleBasedStateMachine):
+class DeliveryMachine(RuleBasedStateMachine):
     """Publishes while listeners, groups and connections change."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.ears = [Ear(number) for number in range(CONNECTIONS)]
-        wire: Any = Wire(self.ears)
+        self.peers = [Peer(number) for number in range(CONNECTIONS)]
+        wire: Any = Wire(self.peers)
         self.multicast = Multicast(self.send, lambda _life: wire)
-        self.desk = Dispatcher(self.send, self.multicast)
+        self.dispatcher = Dispatcher(self.send, self.multicast)
         self.catalogue: Any = Rows([row // ROWS_OF_OWNER for row in range(OWNERS * ROWS_OF_OWNER)])
         self.now_s = 0.0
         self.batches = self.generations = 0
@@ -124,36 +124,38 @@ class Delivering(RuleBasedStateMachine):
     def settle(self) -> None:
         """Let every connection join its current groups."""
         self.time_passes(INVITE_AFTER_S)
-        for ear in self.ears:
-            self.read_pushes(self.ears.index(ear), len(ear.pushes))
+        for peer in self.peers:
+            self.read_pushes(self.peers.index(peer), len(peer.pushes))
         self.time_passes(0.0)
 
     def send(self, identity: bytes, frames: list[Any]) -> bool:
-        ear = self.ears[int(identity[1:])]
-        if not ear.is_full:
-            ear.pushes.append(parse_message(frames))
-        return not ear.is_full
+        peer = self.peers[int(identity[1:])]
+        if not peer.is_full:
+            peer.pushes.append(parse_message(frames))
+        return not peer.is_full
 
     @rule(connection=CONNECTION, owner=OWNER)
     def listen(self, connection: int, owner: int) -> None:
-        ear, name = self.ears[connection], f"o{owner}"
-        if name in ear.orderings:
+        peer, name = self.peers[connection], f"o{owner}"
+        if name in peer.orderings:
             return
-        reply = self.desk.listen(ear.identity, name, self.now_s, connection > 0, takes_bulk=connection != 1)
-        ear.orderings[name] = ReorderBuffer(has_two_paths=connection > 0)
-        ear.heard[name], ear.expected[name], ear.begun[name] = [], [], reply["sequence"]
-        ear.numbers[reply["number"]] = name
-        ear.take(name, ear.orderings[name].begin(reply["number"], reply["sequence"]))
+        reply = self.dispatcher.listen(
+            peer.identity, name, self.now_s, connection > 0, takes_bulk=connection != 1
+        )
+        peer.orderings[name] = ReorderBuffer(has_two_paths=connection > 0)
+        peer.received[name], peer.expected[name], peer.begun[name] = [], [], reply["sequence"]
+        peer.numbers[reply["number"]] = name
+        peer.take(name, peer.orderings[name].begin(reply["number"], reply["sequence"]))
 
     @rule(connection=CONNECTION, owner=OWNER)
     def unlisten(self, connection: int, owner: int) -> None:
-        ear, name = self.ears[connection], f"o{owner}"
-        if name in ear.orderings:
-            self.desk.unlisten(ear.identity, name)
-            self.hear_all(ear)
-            self.check(ear, name)
-            del ear.orderings[name]
-            ear.numbers = {number: one for number, one in ear.numbers.items() if one != name}
+        peer, name = self.peers[connection], f"o{owner}"
+        if name in peer.orderings:
+            self.dispatcher.unlisten(peer.identity, name)
+            self.hear_all(peer)
+            self.check(peer, name)
+            del peer.orderings[name]
+            peer.numbers = {number: one for number, one in peer.numbers.items() if one != name}
 
     @rule(events=EVENTS, threshold=st.sampled_from([0.0, 0.5, 1.0]))
     def publish(self, events: list[tuple[set[int], int]], threshold: float) -> None:
@@ -163,10 +165,10 @@ class Delivering(RuleBasedStateMachine):
         groups = [group for _, group in events]
         for event_idx, (rows, _) in enumerate(events):
             for owner in sorted({row // ROWS_OF_OWNER for row in rows}):
-                for ear in self.ears:
-                    if f"o{owner}" in ear.orderings:
-                        ear.expected[f"o{owner}"].append((batch_id, event_idx))
-        self.desk.notify(
+                for peer in self.peers:
+                    if f"o{owner}" in peer.orderings:
+                        peer.expected[f"o{owner}"].append((batch_id, event_idx))
+        self.dispatcher.notify(
             merged_of([sorted(rows) for rows, _ in events]),
             self.catalogue,
             OWNERS,
@@ -188,107 +190,110 @@ class Delivering(RuleBasedStateMachine):
     @rule(pause_s=st.sampled_from([0.02, INVITE_AFTER_S, JOIN_S_MAX]))
     def time_passes(self, pause_s: float) -> None:
         self.now_s += pause_s
-        self.desk.multicast.tick(self.now_s)
+        self.dispatcher.multicast.tick(self.now_s)
 
     @rule(connection=CONNECTION, is_full=st.booleans())
     def room(self, connection: int, is_full: bool) -> None:
-        self.ears[connection].is_full = is_full
-        self.ears[connection].may_lose |= is_full
+        self.peers[connection].is_full = is_full
+        self.peers[connection].may_lose |= is_full
 
     @rule(connection=CONNECTION)
     def break_subscriptions(self, connection: int) -> None:
-        self.ears[connection].broken = self.ears[connection].may_lose = True
+        self.peers[connection].broken = self.peers[connection].may_lose = True
 
     @rule(connection=CONNECTION)
     def notice(self, connection: int) -> None:
-        ear = self.ears[connection]
-        if ear.broken and not ear.noticed:
-            ear.noticed = True
-            for token in ear.tokens.values():
+        peer = self.peers[connection]
+        if peer.broken and not peer.noticed:
+            peer.noticed = True
+            for token in peer.tokens.values():
                 self.multicast.membership.token_lost(token)
 
     @rule(connection=CONNECTION)
     def subscribe_again(self, connection: int) -> None:
-        ear = self.ears[connection]
-        if ear.broken:
+        peer = self.peers[connection]
+        if peer.broken:
             self.notice(connection)
-            ear.broken = ear.noticed = False
-            for token in ear.tokens.values():
+            peer.broken = peer.noticed = False
+            for token in peer.tokens.values():
                 self.multicast.membership.token_seen(token)
 
     @rule(connection=CONNECTION, count=st.integers(1, 3))
     def read_pushes(self, connection: int, count: int) -> None:
-        ear = self.ears[connection]
-        for _ in range(min(count, len(ear.pushes))):
-            self.read_push(ear, ear.pushes.popleft())
+        peer = self.peers[connection]
+        for _ in range(min(count, len(peer.pushes))):
+            self.read_push(peer, peer.pushes.popleft())
 
     @rule(connection=CONNECTION, count=st.integers(1, 3))
     def read_records(self, connection: int, count: int) -> None:
-        ear = self.ears[connection]
-        for _ in range(min(count, len(ear.records))):
-            record = Record(ear.records.popleft())
-            entries = record.entries(np.array(sorted(ear.numbers), np.int32))
-            names = [ear.numbers[number] for number in entries.numbers]
-            for told in notifications_from_record(names, head_of(record), entries):
-                ordering = ear.orderings[told.owner]
-                if told.sequence < ear.begun[told.owner]:
+        peer = self.peers[connection]
+        for _ in range(min(count, len(peer.records))):
+            record = Record(peer.records.popleft())
+            entries = record.entries(np.array(sorted(peer.numbers), np.int32))
+            names = [peer.numbers[number] for number in entries.numbers]
+            for notification in notifications_from_record(names, head_of(record), entries):
+                ordering = peer.orderings[notification.owner]
+                if notification.sequence < peer.begun[notification.owner]:
                     continue  # sent before this listener registered
-                passes = ordering.passes(told.sequence)
-                ear.take(told.owner, [told] if passes else ordering.take(told))
+                passes = ordering.passes(notification.sequence)
+                peer.take(notification.owner, [notification] if passes else ordering.take(notification))
 
-    def read_push(self, ear: Ear, message: Message) -> None:
+    def read_push(self, peer: Peer, message: Message) -> None:
         if message.op == "invite":
-            self.join(ear, message.header)
+            self.join(peer, message.header)
             return
         if message.op == "bulk":
             found = [one for _, run in notifications_from_bulk(message) for one in run]
         else:
             found = notifications_from_push(message.header)
-        for told in found:
-            if told.owner in ear.orderings and told.sequence >= ear.begun[told.owner]:
-                ear.take(told.owner, ear.orderings[told.owner].take(told))
+        for notification in found:
+            if (
+                notification.owner in peer.orderings
+                and notification.sequence >= peer.begun[notification.owner]
+            ):
+                peer.take(notification.owner, peer.orderings[notification.owner].take(notification))
 
-    def join(self, ear: Ear, header: dict[str, Any]) -> None:
+    def join(self, peer: Peer, header: dict[str, Any]) -> None:
         generation, token = header["generation"], bytes.fromhex(header["token"])
-        before = ear.tokens.get(generation)
-        ear.topics[generation] = {(generation, group) for group in header["groups"]}
-        ear.tokens[generation] = token
-        for older in sorted(number for number in ear.topics if number < generation)[:-1]:
-            del ear.topics[older], ear.tokens[older]
-        if not ear.broken:
+        before = peer.tokens.get(generation)
+        peer.topics[generation] = {(generation, group) for group in header["groups"]}
+        peer.tokens[generation] = token
+        for older in sorted(number for number in peer.topics if number < generation)[:-1]:
+            del peer.topics[older], peer.tokens[older]
+        if not peer.broken:
             self.multicast.membership.token_seen(token)
             if before is not None:
                 self.multicast.membership.token_lost(before)
 
-    def hear_all(self, ear: Ear) -> None:
-        self.read_pushes(self.ears.index(ear), len(ear.pushes))
-        self.read_records(self.ears.index(ear), len(ear.records))
-        for name, ordering in ear.orderings.items():
+    def hear_all(self, peer: Peer) -> None:
+        self.read_pushes(self.peers.index(peer), len(peer.pushes))
+        self.read_records(self.peers.index(peer), len(peer.records))
+        for name, ordering in peer.orderings.items():
             ordering.mark()
-            ear.take(name, ordering.settle())
+            peer.take(name, ordering.settle())
 
-    def check(self, ear: Ear, name: str) -> None:
+    def check(self, peer: Peer, name: str) -> None:
         """Everything received was expected and in order, and the gaps are counted."""
         place = 0
-        for told, dropped in ear.heard[name]:
+        for notification, dropped in peer.received[name]:
             place += dropped
-            assert ear.expected[name][place] == told
+            assert peer.expected[name][place] == notification
             place += 1
-        assert place == len(ear.expected[name]) == len(ear.heard[name]) or ear.may_lose
+        assert place == len(peer.expected[name]) == len(peer.received[name]) or peer.may_lose
 
     def teardown(self) -> None:
-        for ear in self.ears:
-            self.hear_all(ear)
-            for name in ear.orderings:
-                self.check(ear, name)
+        for peer in self.peers:
+            self.hear_all(peer)
+            for name in peer.orderings:
+                self.check(peer, name)
 
 
-Delivering.TestCase.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)
-TestDelivering = Delivering.TestCase
+DeliveryMachine.TestCase.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)
+TestDelivery = DeliveryMachine.TestCase
 
 
 def test_invitation_to_a_full_connection_is_repeated() -> None:
-    machine = Delivering()
+    machine = DeliveryMachine()
     machine.listen(1, 0)
     machine.room(1, is_full=True)
     machine.settle()
