@@ -18,7 +18,7 @@ from pubsub_cluster.coordinator.subscriptions.change_queue import (
 )
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.shm.files.change_groups import Change
-from tests.coordinator.subscriptions.test_registry import EXPR, content, new_registry
+from tests.registry.test_registry import EXPR, content, new_registry
 
 
 class StoppedStore:
