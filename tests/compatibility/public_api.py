@@ -10,18 +10,24 @@ from typing import Any
 import click
 
 import pubsub_cluster
-from pubsub_cluster.base import errors
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.language import errors  # the released path, so that this runs on every release
 
 REQUIRES = " requires "
-"""Marks the lines that work the other way round: one may go, but none may be added to a released name."""
+"""Marks a required argument. Such a line may be removed, but not added to a released name."""
 
 DOCUMENTED = [
     *(f"client.{name}" for name in ("Listener", "DurableListener", "AsyncListener", "AsyncDurableListener")),
     *(f"pipeline.match.{name}" for name in ("match", "match_events", "match_files")),
     *(f"pipeline.results.{name}" for name in ("matches", "rejects", "write_result")),
+    "algorithms.registry.make_matcher",
+    "client.AsyncPending",
+    "client.KEEP",
+    "readers.Format",
+    "readers.register_format",
     "pipeline.source.register",
     "pipeline.stream.arriving_files",
+    "pipeline.stream.arriving_messages",
     "pipeline.stream.match_stream",
     "language.limits.Limits",
     "language.text_form.parse_text",

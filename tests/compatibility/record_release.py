@@ -1,19 +1,26 @@
-"""Record the API and the stored formats of the installed version: ``record_release.py VERSION``."""
+"""Record the API and the stored formats of the importable version: ``record_release.py VERSION``.
+
+To record an earlier commit, put a checkout of it on ``PYTHONPATH``.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
+import os
 import sys
 import tarfile
 import tempfile
+import time
 from pathlib import Path
 from typing import Any
 
 import public_api
 
-from pubsub_cluster import Client, Cluster
+from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
 from pubsub_cluster.cli.main import cli
+from pubsub_cluster.system import fault_points
 
 RELEASES = Path(__file__).absolute().parent / "releases"
 SUBSCRIPTIONS: list[dict[str, Any]] = [
@@ -32,12 +39,42 @@ EVENTS: list[dict[str, Any]] = [
 ]
 ANSWERS = [["like", "range", "set"], ["any", "regex"], ["regex"], []]
 
+# What release 0.1.0 could not store, by id: dialect, expression and an event that matches only this one.
+LATER_RULES: dict[str, tuple[str | None, Any, dict[str, Any]]] = {
+    "words": (None, 'text CONTAINS WORDS "thick fog"', {"text": "a thick fog, again"}),
+    "some": (None, 'ANY items (sku = "x" AND qty > 5)', {"items": [{"sku": "y"}, {"sku": "x", "qty": 6}]}),
+    "every": (None, 'EXISTS files AND ALL files (@ SUFFIX ".md")', {"files": ["a.md", "b.md"]}),
+    "position": (None, 'legs[1].to = "OSL"', {"legs": [{"to": "CGN"}, {"to": "OSL"}]}),
+    "null": (None, "gate IS JSON NULL AND gate IS PRESENT AND crew IS OBJECT", {"gate": None, "crew": {}}),
+    "arithmetic": (None, "stop - start > 5", {"start": 1, "stop": 7}),
+    "cast": (None, "NUMBER(amount) > 10", {"amount": "10.5"}),
+    "distance": (None, "POINT(lat, lon) WITHIN 5 km OF (52.5, 13.4)", {"lat": 52.51, "lon": 13.41}),
+    "eventbridge": (
+        "eventbridge",
+        {"detail": {"state": [{"prefix": "stop"}]}},
+        {"detail": {"state": "stopped"}},
+    ),
+    "sns": ("sns", {"total": [{"numeric": [">", 100]}]}, {"total": 101}),
+    "sql": ("sql", "source LIKE 'aws.%' AND retries BETWEEN 1 AND 3", {"source": "aws.ec2", "retries": 2}),
+}
+TENANT = "acme"
+STORED = ["data", "backup", "layout", "statistics", "matches", "catalogues.json"]
+STORED += ["engine", "service", "expected.json"]
+TRANSIENT = (".log", "lock", "reserve", "-shm")
+WAIT_S_MAX = 600.0
 
-def catalogue(client: Client) -> dict[str, list[Any]]:
-    """Return a cluster's description of its subscriptions."""
+
+def catalogue(client: Client | Engine) -> dict[str, list[Any]]:
+    """Return the description of all subscriptions, by id."""
     described = client.describe_many([one.id for one in client.subscriptions()], expressions=True)
     fields = ("handle", "owner", "expr", "valid_from", "valid_until", "metadata")
     return {one["id"]: [one[field] for field in fields] for one in described}
+
+
+def answers(client: Client | Engine, events: list[dict[str, Any]]) -> list[list[str]]:
+    """Return the sorted ids that each event matches."""
+    matches = client.publish(events, ids=True)
+    return [sorted(matches.ids_of(index)) for index in range(len(events))]
 
 
 def _run_pipeline() -> None:
@@ -57,7 +94,7 @@ def _run_pipeline() -> None:
 def _run_cluster() -> None:
     """Leave a snapshot (that of the layout), changes after it, a waiting notification and a backup."""
     here = Path.cwd()
-    cluster = Cluster(here / "data", layout=here / "layout", pin=False, start_timeout_s=600)
+    cluster = Cluster(here / "data", layout=here / "layout", pin=False, start_timeout_s=WAIT_S_MAX)
     with cluster, cluster.client() as client:
         catalogues = {"layout": catalogue(client)}
         client.subscribe("price > 1", id="removed")
@@ -71,16 +108,69 @@ def _run_cluster() -> None:
     Path("catalogues.json").write_text(json.dumps(catalogues))
 
 
+def _subscribe_later_rules(client: Client | Engine) -> dict[str, Any]:
+    """Subscribe to `LATER_RULES`; return the catalogue, the events and their answers."""
+    for name, (dialect, expression, _) in LATER_RULES.items():
+        client.subscribe(expression, dialect=dialect, id=name, owner=name, metadata={"rule": name})
+    events = [event for _, _, event in LATER_RULES.values()]
+    expected = [[name] for name in LATER_RULES]
+    assert answers(client, events) == expected
+    return {"catalogue": catalogue(client), "events": events, "answers": expected}
+
+
+def _save_engine() -> dict[str, Any]:
+    engine = Engine(limits=Limits(metadata_size_bytes_max=100))
+    expected = _subscribe_later_rules(engine)
+    engine.save("engine")
+    return expected
+
+
+def _poison_a_batch(client: Client, fault_point: Path) -> None:
+    """Kill the worker twice while it matches one batch."""
+    fault_point.touch()
+    pending = client.publish_soon([{"poison": 1}])
+    deadline_s = time.monotonic() + WAIT_S_MAX
+    while fault_point.exists() and time.monotonic() < deadline_s:
+        time.sleep(0.001)
+    fault_point.touch()
+    with contextlib.suppress(PoisonBatchError):
+        pending.result()
+    assert any(Path("service", "poison").iterdir())
+
+
+def _run_service() -> dict[str, Any]:
+    """Leave the directory of a killed cluster: settings, an account, a tenant, a queue and a poison batch."""
+    here = Path.cwd()
+    os.environ[fault_points.VARIABLE] = str(here)
+    start = functools.partial(Cluster, here / "service", pin=False, start_timeout_s=WAIT_S_MAX)
+    with start() as cluster, cluster.client(tenant=TENANT, timeout_s=WAIT_S_MAX) as client:
+        _poison_a_batch(client, here / "before.page.write")
+        client.queue_put("mail", include=["metadata"], attempts_max=1)
+        expected = _subscribe_later_rules(client)
+        dead, handled = client.queue_receive("mail", max=2, wait_s=WAIT_S_MAX)
+        client.queue_nack("mail", [dead], error="bounced")
+        client.queue_ack("mail", [handled])
+    # The stop has flushed the acknowledgements. The kill leaves `cluster.json` and the write-ahead logs.
+    with start() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.tune_set("multicast_groups", 7)
+        client.tune_import_statistics(here / "statistics")
+        client.quota(TENANT, subscriptions=50)
+        client.subscribe("x = 1", id="default tenant")
+        credentials = client.account_add("app", roles=["publisher", "subscriber"], tenant=TENANT)
+        cluster.kill()
+    waiting = [name for name in LATER_RULES if name not in (dead.owner, handled.owner)]
+    return {**expected, "credentials": credentials, "dead": dead.owner, "waiting": waiting}
+
+
 def record(version: str) -> None:
     """Write the two files of a release; existing ones are never replaced."""
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
         _run_pipeline()
         _run_cluster()
+        Path("expected.json").write_text(json.dumps({"engine": _save_engine(), "service": _run_service()}))
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
-            for name in ("data", "backup", "layout", "statistics", "matches", "catalogues.json"):
-                archive.add(
-                    name, filter=lambda entry: None if entry.name.endswith((".log", "lock")) else entry
-                )
+            for name in STORED:
+                archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)
     with (RELEASES / f"{version}.api.txt").open("x") as file:
         file.writelines(f"{line}\n" for line in sorted(public_api.describe()))
 

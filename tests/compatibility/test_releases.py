@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+import importlib.util
 import json
 import shutil
 import tarfile
 from pathlib import Path
+from typing import Any
 
 import public_api
 import pytest
-from record_release import ANSWERS, EVENTS, RELEASES, catalogue
+from record_release import ANSWERS, EVENTS, RELEASES, TENANT, answers, catalogue
 
-from pubsub_cluster import Client, Cluster
+from pubsub_cluster import Client, Cluster, Engine, LimitError
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 
-pytestmark = pytest.mark.parametrize(
-    "version", sorted(path.name.removesuffix(".api.txt") for path in RELEASES.glob("*.api.txt"))
-)
+VERSIONS = sorted(path.name.removesuffix(".api.txt") for path in RELEASES.glob("*.api.txt"))
+every_release = pytest.mark.parametrize("version", VERSIONS)
+later_releases = pytest.mark.parametrize("version", [one for one in VERSIONS if one != "0.1.0"])
 
 
 @pytest.fixture
@@ -31,10 +33,15 @@ def stored(version: str, tmp_data_dir: Path) -> Path:
 
 def assert_whole(client: Client, stored: Path, name: str) -> None:
     assert catalogue(client) == json.loads((stored / "catalogues.json").read_text())[name]
-    matches = client.publish(EVENTS, ids=True)
-    assert [sorted(matches.ids_of(index)) for index in range(len(EVENTS))] == ANSWERS
+    assert answers(client, EVENTS) == ANSWERS
 
 
+def assert_later_rules(client: Client | Engine, expected: dict[str, Any]) -> None:
+    assert catalogue(client) == expected["catalogue"]
+    assert answers(client, expected["events"]) == expected["answers"]
+
+
+@every_release
 def test_released_api_is_still_available(version: str) -> None:
     pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
     released = set((RELEASES / f"{version}.api.txt").read_text().splitlines())
@@ -46,6 +53,7 @@ def test_released_api_is_still_available(version: str) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("with_snapshot", [True, False])
+@every_release
 def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> None:
     if not with_snapshot:
         shutil.rmtree(stored / "data" / "snapshots")
@@ -56,6 +64,7 @@ def test_released_data_directory_opens(stored: Path, with_snapshot: bool) -> Non
 
 
 @pytest.mark.cluster
+@every_release
 def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
     with Cluster(stored / "new", layout=stored / "layout", pin=False) as cluster, cluster.client() as client:
         assert_whole(client, stored, "layout")
@@ -66,6 +75,50 @@ def test_released_layout_statistics_and_backup_open(stored: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["layout", "statistics", "matches"])
+@every_release
 def test_released_outputs_are_recognised_as_earlier_results(stored: Path, name: str) -> None:
     assert any((stored / name).iterdir())
     check_output(stored / name, getattr(output_kinds, name.upper()), [])
+
+
+@pytest.mark.parametrize("module", (RELEASES / "0.1.0.modules.txt").read_text().split())
+def test_released_module_is_still_a_script(module: str) -> None:
+    spec = importlib.util.find_spec(module)
+    assert spec is not None and spec.origin is not None
+    source = Path(spec.origin)
+    if spec.submodule_search_locations:
+        assert source.with_name("__main__.py").exists()
+    else:
+        assert '__name__ == "__main__"' in source.read_text()
+
+
+@later_releases
+def test_saved_engine_loads_with_its_rules_and_limits(stored: Path) -> None:
+    engine = Engine.load(stored / "engine")
+    assert_later_rules(engine, json.loads((stored / "expected.json").read_text())["engine"])
+    with pytest.raises(LimitError):
+        engine.subscribe("TRUE", metadata={"text": "x" * 100})
+
+
+@pytest.mark.cluster
+@later_releases
+def test_killed_cluster_restarts_with_settings_accounts_tenants_and_queues(stored: Path) -> None:
+    expected = json.loads((stored / "expected.json").read_text())["service"]
+    data_dir = stored / "service"
+    data_dir.chmod(0o700)
+    assert (data_dir / "cluster.json").exists()
+    [poison_file] = (data_dir / "poison").iterdir()
+    poison = poison_file.read_bytes()
+    with Cluster(data_dir, pin=False) as cluster, cluster.client() as owner:
+        tuning = owner.tune_show()
+        assert tuning["settings"]["multicast_groups"] == 7 and tuning["statistics"] is not None
+        assert owner.quota(TENANT)["quota"]["subscriptions"] == 50
+        assert [one.id for one in owner.subscriptions()] == ["default tenant"]
+        assert not owner.verify()["damage"]
+        with cluster.client(token=expected["credentials"]["token"]) as client:
+            [dead] = client.queue_dead_letters("mail")
+            assert (dead.owner, dead.error) == (expected["dead"], "bounced")
+            waiting = {item.owner: item.metadata for item in client.queue_receive("mail")}
+            assert waiting == {name: [{"rule": name}] for name in expected["waiting"]}
+            assert_later_rules(client, expected)
+    assert poison_file.read_bytes() == poison
