@@ -1,6 +1,7 @@
 # Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
 #
 #   make demo    install and run the flights demonstration       make test     the quick tests
+#   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: under 30 s
 #   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
 #   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
@@ -26,7 +27,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-fast test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -38,6 +39,7 @@ UPGRADE ?= --upgrade
 DEMO_FLAGS ?=
 PYTEST_FLAGS ?=
 LONG :=
+FAST_TESTS = $(addprefix tests/,api base client coordinator language protocol readers registry shm vectors/test_naive.py)
 KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests/tuner/test_builder.py tests/workers/delta/test_keyed.py tests/algorithms/test_riabov_trees.py
 MATCHER_TESTS = tests/algorithms
 EXPERIMENT_TESTS = tests/benchmarks/reproductions
@@ -59,6 +61,11 @@ demo: $(VENV)/.installed-demo $(if $(filter --no-spark,$(DEMO_FLAGS)),,$(VENV)/.
 # Three on two processors: many tests wait for processes. LONG=1 adds the long tests.
 test: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 3 -m "$(if $(LONG),,not long and )not slow and not integration" $(PYTEST_FLAGS)
+
+# Kernels run as plain Python, so no cache is needed. The plugin fails a test that starts a process.
+test-fast: $(VENV)/.installed-dev
+	NUMBA_DISABLE_JIT=1 $(BIN)/python -m pytest -q -p tests.support.no_processes \
+		-m "not (cluster or heavy or hypothesis or long or slow)" $(FAST_TESTS) $(PYTEST_FLAGS)
 
 test-long: $(VENV)/.installed-dev
 	$(BIN)/python -m pytest -n 3 -m "long and not slow and not integration" $(PYTEST_FLAGS)

@@ -30,6 +30,7 @@ import pytest
 from hypothesis import settings
 
 from pubsub_cluster import Cluster
+from tests.support.no_processes import children
 
 RUN_VARIABLE = "PUBSUB_CLUSTER_TEST_RUN"
 ALONE_VARIABLE = "PUBSUB_CLUSTER_TESTS_ALONE"
@@ -191,14 +192,7 @@ def _wait_until_gone(find: Callable[[], list[Item]]) -> list[Item]:
 
 
 def _children() -> list[int]:
-    """Return our direct children, without reading the whole of /proc."""
-    found: list[int] = []
-    for listing in Path("/proc/self/task").glob("*/children"):
-        try:
-            found.extend(int(pid) for pid in listing.read_text().split())
-        except OSError:
-            continue  # the thread has ended
-    return [pid for pid in found if not _harmless(pid)]
+    return [pid for pid in children() if not _harmless(pid)]
 
 
 def _our_processes() -> list[int]:

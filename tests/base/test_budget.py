@@ -52,6 +52,7 @@ def test_a_long_string_is_parsed_in_little_memory() -> None:
 
 
 @pytest.mark.parametrize("name", TARGETS)
+@pytest.mark.heavy
 def test_damaged_input_raises_only_typed_errors(name: str) -> None:
     outcomes = fuzz(TARGETS[name], 1_000, seed=1)
     assert 0 < outcomes["accepted"] < 1_000
@@ -60,6 +61,7 @@ def test_damaged_input_raises_only_typed_errors(name: str) -> None:
 @needs_rules
 @pytest.mark.long
 @pytest.mark.xdist_group("sigma")
+@pytest.mark.heavy
 def test_sigma_rules_need_a_fraction_of_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "PATTERN_COST_MAX", budget.PATTERN_COST_MAX // 5)
     monkeypatch.setattr(budget, "TOKENS_PER_NODE", budget.TOKENS_PER_NODE // 4)

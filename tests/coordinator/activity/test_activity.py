@@ -52,6 +52,7 @@ def test_history_reports_finished_seconds_and_forgets_old_ones():
     assert history.between(0, 5_000)[0].second == 11
 
 
+@pytest.mark.cluster
 def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     tenant.history()
     tenant.subscribe("x = 1")
@@ -67,6 +68,7 @@ def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     assert owner.history(whole["until"])["points"] == []
 
 
+@pytest.mark.cluster
 def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     tenant.subscribe("x = 1", id="one")
     assert tenant.tail() == owner.tail() == []
@@ -78,6 +80,7 @@ def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     assert owner.tail() == []
 
 
+@pytest.mark.cluster
 def test_search_pages_through_the_tenants_subscriptions(owner, tenant):
     owner.subscribe('city = "Zürich"', id="foreign")
     tenant.subscribe_many({"id": f"n{n}", "expr": f"x = {n}", "owner": f"team{n % 2}"} for n in range(2_500))
@@ -90,6 +93,7 @@ def test_search_pages_through_the_tenants_subscriptions(owner, tenant):
     assert found(owner, "") == ["foreign"]
 
 
+@pytest.mark.cluster
 def test_a_dry_run_answers_and_leaves_no_trace(tenant):
     tenant.subscribe("x = 1", id="one", owner="ann")
     tenant.tail()
@@ -102,6 +106,7 @@ def test_a_dry_run_answers_and_leaves_no_trace(tenant):
         assert next(iter(listener)).event["real"] is True
 
 
+@pytest.mark.cluster
 def test_invalid_fields_are_refused(owner):
     for call in (owner.search, owner.history, owner.tail, lambda bad: owner.search("", limit=bad)):
         with pytest.raises(ProtocolError):

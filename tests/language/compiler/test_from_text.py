@@ -94,6 +94,7 @@ def check(reader: ExpressionReader, text: str, schema: Schema, limits: Limits) -
         *[(EMPTY_SCHEMA, Limits(nesting_depth_max=depth)) for depth in range(3)],
     ],
 )
+@pytest.mark.heavy
 def test_fast_path_agrees_with_the_parser_on_random_and_damaged_texts(schema: Schema, limits: Limits) -> None:
     rng, reader = random.Random(repr((schema.names, limits))), ExpressionReader(schema, limits)
     for _ in range(600):

@@ -109,6 +109,7 @@ def test_selectors_use_three_valued_logic(selector, true, false, unknown):
     ("dialect", "draw", "event"),
     [("eventbridge", random_pattern, random_document), ("sql", random_selector, random_properties)],
 )
+@pytest.mark.heavy
 def test_random_filters_match_as_in_the_naive_matcher(dialect, draw, event):
     rng = Random(2)
     assert 20 < sum(answers(dialect, [(draw(rng), event(rng)) for _ in range(200)])) < 180

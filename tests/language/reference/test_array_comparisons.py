@@ -59,6 +59,7 @@ def comparison_count(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
 
 
 @pytest.mark.parametrize("text", MISSES)
+@pytest.mark.heavy
 def test_long_arrays_take_few_comparisons(text: str, comparison_count: Callable[[], int]) -> None:
     engine, event = Engine(), {**EVENT, "inner": [EVENT]}
     engine.subscribe(text, id="s")

@@ -160,6 +160,7 @@ def test_a_chunk_without_a_payload_is_refused(slab: BatchSlab) -> None:
         reader.read(0)
 
 
+@pytest.mark.heavy
 def test_another_process_reads_in_place(slab: BatchSlab) -> None:
     chunk_idx = slab.place(b'{"event_count":2}', [np.arange(1000), "äöü".encode()])
     code = """

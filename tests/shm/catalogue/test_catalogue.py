@@ -327,6 +327,7 @@ def test_segment_grows_with_the_rows(owner: Owner) -> None:
     assert reader.capacity == capacity_for(DEFAULT_LIMITS.subscriptions_max)
 
 
+@pytest.mark.heavy
 def test_other_process_reads_up_to_the_given_counts(owner: Owner) -> None:
     writer = CatalogueWriter.create(owner, SMALL)
     writer.append_many([row(1, exists("a")), row(2, exists("ä"))])

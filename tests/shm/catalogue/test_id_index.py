@@ -101,6 +101,7 @@ class IdIndexMachine(RuleBasedStateMachine):
         (0, 2, 1),
     ],
 )
+@pytest.mark.heavy
 def test_index_behaves_like_a_dictionary(
     tag_mask: int, slots: int, load: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -66,6 +66,7 @@ class Driver:
 
 
 @pytest.mark.parametrize("seed", range(60))
+@pytest.mark.heavy
 def test_random_operations_keep_order_and_lose_nothing(seed):
     draw = random.Random(seed)
     digest_s, most = draw.choice([0, 0, 5]), draw.choice([12, 10_000])
