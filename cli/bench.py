@@ -57,7 +57,7 @@ def bench(
     if workload not in WORKLOADS:
         raise click.BadParameter(f"there is no workload {workload!r}; see `pubsub-cluster bench --list`")
     from pubsub_cluster.benchmarks.rivals import BASELINES
-    from pubsub_cluster.benchmarks.runner import ClusterShape, Settings, run_workload
+    from pubsub_cluster.benchmarks.workload_report import ClusterShape, Settings, run_workload
 
     unknown = set(rivals) - set(BASELINES) - {"none"}
     if unknown:

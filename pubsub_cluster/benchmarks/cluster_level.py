@@ -25,7 +25,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import ParallelKernels
-from pubsub_cluster.benchmarks.measure import Answer, Run, interleaved, ratio
+from pubsub_cluster.benchmarks.passes import Answer, Run, interleaved, ratio
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.client.operations.calls import PENDING_MAX
 from pubsub_cluster.shm.segments.owner import list_segments

@@ -14,7 +14,7 @@ import time
 
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
-from pubsub_cluster.benchmarks.measure import Run, interleaved
+from pubsub_cluster.benchmarks.passes import Run, interleaved
 from pubsub_cluster.benchmarks.workloads import papers
 
 BATCH = 1_000

@@ -17,7 +17,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.benchmarks import checksums
-from pubsub_cluster.benchmarks.measure import Answer, PeakMemory, Run
+from pubsub_cluster.benchmarks.passes import Answer, PeakMemory, Run
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import check_payload, payload_from_columns, payload_from_json

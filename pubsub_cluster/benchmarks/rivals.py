@@ -16,7 +16,7 @@ from pubsub_cluster.benchmarks.engines.libraries import DuckDb, Mokaccino, RuleE
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
 from pubsub_cluster.benchmarks.engines.scan import Scan
-from pubsub_cluster.benchmarks.measure import Answer
+from pubsub_cluster.benchmarks.passes import Answer
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 
 PASS_SECONDS = 0.5

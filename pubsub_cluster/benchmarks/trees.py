@@ -25,9 +25,9 @@ from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
-from pubsub_cluster.benchmarks.measure import Answer, Run
+from pubsub_cluster.benchmarks.passes import Answer, Run
 from pubsub_cluster.benchmarks.record import Figure, range_of, write
-from pubsub_cluster.benchmarks.runner import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
+from pubsub_cluster.benchmarks.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
 from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, TOP, Events, Rules

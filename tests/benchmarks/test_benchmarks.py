@@ -17,9 +17,9 @@ from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
-from pubsub_cluster.benchmarks.measure import interleaved
-from pubsub_cluster.benchmarks.runner import Settings, run_workload
+from pubsub_cluster.benchmarks.passes import interleaved
 from pubsub_cluster.benchmarks.suite import ITEMS, TARGETS, figures_of
+from pubsub_cluster.benchmarks.workload_report import Settings, run_workload
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
 from pubsub_cluster.benchmarks.workloads.drift import DRIFTS
 from pubsub_cluster.benchmarks.workloads.rules import MISSING, Events, Rules, matching
@@ -152,7 +152,7 @@ def test_a_run_reports_the_median_pass(monkeypatch: pytest.MonkeyPatch) -> None:
         timings = interleaved(*arguments)
         return {name: one._replace(us_per_event=(9.0, 1.0, 2.0)) for name, one in timings.items()}
 
-    monkeypatch.setattr("pubsub_cluster.benchmarks.runner.interleaved", fixed_times)
+    monkeypatch.setattr("pubsub_cluster.benchmarks.workload_report.interleaved", fixed_times)
     report = run_workload("SERVICE", Settings(2_000, 2_500, passes=1, rivals=()))
     found = {one.figure: (one.value, one.spread) for one in figures_of(report, ("SERVICE", 2_000))}
     assert report["matches"] > 0

@@ -1,6 +1,6 @@
 """The webhook benchmark's figures, from known rates."""
 
-from pubsub_cluster.benchmarks.webhooks import figures_of
+from benchmarks.webhooks import figures_of
 
 
 def test_ratios_are_taken_within_a_round():

@@ -122,7 +122,7 @@ def test_imports_are_absolute() -> None:
         f"{name_of(path)}:{line} {module}"
         for path in (*sources(), *modules_of_tests())
         for module, _, line in imports(path)
-        if module.split(".")[0] in FOLDERS
+        if module.split(".")[0] in LINKED
     ]
     assert not relative and not bare
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.measure import Answer
+from pubsub_cluster.benchmarks.passes import Answer
 from pubsub_cluster.workers.kernels._jit import kernel
 from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, PROBES
 from pubsub_cluster.workers.kernels.prefetch import prefetch

@@ -1,4 +1,4 @@
-"""Webhook throughput on loopback: ``python -m pubsub_cluster.benchmarks.webhooks``.
+"""Webhook throughput on loopback: ``python -m benchmarks.webhooks``.
 
 Three variants take turns against one minimal server, which times them and checks that no id is repeated: a
 bare aiohttp loop, a queue that drains its backlog, and the same beside dead targets.

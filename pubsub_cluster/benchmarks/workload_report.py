@@ -22,7 +22,7 @@ from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.engines.memory_floor import Floor, lines_per_event, work_per_event
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
-from pubsub_cluster.benchmarks.measure import Run, Timing, interleaved, ratio
+from pubsub_cluster.benchmarks.passes import Run, Timing, interleaved, ratio
 from pubsub_cluster.benchmarks.rivals import BASELINES, BaselineRun, make_baseline
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules

@@ -1,6 +1,6 @@
 """What queues cost: with a million owners, with a large backlog, and in large numbers.
 
-Run ``python -m pubsub_cluster.benchmarks.queues [PART...]``. Times are CPU time of the client
+Run ``python -m benchmarks.queues [PART...]``. Times are CPU time of the client
 and all cluster processes together. Every notification is counted against an `Engine`'s matches.
 """
 

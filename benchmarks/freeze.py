@@ -1,6 +1,6 @@
 """Record a workload's expected match count, using an independent matcher.
 
-    python -m pubsub_cluster.benchmarks.freeze W0 100000 20000
+    python -m benchmarks.freeze W0 100000 20000
 
 Propagation (`algorithms.rr4089`) answers all events, brute force the first ones; the total goes
 into ``workloads/expected.json``, and every later run with the same name, size, seed and events must find it.
@@ -14,7 +14,7 @@ import sys
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
-from pubsub_cluster.benchmarks.runner import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
+from pubsub_cluster.benchmarks.workload_report import FROZEN, SAMPLE_EVENTS, SAMPLE_FIRST, frozen_key
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
 CHECKED = 20

@@ -1,4 +1,4 @@
-"""`SharedIndex` beside `Engine`: ``python -m pubsub_cluster.benchmarks.shared_index``.
+"""`SharedIndex` beside `Engine`: ``python -m benchmarks.shared_index``.
 
 Both hold the same rules and take turns matching the same JSON events, one per call; their ids must agree.
 Memory is that of a new process with one `SharedIndex`, minus the same for the cluster while it was empty.

@@ -1,0 +1,1 @@
+"""Benchmarks that only a checkout needs. They use the runner in `pubsub_cluster.benchmarks`."""
