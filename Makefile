@@ -12,6 +12,7 @@
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
 #   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
+#   make figures              record the other tables of docs/performance.md on an idle machine; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments, the slow ones too
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
@@ -141,6 +142,31 @@ PEERS_FLAGS ?= --keep
 peers: $(VENV)/.installed-demo
 	$(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS)
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures
+
+# The part `queues` is not in the default list: it takes longer than all others together.
+PARTS ?= cluster shared-index http spark sigma changes restart first-use fan-out webhooks
+FIGURES_FLAGS ?= --keep
+SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
+FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
+FIGURES_shared-index = benchmarks.shared_index
+FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
+FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
+FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
+FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10
+FIGURES_restart = pubsub_cluster.benchmarks.restart
+FIGURES_first-use = pubsub_cluster.benchmarks.first_use --rounds 2
+FIGURES_fan-out = pubsub_cluster.benchmarks.fan_out --processes 2
+FIGURES_webhooks = benchmarks.webhooks
+FIGURES_queues = benchmarks.queues
+
+# A part that fails does not stop the others.
+.PHONY: figures
+figures: $(VENV)/.installed-dev
+	$(foreach part,$(PARTS),$(if $(FIGURES_$(part)),,$(error There is no part '$(part)'; see PARTS in the Makefile)))
+	$(BIN)/pubsub-cluster precompile
+	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python -m $(FIGURES_$(part)) $(FIGURES_FLAGS) || failed+=" $(part)";) \
+	$(BIN)/python -m pubsub_cluster.benchmarks.figures; \
+	test -z "$$failed" || { echo "Not recorded:$$failed"; exit 1; }
 
 lint: $(VENV)/.installed-dev
 	$(BIN)/ruff check .

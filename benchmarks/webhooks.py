@@ -6,31 +6,33 @@ bare aiohttp loop, a queue that drains its backlog, and the same beside dead tar
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
-import os
 import re
-import select
 import socket
-import statistics
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
+from multiprocessing.connection import Connection
 from typing import cast
 
 import aiohttp
 import orjson
 from yarl import URL
 
-from pubsub_cluster.benchmarks.record import Figure, range_of, rounded, write
+from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    UsageError,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.gateway.webhooks.retries import FAILURES_BEFORE_PAUSE
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.system.log_setup import log_settings
-from pubsub_cluster.system.process import die_with
 
 OWNERS = 1_000
 EVENT = {"kind": "live", "text": "x" * 200}
@@ -42,18 +44,22 @@ _LENGTH = re.compile(rb"content-length: (\d+)", re.IGNORECASE)
 _ID = re.compile(rb"webhook-id: (\S+)")
 
 
-async def serve(count: int) -> None:
-    """Write the port; then, after each `count` requests, their rate and how many ids they had."""
-    ids: list[bytes] = []
-    started_s = 0.0
+def serve(count: int, pipe: Connection) -> None:
+    """Send the port; then, after each `count` requests, their rate and number of distinct ids."""
+    asyncio.run(_serve(count, pipe))
 
-    def note(identifier: bytes) -> None:
-        nonlocal started_s
+
+async def _serve(count: int, pipe: Connection) -> None:
+    ids: list[bytes] = []
+    watch = Stopwatch()
+
+    def count_request(identifier: bytes) -> None:
+        nonlocal watch
         if not ids:
-            started_s = time.perf_counter()
+            watch = Stopwatch()
         ids.append(identifier)
         if len(ids) == count:
-            print((count - 1) / (time.perf_counter() - started_s), len(set(ids)), flush=True)
+            pipe.send(((count - 1) / watch.wall_s(), len(set(ids))))
             ids.clear()
 
     class Receiver(asyncio.Protocol):
@@ -68,11 +74,11 @@ async def serve(count: int) -> None:
             if is_whole and len(body) == int(_LENGTH.findall(head)[0]):
                 self._data = b""
                 self._transport.write(b"HTTP/1.1 204 No Content\r\n\r\n")
-                note(_ID.findall(head)[0])
+                count_request(_ID.findall(head)[0])
 
     server = await asyncio.get_running_loop().create_server(Receiver, "127.0.0.1", 0)
-    print(server.sockets[0].getsockname()[1], flush=True)
-    await server.serve_forever()
+    pipe.send(server.sockets[0].getsockname()[1])
+    await asyncio.to_thread(pipe.recv)  # until the pipe closes
 
 
 async def bare_loop(url: URL, count: int) -> None:
@@ -111,15 +117,11 @@ def dead_targets(client: Client, count: int) -> Iterator[None]:
         yield
 
 
-def measure(count: int, dead_count: int, rounds: int) -> list[tuple[float, float, float]]:
-    """Return each round's requests per second: bare, delivered, and delivered beside dead targets."""
-    command = [sys.executable, "-m", __spec__.name, "--serve", f"--notifications={count}"]
+def measure(count: int, dead_count: int, rounds: int) -> dict[str, list[float]]:
+    """Return the requests per second of each variant and round."""
     with contextlib.ExitStack() as stack:
-        server = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
-        stack.callback(server.kill)
-        assert server.stdout is not None
-        lines = server.stdout
-        url = f"http://127.0.0.1:{int(lines.readline())}/"
+        server = stack.enter_context(child_process(serve, count))
+        url = f"http://127.0.0.1:{server.receive()}/"
         stack.enter_context(log_settings("error", "text"))  # each dead target is a warning
         cluster = stack.enter_context(Cluster(webhook_allow=["127.0.0.1"], pin=False))
         client = stack.enter_context(cluster.client(timeout_s=WAIT_S_MAX))
@@ -128,13 +130,11 @@ def measure(count: int, dead_count: int, rounds: int) -> list[tuple[float, float
             for kind in ("live", "dead")
             for number in range(OWNERS)
         )
-        client.queue_put("idle", owners=["nobody"], webhook={"url": url})  # keeps the process running
+        client.queue_put("idle", owners=["unused"], webhook={"url": url})  # keeps the process running
 
         def rate() -> float:
-            if not select.select([lines], [], [], WAIT_S_MAX)[0]:
-                raise TimeoutError("the server did not get every request")
-            per_s, id_count = lines.readline().split()
-            if int(id_count) != count:
+            per_s, id_count = server.receive()
+            if id_count != count:
                 raise AssertionError(f"{count} requests had {id_count} ids")
             return float(per_s)
 
@@ -157,44 +157,27 @@ def measure(count: int, dead_count: int, rounds: int) -> list[tuple[float, float
                 return delivered()
 
         delivered()  # warms up
-        return [(bare(), delivered(), beside_dead()) for _ in range(rounds)]
+        return alternate({"bare loop": bare, "webhook": delivered, "beside": beside_dead}, rounds)
 
 
-def figures_of(rounds: list[tuple[float, float, float]], dead_count: int) -> list[Figure]:
-    """Return medians and ranges; ratios are taken within each round."""
-    beside = f"beside {dead_count} dead targets"
-    series = [
-        ("bare loop", "requests/s", "", [bare for bare, _, _ in rounds]),
-        ("webhook", "requests/s", "", [alone for _, alone, _ in rounds]),
-        ("webhook / bare loop", "%", ">= 60", [100 * alone / bare for bare, alone, _ in rounds]),
-        (f"{beside} / alone", "%", ">= 90", [100 * both / alone for _, alone, both in rounds]),
-    ]
-    return [
-        Figure(name, statistics.median(values), unit, target, range_of(values))
-        for name, unit, target, values in series
-    ]
+def summarise(rates: dict[str, list[float]], dead_count: int) -> Results:
+    """Return the rates and their ratios."""
+    beside = f"beside {dead_count} dead targets / alone"
+    results = Results(targets={"webhook / bare loop": ">= 60", beside: ">= 90"})
+    for name in ("bare loop", "webhook"):
+        results.add(name, "requests/s", *rates[name])
+    results.add_ratio("webhook / bare loop", rates["webhook"], rates["bare loop"], "%")
+    results.add_ratio(beside, rates["beside"], rates["webhook"], "%")
+    return results
 
 
-def main() -> None:
+@benchmark("webhooks", notifications=10_000, dead=100, rounds=5)
+def main(options: Options) -> Iterator[Results]:
     """Run the comparison."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--notifications", type=int, default=10_000, help=f"a multiple of {OWNERS}")
-    parser.add_argument("--dead", type=int, default=100)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--keep", action="store_true", help="write benchmarks/results/webhooks.csv")
-    parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.notifications < OWNERS or options.notifications % OWNERS:
-        parser.error(f"--notifications must be a multiple of {OWNERS}")
-    if options.serve:
-        die_with(os.getppid())
-        asyncio.run(serve(options.notifications))
-    figures = figures_of(measure(options.notifications, options.dead, options.rounds), options.dead)
-    for one in figures:
-        print(f"{one.figure}: {rounded(one.value)} {one.unit} ({one.spread})")
-    if options.keep:
-        write("webhooks", figures)
+    if options.notifications % OWNERS:
+        raise UsageError(f"--notifications must be a multiple of {OWNERS}")
+    yield summarise(measure(options.notifications, options.dead, options.rounds), options.dead)
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

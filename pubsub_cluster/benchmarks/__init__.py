@@ -1,5 +1,6 @@
 """Workloads, baselines and the benchmarks behind the documented figures.
 
-Start with `runner`, which implements ``pubsub-cluster bench``, and `measure` for the timing method.
-`reproductions` has the papers' experiments and `peers` the comparison with other libraries.
+Each benchmark is declared with `runner` and timed with `clock`. `workload_report` implements
+``pubsub-cluster bench``, `reproductions` has the papers' experiments and `peers` the comparison with other
+libraries.
 """

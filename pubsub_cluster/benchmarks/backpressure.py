@@ -4,25 +4,31 @@
 
 Events arrive at a third of the measured capacity. Each round publishes three times: without changes, with
 changes that start at the same time, and after a pause in which changes ran alone.
-Replies are checked as in `benchmarks.churn`. ``--keep`` writes the CSV, the manual's table and its plot.
+Replies are checked as in `benchmarks.churn`.
 """
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import statistics
 import time
+from collections.abc import Iterator
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.benchmarks import timeline
 from pubsub_cluster.benchmarks.changers import Changer, Changers
-from pubsub_cluster.benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster, note
-from pubsub_cluster.benchmarks.cluster_level import rest
+from pubsub_cluster.benchmarks.churn import BATCH, CLIENTS, RATE, loaded_cluster
+from pubsub_cluster.benchmarks.cluster_level import await_idle
 from pubsub_cluster.benchmarks.open_loop import for_seconds
-from pubsub_cluster.benchmarks.timeline_report import Report, add_options
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    benchmark,
+    note,
+)
+from pubsub_cluster.benchmarks.timeline_plot import PLOT, draw
 from pubsub_cluster.client import Client
 from pubsub_cluster.coordinator.tuning.rebuild_policy import RECLAIM_REST_S
 
@@ -36,10 +42,10 @@ TARGETS = {f"batch p99, {name} / quiet": "<= 5" for name in BUSY_PHASES} | {
 }
 
 
-def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
+def measure(subscriptions: int, rounds: int, seconds: float) -> timeline.Timeline:
     """Run the rounds, each phase for `seconds`."""
-    report = Report("backpressure", WORKLOAD, subscriptions, SEED, TARGETS)
-    with loaded_cluster(WORKLOAD, subscriptions, RATE, SEED) as (cluster, client, publisher, _):
+    report = timeline.Timeline(WORKLOAD, subscriptions, SEED, TARGETS)
+    with loaded_cluster(report, RATE) as (cluster, client, publisher):
         capacity = [publisher.full_speed(CAPACITY_PASS_S)[0] for _ in range(CAPACITY_PASSES)]
         report.add("capacity", "events/s", *capacity)
         rate = LOAD_SHARE * statistics.median(capacity) / BATCH
@@ -55,14 +61,15 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
             report.add_phase(phase)
             return phase
 
-        with contextlib.closing(Changers(tasks)) as changers:
+        with contextlib.ExitStack() as stack:
+            changers = Changers(stack, tasks)
             for _ in range(rounds):
                 _settle(client)
                 quiet = publish("quiet")
-                with changers.at_work({}, lead_s=0.0):
+                with changers.running(lead_s=0.0):
                     together = publish("with changes")
                 _settle(client)
-                with changers.at_work({}):
+                with changers.running():
                     report.add("changes without events", "/s", _change_rate(client, seconds / 4))
                     resumed = publish("after a pause")
                 report.add("batch p99, resuming", "ms", _p99(resumed.latency_ms[resumed.due_s < RESUMING_S]))
@@ -82,7 +89,7 @@ def measure(subscriptions: int, rounds: int, seconds: float) -> Report:
 def _settle(client: Client) -> None:
     for _ in range(2):  # the last removals trigger a build, and then a compaction
         time.sleep(RECLAIM_REST_S)
-        rest(client)
+        await_idle(client)
 
 
 def _change_rate(client: Client, seconds: float) -> float:
@@ -96,14 +103,13 @@ def _p99(latency_ms: F8) -> float:
     return float(np.percentile(latency_ms, 99))
 
 
-def main() -> int:
-    """Measure and print, or keep."""
-    parser = add_options(argparse.ArgumentParser(description=__doc__))
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=15.0)
-    options = parser.parse_args()
-    measure(options.subscriptions, options.rounds, options.seconds).publish(options)
-    return 0
+@benchmark("backpressure", PLOT, subscriptions=1_000_000, rounds=3, seconds=15.0)
+def main(options: Options) -> Iterator[Results]:
+    """Measure, and plot if asked to."""
+    report = measure(options.subscriptions, options.rounds, options.seconds)
+    yield report
+    if options.plot:
+        draw(report, options.plot)
 
 
 if __name__ == "__main__":

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import multiprocessing
-import time
+import contextlib
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +10,8 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.protocol.batch import payload_from_columns
 from pubsub_cluster.shm.files.layout_folder import map_part, open_folder
@@ -22,51 +23,33 @@ SEND_CHECKSUMS = "checksums"
 
 
 class BareEngines:
-    """A pool of processes that each match all batches on request.
+    """`count` processes that map a layout folder of one part, and each match all events on request.
 
-    Parameters
-    ----------
-    folder : Path
-        A layout folder of one part, which all map.
-    workload : Workload
-        Events are drawn from it, and encoded before anything is timed.
-    event_count : int
-    count : int
-        Processes.
+    The events are drawn and encoded before anything is timed.
     """
 
-    def __init__(self, folder: Path, workload: Workload, event_count: int, count: int) -> None:
+    def __init__(
+        self, stack: contextlib.ExitStack, folder: Path, workload: Workload, event_count: int, count: int
+    ) -> None:
         self._events = event_count * count
-        fresh = multiprocessing.get_context("spawn")
-        self._pipes = []
-        self._processes = []
-        for _ in range(count):
-            mine, other = fresh.Pipe()
-            process = fresh.Process(target=_serve, args=(folder, workload, event_count, other), daemon=True)
-            process.start()
-            self._processes.append(process)
-            self._pipes.append(mine)
-        for pipe in self._pipes:
-            pipe.recv()
+        self._children = [
+            stack.enter_context(child_process(_serve, folder, workload, event_count)) for _ in range(count)
+        ]
+        for child in self._children:
+            child.receive()
 
     def events_per_second(self, expected: I8) -> float:
-        """Return the rate of all together, after comparing each one's checksums with `expected`."""
-        begin_s = time.perf_counter()
-        for pipe in self._pipes:
-            pipe.send(None)
-        for pipe in self._pipes:
-            pipe.recv()
-        seconds = time.perf_counter() - begin_s
-        for pipe in self._pipes:
-            pipe.send(SEND_CHECKSUMS)
-            checksums.compare("a bare engine", pipe.recv(), expected)
+        """Return their combined rate, after comparing each one's checksums with `expected`."""
+        watch = Stopwatch()
+        for child in self._children:
+            child.send(None)
+        for child in self._children:
+            child.receive()
+        seconds = watch.wall_s()
+        for child in self._children:
+            child.send(SEND_CHECKSUMS)
+            checksums.compare("a bare engine", child.receive(), expected)
         return self._events / seconds
-
-    def close(self) -> None:
-        """End the processes."""
-        for process in self._processes:
-            process.terminate()
-            process.join()
 
 
 def _serve(folder: Path, workload: Workload, event_count: int, pipe: Any) -> None:

@@ -8,15 +8,20 @@ tables, as in the tuner (`tuner.planner.live`). Each layout is checked against b
 
 from __future__ import annotations
 
-import argparse
-import sys
-import time
+from collections.abc import Iterator
+from functools import partial
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -27,7 +32,6 @@ from pubsub_cluster.tuner.planner.live import LiveTables
 from pubsub_cluster.tuner.statistics.selectivity import EventSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
 
-CSV = "builds"
 CHANGES = (100, 1_000, 10_000, 40_000)
 SAMPLED, CHECKED = 4_000, 8
 
@@ -45,7 +49,7 @@ class Changing:
         self._insert(subscriptions)
 
     def change(self, count: int) -> None:
-        """Replace so many."""
+        """Replace `count` random subscriptions."""
         self.version += 1
         gone = self._random.choice(len(self.live), count, replace=False)
         for row in self.live[gone].tolist():
@@ -76,7 +80,7 @@ def check(changing: Changing, rules: Rules, layout: LayoutArrays, events: Events
             raise WrongAnswer(f"event {event}: {len(rows)} matches, brute force finds {len(expected)}")
 
 
-def measure(workload: str, subscriptions: int, rounds: int, seed: int = 1) -> list[Figure]:
+def measure(workload: str, subscriptions: int, rounds: int, seed: int = 1) -> Results:
     """Measure builds after changes of every size."""
     inserted = (rounds + 1) * sum(CHANGES) + CHANGES[0]
     made = WORKLOADS[workload].make(subscriptions=subscriptions + inserted, seed=seed)
@@ -88,38 +92,26 @@ def measure(workload: str, subscriptions: int, rounds: int, seed: int = 1) -> li
     def build_ms(replaced: int) -> float:
         changing.change(replaced)
         counts, version = changing.writer.counts(), changing.version
-        started_s = time.thread_time()
+        watch = Stopwatch()
         layout = build_layout(
             changing.catalogue, counts, version, sample, version, configuration=live.configure
         )
-        took_ms = 1e3 * (time.thread_time() - started_s)
+        took_ms = 1e3 * watch.cpu_s()
         check(changing, rules, layout, events.slice(0, CHECKED))
         return took_ms
 
     build_ms(CHANGES[0])  # chooses the tables
-    figures = []
+    results = Results(workload, subscriptions, seed)
     for count in CHANGES:
-        build_ms(count)  # warm-up
-        all_ms = [build_ms(count) for _ in range(rounds)]
-        median, spread = float(np.median(all_ms)), f"{min(all_ms):.0f} to {max(all_ms):.0f}"
         name = f"build after {count:,} were replaced, whole"
-        figures.append(Figure(name, median, "ms of a processor", "", spread, seed, workload, subscriptions))
-        sys.stderr.write(f"{name}: {median:.0f} ms ({spread})\n")
-    return figures
+        results.add(name, "CPU ms", *alternate({name: partial(build_ms, count)}, rounds, warm_up=1)[name])
+    return results
 
 
-def main() -> int:
-    """Measure and print, or keep."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--workload", default="W0")
-    parser.add_argument("--subscriptions", type=int, default=1_000_000)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--keep", action="store_true")
-    arguments = parser.parse_args()
-    figures = measure(arguments.workload, arguments.subscriptions, arguments.rounds)
-    if arguments.keep:
-        write(CSV, figures, keep_others=True)
-    return 0
+@benchmark("builds", workload="W0", subscriptions=1_000_000, rounds=5)
+def main(options: Options) -> Iterator[Results]:
+    """Measure one workload."""
+    yield measure(options.workload, options.subscriptions, options.rounds)
 
 
 if __name__ == "__main__":

@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 import contextlib
-import multiprocessing
 import time
 from collections import deque
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.benchmarks.cluster_level import expressions
+from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.cluster_level import expressions, raise_first
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.client import Client
 
 STEPS_PER_SECOND = 5
 LIVE_STEPS = 10
-"""A subscription that comes and goes stays for so many steps."""
+"""The lifetime of a temporary subscription, in steps."""
 POOL = 20_000
-"""Different subscriptions that come and go."""
+"""Distinct temporary subscriptions."""
 SINGLES_PER_SECOND = 20
 
 
@@ -32,9 +31,9 @@ class Changer(NamedTuple):
     workload : str
     seed : int
     rate : int
-        Insertions a second; 0: single subscriptions are made and removed instead.
+        Insertions per second; 0 adds and removes single subscriptions instead.
     name : str
-        What the ids of its subscriptions begin with.
+        The prefix of its subscription ids.
     is_paced : bool
         If false, it never waits, and `rate` only sets the size of its requests.
     """
@@ -48,7 +47,7 @@ class Changer(NamedTuple):
 
 
 def pool(workload: str, seed: int) -> Rules:
-    """Return the subscriptions that come and go."""
+    """Return the temporary subscriptions."""
     found: Rules = WORKLOADS[workload].make(subscriptions=POOL, seed=seed + 1).rules()
     return found
 
@@ -66,7 +65,7 @@ def change(task: Changer, pipe: Any) -> None:
 def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str, Any]:
     step = task.rate // STEPS_PER_SECOND
     live: deque[list[str]] = deque()
-    turns = number = inserted = removed = 0
+    steps = number = inserted = removed = 0
     begin = time.monotonic()
     while not pipe.poll():
         ids = [f"{task.name}{number + offset}" for offset in range(step)]
@@ -78,15 +77,15 @@ def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str
             gone = live.popleft()
             raise_first(client.unsubscribe_many(gone))
             removed += len(gone)
-        turns += 1
+        steps += 1
         if task.is_paced:
-            time.sleep(max(0.0, begin + turns / STEPS_PER_SECOND - time.monotonic()))
+            time.sleep(max(0.0, begin + steps / STEPS_PER_SECOND - time.monotonic()))
     pipe.recv()
     seconds = time.monotonic() - begin
     while live:
         raise_first(client.unsubscribe_many(live.popleft()))
-    # What was made before anything could be removed does not count against the removals.
-    steady = seconds * max(0, turns - LIVE_STEPS) / max(1, turns)
+    # The removal rate excludes the first steps, which have nothing to remove.
+    steady = seconds * max(0, steps - LIVE_STEPS) / max(1, steps)
     return {
         "inserted": inserted / seconds,
         "removed": removed / steady if steady else 0.0,
@@ -106,64 +105,34 @@ def _single(client: Client, made: list[Any], pipe: Any, _: Changer) -> dict[str,
     return {"single_s": took}
 
 
-def raise_first(results: list[Any]) -> None:
-    """Raise the first error among the results of many changes."""
-    for result in results:
-        if isinstance(result, PubSubError):
-            raise result
-
-
 class Changers:
     """Controls the background client processes."""
 
-    def __init__(self, tasks: list[Changer]) -> None:
-        self._tasks = tasks
-        context = multiprocessing.get_context("spawn")
-        self._pipes = []
-        self._processes = []
-        for task in tasks:
-            mine, theirs = context.Pipe()
-            process = context.Process(target=change, args=(task, theirs), daemon=True)
-            process.start()
-            self._pipes.append(mine)
-            self._processes.append(process)
-        for pipe in self._pipes:
-            if not pipe.poll(60.0):
-                raise TimeoutError("a client that changes the catalogue does not start")
-            pipe.recv()
+    def __init__(self, stack: contextlib.ExitStack, tasks: list[Changer]) -> None:
+        self._children = {task: stack.enter_context(child_process(change, task)) for task in tasks}
+        for child in self._children.values():
+            child.receive()
 
     @contextlib.contextmanager
-    def at_work(
-        self, found: dict[str, Any], only: str | None = None, lead_s: float = LIVE_STEPS / STEPS_PER_SECOND
-    ) -> Iterator[None]:
-        """Let them change while the block runs; what they did is in `found` afterwards, rates as sums.
+    def running(
+        self, only: str | None = None, lead_s: float = LIVE_STEPS / STEPS_PER_SECOND
+    ) -> Iterator[dict[str, Any]]:
+        """Make changes from `lead_s` before the block to its end, then fill the dictionary with the totals.
 
-        `only` is ``many`` or ``single``: those whose changes are such. They start `lead_s` before the block.
+        `only` selects the clients: ``many`` for bulk changes or ``single``.
         """
-        pipes = [
-            pipe
-            for pipe, task in zip(self._pipes, self._tasks, strict=True)
+        children = [
+            child
+            for task, child in self._children.items()
             if only in (None, "many" if task.rate else "single")
         ]
-        for pipe in pipes:
-            pipe.send(True)
+        for child in children:
+            child.send()
         time.sleep(lead_s)
-        yield
-        for pipe in pipes:
-            pipe.send(True)
-        for pipe in pipes:
-            if not pipe.poll(60.0):
-                raise TimeoutError("a client that changes the catalogue does not end")
-            for what, did in pipe.recv().items():
-                found[what] = found[what] + did if what in found else did
-
-    def close(self) -> None:
-        """End the processes."""
-        for pipe in self._pipes:
-            with contextlib.suppress(OSError):
-                pipe.send(False)
-        for process in self._processes:
-            process.join(10.0)
-            if process.is_alive():
-                process.terminate()
-                process.join()
+        totals: dict[str, Any] = {}
+        yield totals
+        for child in children:
+            child.send()
+        for child in children:
+            for name, value in child.receive().items():
+                totals[name] = totals[name] + value if name in totals else value

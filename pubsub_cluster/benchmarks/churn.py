@@ -14,7 +14,6 @@ subscriptions. ``--keep`` records the results in ``benchmarks/results/churn.csv`
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import statistics
 import subprocess
@@ -26,7 +25,6 @@ from typing import Any
 
 import numpy as np
 import orjson
-import psutil
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.arrays import I8
@@ -41,29 +39,36 @@ from pubsub_cluster.benchmarks.changers import (
     pool,
 )
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch, timed
 from pubsub_cluster.benchmarks.cluster_level import (
     IN_FLIGHT,
     RETUNE_INTERVAL_S,
     await_generation,
+    await_idle,
     expressions,
-    rest,
     settle,
 )
-from pubsub_cluster.benchmarks.open_loop import publish_on_schedule
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.open_loop import for_seconds, publish_on_schedule
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
 from pubsub_cluster.client import Client
 
-CSV = "churn"
-RATE = 20_500  # the target and a little: who offers just that measures a few less
-"""Insertions a second, and as many removals, of all clients."""
+RATE = 20_500  # slightly above the target, because the achieved rate is a little lower
+"""Insertions per second, and as many removals, over all clients."""
 CLIENTS = 2
-"""Each waits for its removals before it makes more: one alone would leave the cluster idle."""
+"""Each waits for its replies, so one alone would leave the cluster idle."""
 BATCH, BATCHES, CHECKED = 1_000, 10, 100
-TURNS = 4
-SINGLES_TIMES = 3  # as long as the rest: the 99th percentile of 200 would be the second largest of them
+ROUNDS = 4
+SINGLES_TIMES = 3  # single changes run longer, to have enough samples for a p99
 LOAD_TIMEOUT_S = 600
+SEED = 1
 TARGETS = {
     "insertions": ">= 20,000",
     "removals": ">= 20,000",
@@ -72,11 +77,6 @@ TARGETS = {
     "single subscribe, p99 at half load": "<= 15",
     "load from a file, durable and in a generation": "<= 25",
     **pauses.TARGETS,
-}
-
-SPREAD_OF = {
-    "events beside changes, share of quiet": "share",
-    "worker time beside changes / quiet": "worker_ratio",
 }
 
 
@@ -92,7 +92,7 @@ class Publisher:
     base : list of int64[BATCH]
         Checksum of each event among the first `base_size` handles.
     most : list of int64[BATCH]
-        The most matches that there can be beside these.
+        The upper bound on matches of temporary subscriptions.
     base_size : int
     """
 
@@ -112,12 +112,13 @@ class Publisher:
         self._cluster = cluster
 
     def full_speed(self, seconds: float) -> tuple[float, float]:
-        """Publish for so long; return events per second and the workers' microseconds per event."""
-        worker_s, begin = self._worker_s(), time.monotonic()
+        """Publish for `seconds`; return events per second and the workers' microseconds per event."""
+        workers: Any = self._cluster.pids()["workers"]
+        watch = Stopwatch(*workers)
 
         def batches() -> Iterator[Any]:
             number = 0
-            while time.monotonic() - begin < seconds:
+            while watch.wall_s() < seconds:
                 yield self._batches[number % BATCHES]
                 number += 1
 
@@ -125,12 +126,11 @@ class Publisher:
         for matches in self._client.publish_stream(batches(), in_flight=IN_FLIGHT):
             self.check(count % BATCHES, matches)
             count += 1
-        took = time.monotonic() - begin
-        return count * BATCH / took, (self._worker_s() - worker_s) / (count * BATCH) * 1e6
+        return count * BATCH / watch.wall_s(), 1e6 * watch.cpu_s() / (count * BATCH)
 
-    def on_schedule(self, rate: float, goes_on: Callable[[], bool]) -> I8:
+    def on_schedule(self, rate: float, keep_going: Callable[[], bool]) -> I8:
         """Publish `rate` batches a second; see `publish_on_schedule`."""
-        return publish_on_schedule(self._client, self._batches, rate, goes_on, self.check)
+        return publish_on_schedule(self._client, self._batches, rate, keep_going, self.check)
 
     def check_base_alone(self) -> None:
         """Raise `WrongAnswer` if anything but the base catalogue matches."""
@@ -149,41 +149,36 @@ class Publisher:
         sums = checksums.of_pairs(event[in_base], matches.handles[in_base] - 1, BATCH)
         checksums.compare(f"batch {number}", sums, self._base[number])
         if (matches.counts - checksums.match_counts(sums) > self._most[number]).any():
-            raise WrongAnswer(f"batch {number}: matches that cannot be")
-
-    def _worker_s(self) -> float:
-        pids: Any = self._cluster.pids()["workers"]
-        return sum(sum(psutil.Process(pid).cpu_times()[:2]) for pid in pids)
+            raise WrongAnswer(f"batch {number}: more matches than the temporary subscriptions allow")
 
 
-def load(cluster: Cluster, client: Client, rules: Rules) -> dict[str, float]:
-    """Load the base from a file by the command; return seconds until it is durable, and in a generation."""
+def load(cluster: Cluster, client: Client, rules: Rules, results: Results) -> None:
+    """Time ``pubsub-cluster load`` until the rules are durable, and until they are indexed."""
     with tempfile.NamedTemporaryFile(suffix=".ndjson") as file:
         for item in expressions(rules, 0, rules.size):
             file.write(orjson.dumps(item) + b"\n")
         file.flush()
         command = [sys.executable, "-m", "pubsub_cluster.cli", "load", file.name, "--json"]
         command += ["--data", str(cluster.data_dir), "--timeout", "60"]
-        begin = time.perf_counter()
+        watch = Stopwatch()
         done = subprocess.run(command, check=True, capture_output=True, timeout=LOAD_TIMEOUT_S)
-        durable_s = time.perf_counter() - begin
+        results.add("load from a file, durable", "s", watch.wall_s())
         assert orjson.loads(done.stdout)["loaded"] == rules.size, done.stdout[:400]
         if client.status()["delta_rows"]:
             await_generation(client)
-        return {"durable_s": durable_s, "ready_s": time.perf_counter() - begin}
+        results.add("load from a file, durable and in a generation", "s", watch.wall_s())
 
 
 @contextlib.contextmanager
-def loaded_cluster(
-    workload: str, subscriptions: int, rate: int, seed: int
-) -> Iterator[tuple[Cluster, Client, Publisher, dict[str, Any]]]:
-    """Run a cluster with the base catalogue indexed; the last item has the times of `load`."""
-    made = WORKLOADS[workload].make(subscriptions=subscriptions, seed=seed)
+def loaded_cluster(results: Results, rate: int) -> Iterator[tuple[Cluster, Client, Publisher]]:
+    """Run a cluster that has indexed the workload of `results`, and add the load times to them."""
+    workload = results.workload
+    made = WORKLOADS[workload].make(subscriptions=results.subscriptions, seed=SEED)
     rules, events = made.rules(), made.events(BATCHES * BATCH)
     slices = [events.slice(first, first + BATCH) for first in range(0, events.size, BATCH)]
     batches = [events.columns() for events in slices]
-    extra = pool(workload, seed)
-    # Each of the pool is there as often as it fits into what a client has, and once as a single one.
+    extra = pool(workload, SEED)
+    # The most live copies of one pooled subscription: those of the bulk clients, and one single change.
     copies = CLIENTS * -(-(LIVE_STEPS + 1) * (rate // CLIENTS // STEPS_PER_SECOND) // POOL) + 1
     most = [np.array([copies * len(matching(extra, row)) for row in one.value], np.int64) for one in slices]
     with (
@@ -191,161 +186,88 @@ def loaded_cluster(
         cluster.client(timeout_s=60.0) as client,
     ):
         client.publish(batches[0])
-        found: dict[str, Any] = {"seed": seed, **load(cluster, client, rules)}
-        note(f"loaded in {found['durable_s']:.1f} s, ready after {found['ready_s']:.1f} s")
+        load(cluster, client, rules, results)
         settle(client, slices)
-        rest(client)
+        await_idle(client)
         base = [checksums.of_replies([client.publish(columns)]) for columns in batches]
         checksums.confirm(base[0], rules, slices[0], CHECKED)
         publisher = Publisher(client, cluster, batches, base, most, rules.size)
-        yield cluster, client, publisher, found
+        yield cluster, client, publisher
         publisher.check_base_alone()
 
 
-def measure(workload: str, subscriptions: int, rate: int, seconds: float, seed: int = 1) -> dict[str, Any]:
-    """Measure a workload of conjunctions; return figures."""
-    with loaded_cluster(workload, subscriptions, rate, seed) as (cluster, client, publisher, found):
-        tasks = [
-            Changer(str(cluster.data_dir), workload, seed, rate // CLIENTS, f"c{number}.")
-            for number in range(CLIENTS)
-        ]
-        tasks.append(Changer(str(cluster.data_dir), workload, seed, 0))
-        with contextlib.closing(Changers(tasks)) as changers:
-            found |= _at_full_speed(client, publisher, changers, seconds)
-            rest(client)
-            with changers.at_work({}, only="many"):
-                found |= _coordinator_time(cluster, client, seconds)
-            half = found["quiet_per_second"] / 2 / BATCH
-            found["beside_changes"] = _at_half_load(client, publisher, changers, half, seconds)
-            with disk.watching(str(cluster.data_dir), SINGLES_PER_SECOND) as page:
-                found["alone"] = _at_half_load(
-                    client, publisher, changers, half, SINGLES_TIMES * seconds, only="single"
-                )
-                found["alone"] |= _quantiles("disk, a page made durable", page.took_s())
-        with pauses.happenings(str(cluster.data_dir), workload, seed) as pipe:
-            found["pauses"] = pauses.measure_pauses(client, publisher, BATCH, pipe, note)
-    return found
+def measure(results: Results, rate: int, seconds: float) -> None:
+    """Measure a workload of conjunctions."""
+    with loaded_cluster(results, rate) as (cluster, client, publisher):
+        source = str(cluster.data_dir), results.workload, SEED
+        tasks = [Changer(*source, rate // CLIENTS, f"c{number}.") for number in range(CLIENTS)]
+        with contextlib.ExitStack() as stack:
+            changers = Changers(stack, [*tasks, Changer(*source, 0)])
+            batch_rate = _at_full_speed(results, client, publisher, changers, seconds) / 2 / BATCH
+            await_idle(client)
+            with changers.running("many"):
+                results.add("coordinator, time of an insertion or removal", "us", _change_us(client, seconds))
+            await_idle(client)
+            with changers.running() as changes:
+                took_us = publisher.on_schedule(batch_rate, for_seconds(seconds))
+            _add_percentiles(results, "batch, {} at half load beside changes", took_us / 1e6)
+            _add_percentiles(results, "single subscribe, {} at half load beside changes", changes["single_s"])
+            await_idle(client)
+            with disk.watching(str(cluster.data_dir), SINGLES_PER_SECOND) as probe:
+                with changers.running("single") as changes:
+                    publisher.on_schedule(batch_rate, for_seconds(SINGLES_TIMES * seconds))
+                _add_percentiles(results, "single subscribe, {} at half load", changes["single_s"])
+                _add_percentiles(results, "disk sync, {} at half load", probe.took_s())
+        with child_process(pauses.operate, *source) as operator:
+            pauses.measure_pauses(results, client, publisher, BATCH, operator)
 
 
-def _coordinator_time(cluster: Cluster, client: Client, seconds: float) -> dict[str, Any]:
-    """Return what a change takes of the coordinator while nothing else happens."""
-    pid: Any = cluster.pids()["coordinator"]
-    process = psutil.Process(pid)
-
-    def so_far() -> tuple[float, int]:
-        return sum(process.cpu_times()[:2]), client.status()["counters"]["changes_applied"]
-
-    begin_s, begin = so_far()
-    time.sleep(seconds)
-    end_s, end = so_far()
-    return {"us_per_change": (end_s - begin_s) / (end - begin) * 1e6}
+def _change_us(client: Client, seconds: float) -> float:
+    """Return the coordinator's CPU time per change."""
+    status = client.status()
+    cpu_s = timed(lambda: time.sleep(seconds), status["pid"]).cpu_s
+    changes: int = client.status()["counters"]["changes_applied"] - status["counters"]["changes_applied"]
+    return 1e6 * cpu_s / changes
 
 
 def _at_full_speed(
-    client: Client, publisher: Publisher, changers: Changers, seconds: float
-) -> dict[str, Any]:
+    results: Results, client: Client, publisher: Publisher, changers: Changers, seconds: float
+) -> float:
+    """Alternate publishing without and with bulk changes; return the events per second without."""
+
+    def quiet() -> tuple[float, float]:
+        await_idle(client)
+        return publisher.full_speed(seconds)
+
+    def busy() -> tuple[float, float]:
+        with changers.running("many") as changes:
+            speed = publisher.full_speed(seconds)
+        results.add("insertions", "/s", changes["inserted"])
+        results.add("removals", "/s", changes["removed"])
+        return speed
+
     publisher.full_speed(1.0)
-    turns = []
-    for _ in range(TURNS):
-        rest(client)
-        quiet, quiet_us = publisher.full_speed(seconds)
-        changes: dict[str, Any] = {}
-        with changers.at_work(changes, only="many"):
-            busy, busy_us = publisher.full_speed(seconds)
-        note(
-            f"{quiet:,.0f} events/s ({quiet_us:.2f} us of workers), "
-            f"beside {changes['inserted']:,.0f} insertions and {changes['removed']:,.0f} removals "
-            f"{busy:,.0f} ({busy_us:.2f} us)"
-        )
-        turns.append((busy / quiet, busy_us / quiet_us, quiet, busy, changes["inserted"], changes["removed"]))
-    names = ("share", "worker_ratio", "quiet_per_second", "busy_per_second", "inserted", "removed")
-    columns = dict(zip(names, zip(*turns, strict=True), strict=True))
-    spread = {name: f"{min(columns[name]):.3g} to {max(columns[name]):.3g}" for name in names[:2]}
-    return {**{name: statistics.median(column) for name, column in columns.items()}, "spread": spread}
+    speeds = alternate({"quiet": quiet, "busy": busy}, ROUNDS)
+    (quiet_rate, quiet_us), (busy_rate, busy_us) = (zip(*rounds, strict=True) for rounds in speeds.values())
+    results.add("events, quiet", "events/s", *quiet_rate)
+    results.add("events beside changes", "events/s", *busy_rate)
+    results.add_ratio("events beside changes, share of quiet", busy_rate, quiet_rate)
+    results.add_ratio("worker time beside changes / quiet", busy_us, quiet_us)
+    return float(statistics.median(quiet_rate))
 
 
-def _at_half_load(
-    client: Client,
-    publisher: Publisher,
-    changers: Changers,
-    rate: float,
-    seconds: float,
-    only: str | None = None,
-) -> dict[str, float]:
-    """Return what batches on a schedule, and single subscriptions beside them, took."""
-    rest(client)
-    changes: dict[str, Any] = {}
-    with changers.at_work(changes, only):
-        stop_s = time.monotonic() + seconds
-        took = publisher.on_schedule(rate, lambda: time.monotonic() < stop_s)
-    return {
-        "batch, p50": float(np.percentile(took, 50)) / 1e3,
-        "batch, p99": float(np.percentile(took, 99)) / 1e3,
-        "batch, longest": float(took.max()) / 1e3,
-        **_quantiles("single subscribe", changes["single_s"]),
-    }
+def _add_percentiles(results: Results, figure: str, took_s: Any) -> None:
+    for name, percent in (("p50", 50), ("p99", 99), ("longest", 100)):
+        results.add(figure.format(name), "ms", 1e3 * float(np.percentile(took_s, percent)))
 
 
-def _quantiles(what: str, took_s: list[float]) -> dict[str, float]:
-    return {f"{what}, p{share}": float(np.percentile(took_s, share)) * 1e3 for share in (50, 99)}
-
-
-def figures_of(found: dict[str, Any], workload: str, subscriptions: int) -> list[Figure]:
-    """Return figures with their targets."""
-    rows = [
-        ("load from a file, durable", found["durable_s"], "s"),
-        ("load from a file, durable and in a generation", found["ready_s"], "s"),
-        ("insertions", found["inserted"], "/s"),
-        ("removals", found["removed"], "/s"),
-        ("coordinator, time of an insertion or removal", found["us_per_change"], "us"),
-        ("events, quiet", found["quiet_per_second"], "events/s"),
-        ("events beside changes", found["busy_per_second"], "events/s"),
-        ("events beside changes, share of quiet", found["share"], ""),
-        ("worker time beside changes / quiet", found["worker_ratio"], ""),
-        *((f"{what} at half load beside changes", ms, "ms") for what, ms in found["beside_changes"].items()),
-        *(
-            (f"{what} at half load", ms, "ms")
-            for what, ms in found["alone"].items()
-            if not what.startswith("batch")
-        ),
-        *pauses.rows_of(*found["pauses"]),
-    ]
-    return [
-        Figure(
-            figure,
-            value,
-            unit,
-            TARGETS.get(figure, "") if subscriptions >= 1_000_000 else "",
-            found["spread"].get(SPREAD_OF.get(figure, ""), ""),
-            found["seed"],
-            workload,
-            subscriptions,
-        )
-        for figure, value, unit in rows
-    ]
-
-
-def note(line: str) -> None:
-    """Report progress."""
-    sys.stderr.write(line + "\n")
-
-
-def main() -> int:
-    """Measure and print, or keep."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--workload", default="W0")
-    parser.add_argument("--subscriptions", type=int, default=1_000_000)
-    parser.add_argument("--rate", type=int, default=RATE)
-    parser.add_argument("--seconds", type=float, default=10.0)
-    parser.add_argument("--keep", action="store_true")
-    arguments = parser.parse_args()
-    found = measure(arguments.workload, arguments.subscriptions, arguments.rate, arguments.seconds)
-    figures = figures_of(found, arguments.workload, arguments.subscriptions)
-    if arguments.keep:
-        write(CSV, figures, keep_others=True, only_figures=True)
-    for figure in figures:
-        sys.stdout.write(f"{figure.figure:<56}{figure.value:>14,.4g} {figure.unit:<10}{figure.target}\n")
-    return 0
+@benchmark("churn", workload="W0", subscriptions=1_000_000, rate=RATE, seconds=10.0)
+def main(options: Options) -> Iterator[Results]:
+    """Measure one workload."""
+    targets = TARGETS if options.subscriptions >= 1_000_000 else {}
+    results = Results(options.workload, options.subscriptions, SEED, targets)
+    measure(results, options.rate, options.seconds)
+    yield results
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import gc
 import itertools
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -24,8 +24,9 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.levels import ParallelKernels
-from pubsub_cluster.benchmarks.passes import Answer, Run, interleaved, ratio
+from pubsub_cluster.benchmarks.passes import Answer, Run, ratio, time_passes
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.client.operations.calls import PENDING_MAX
 from pubsub_cluster.shm.segments.owner import list_segments
@@ -33,8 +34,7 @@ from pubsub_cluster.shm.segments.owner import list_segments
 _PR_SET_TIMERSLACK, _PR_GET_TIMERSLACK = 29, 30
 SHM = Path("/dev/shm")
 IN_FLIGHT = 64
-"""Batches in flight: two tasks at each of two workers, of up to eight batches each, and as many again that
-are being written, answered or read meanwhile, so that groups are full."""
+"""Batches in flight: enough to keep two full tasks of eight batches queued at each of two workers."""
 SINGLES_IN_FLIGHT = 64
 SINGLE_RATE = 1_000
 SINGLE_SECONDS = 5.0
@@ -42,16 +42,15 @@ START_S = 0.01
 READY_WAIT_S_MAX = 600.0
 LOAD_STEP = 20_000
 PASS_REPEATS = 100
-"""A pass through a cluster has all batches so many times: half a second, of which filling and emptying the
-pipeline take half a percent. Of a tenth of a second they take three, and a neighbour's burst all."""
+"""Repeats of all batches in a cluster's pass, so that filling and draining the pipeline is negligible."""
 SAMPLED_EVENTS_MIN, SAMPLE_TURNS_MAX, SAMPLE_WAIT_S = 1_000, 200, 0.3
-"""Of the layout that is timed, what the tuner knows then of events: it takes none while it builds others."""
+"""The tuner must have sampled this many events before the timed layout is built."""
 RETUNE_INTERVAL_S = 3_600.0
-"""No layout is built for better statistics while something is timed."""
+"""Prevents periodic rebuilds during a measurement."""
 
 
 def expressions(rules: Rules, first: int, stop: int) -> Iterator[dict[str, Any]]:
-    """Yield subscriptions [first, stop) as a client makes them; conjunctions only."""
+    """Yield subscriptions [first, stop) in JSON form; conjunctions only."""
     assert rules.clauses_each == 1
     start = rules.start[first : stop + 1].tolist()
     mine = rules.literal[start[0] : start[-1]]
@@ -60,6 +59,19 @@ def expressions(rules: Rules, first: int, stop: int) -> Iterator[dict[str, Any]]
     for row, (begin, end) in enumerate(itertools.pairwise(start), first + 1):
         parts = [atoms[number] for number in literal[begin - start[0] : end - start[0]]]
         yield {"id": str(row), "expr": {"and": parts}}
+
+
+def raise_first(results: Iterable[Any]) -> None:
+    """Raise the first error among the results of a bulk change."""
+    for result in results:
+        if isinstance(result, PubSubError):
+            raise result
+
+
+def subscribe_rules(matcher: Any, rules: Rules, first: int = 0) -> None:
+    """Add the rules from `first` on to a client or an `Engine`."""
+    for start in range(first, rules.size, LOAD_STEP):
+        raise_first(matcher.subscribe_many(expressions(rules, start, min(start + LOAD_STEP, rules.size))))
 
 
 def atom(rules: Rules, predicate: int) -> dict[str, Any]:
@@ -134,34 +146,25 @@ def run_cluster(
     ):
         client.publish(batches[0].slice(0, 8).columns())
         empty_bytes = memory_bytes(cluster)
-        begin = time.perf_counter()
-        for first in range(0, rules.size, LOAD_STEP):
-            stop = min(first + LOAD_STEP, rules.size)
-            refused = [
-                made
-                for made in client.subscribe_many(expressions(rules, first, stop))
-                if isinstance(made, PubSubError)
-            ]
-            assert not refused, refused[0]
-            if first % (10 * LOAD_STEP) == 0:
-                note(f"cluster: {stop:,} subscriptions loaded")
-        load_s = time.perf_counter() - begin
+        watch = Stopwatch()
+        subscribe_rules(client, rules)
+        load_s = watch.wall_s()
         build_s = settle(client, batches)
         note(f"cluster: generation built in {build_s:.1f} s, timing")
         name = f"cluster, {shards} x {replicas}"
-        rest(client)
+        await_idle(client)
         runs: dict[str, Run] = {"kernels": kernels, name: ClusterRun(client, batches * PASS_REPEATS)}
         expected = {"kernels": np.tile(sums, workers * PASS_REPEATS), name: np.tile(sums, PASS_REPEATS)}
-        timings = interleaved(runs, expected, passes)
+        timings = time_passes(runs, expected, passes)
         found = ratio(timings["kernels"], timings[name])
         single_events = batches[0].slice(0, min(batches[0].size, 1_000))
         single_sums = {"singles": sums[: single_events.size]}
-        singles = interleaved({"singles": SinglesRun(client, single_events)}, single_sums, passes)
+        singles = time_passes({"singles": SinglesRun(client, single_events)}, single_sums, passes)
         latency_us = [
             np.percentile(latencies(client, batches[0], sums, SINGLE_RATE, SINGLE_SECONDS), (50, 99))
             for _ in range(passes)
         ]
-        rest(client)
+        await_idle(client)
         used = memory_bytes(cluster) - empty_bytes
         return {
             "shards": shards,
@@ -185,7 +188,7 @@ def run_cluster(
 
 
 def _latency_figures(us: Any) -> dict[str, Any]:
-    """Return the median over the passes, and the least and most, of float64[passes, 2]: p50 and p99."""
+    """Return the median over the passes, and the range, of float64[passes, 2]: p50 and p99."""
     return {
         key: value
         for name, one in zip(("single_p50_us", "single_p99_us"), us.T, strict=True)
@@ -197,7 +200,7 @@ def _latency_figures(us: Any) -> dict[str, Any]:
 
 
 def settle(client: Any, batches: list[Events]) -> float:
-    """Show the tuner enough events, have everything built into a generation, and wait for it."""
+    """Publish until the tuner has a sample, then index all subscriptions; return the build's seconds."""
     enough = min(SAMPLED_EVENTS_MIN, sum(batch.size for batch in batches))
     for turn in range(SAMPLE_TURNS_MAX):
         client.publish(batches[turn % len(batches)].columns(), answer="counts")
@@ -209,41 +212,48 @@ def settle(client: Any, batches: list[Events]) -> float:
 
 def await_generation(client: Any) -> float:
     """Ask for a generation and wait until it holds everything; return the seconds."""
-    begin = time.perf_counter()
+    watch = Stopwatch()
     generation = client.status()["generation"]
     client.tune_now()
-    while time.perf_counter() - begin < READY_WAIT_S_MAX:
+    while watch.wall_s() < READY_WAIT_S_MAX:
         status = client.status()
         if status["generation"] != generation and not status["delta_rows"]:
-            return time.perf_counter() - begin
+            return watch.wall_s()
         time.sleep(0.05)
     raise TimeoutError(f"no generation holds all subscriptions after {READY_WAIT_S_MAX} s")
 
 
-def rest(client: Any) -> None:
-    """Wait until a cluster is not at work: the peak of that is a figure of its own."""
-    begin = time.perf_counter()
-    while is_at_work(client.status()) and time.perf_counter() - begin < READY_WAIT_S_MAX:
+def index_for_timing(client: Any) -> None:
+    """Index all subscriptions from the tuner's current sample, and stop periodic rebuilds."""
+    client.tune_set("retune_interval_s", RETUNE_INTERVAL_S)
+    await_idle(client)
+    await_generation(client)
+    await_idle(client)
+
+
+def await_idle(client: Any) -> None:
+    """Wait until a cluster has no background work."""
+    watch = Stopwatch()
+    while is_busy(client.status()) and watch.wall_s() < READY_WAIT_S_MAX:
         time.sleep(0.05)
 
 
-def is_at_work(status: dict[str, Any]) -> bool:
+def is_busy(status: dict[str, Any]) -> bool:
     """Return whether a layout build, catalogue compaction or snapshot is running."""
     durable, epochs = status["durable"], status["epochs"]
     return status["tuner"]["building"] is not None or durable["working_on"] is not None or epochs["busy"]
 
 
 def latencies(client: Any, events: Events, sums: I8, rate: float, seconds: float) -> Any:
-    """Send single events on a schedule; return microseconds from the intended moment to the answer.
+    """Send single events on a schedule; return microseconds from each due time to its reply.
 
-    The loop is open: an event leaves at its moment, however many are unanswered, and a late one together
-    with those that are due by then. An answer counts when it is received; it is compared afterwards.
+    The loop is open: each event is sent when it is due, however many are unanswered.
 
     Parameters
     ----------
     client : Client
     events : Events
-        In turn.
+        Sent cyclically.
     sums : int64[n]
         Expected checksum of each event.
     rate, seconds : float
@@ -259,7 +269,9 @@ def latencies(client: Any, events: Events, sums: I8, rate: float, seconds: float
             while len(sent) < total and start + len(sent) / rate <= now:
                 sent.append(client.publish_soon(singles[len(sent) % len(singles)]))
             client.receive(start + len(sent) / rate - now)
-        while not all(pending.done for pending in sent[-PENDING_MAX:]):  # before any is read: that takes time
+        while not all(
+            pending.done for pending in sent[-PENDING_MAX:]
+        ):  # decoding a reply would delay the rest
             client.receive(1.0)
     replies = [pending.result() for pending in sent]
     checksums.compare("single events", checksums.of_replies(replies), np.resize(sums[: len(singles)], total))
@@ -271,11 +283,7 @@ def latencies(client: Any, events: Events, sums: I8, rate: float, seconds: float
 
 @contextlib.contextmanager
 def punctual() -> Iterator[None]:
-    """Keep this process's own delays out of what it times: of timers, and of collecting the answers it keeps.
-
-    A wait ends up to 50 microseconds late by default, which is the sender's choice and no matter of the
-    cluster. The collector would look at thousands of answers that stay, for tens of milliseconds.
-    """
+    """Keep the sender's own delays out of latencies: its timer slack and its garbage collection."""
     libc = ctypes.CDLL(None)
     slack_ns = libc.prctl(_PR_GET_TIMERSLACK, 0, 0, 0, 0)
     libc.prctl(_PR_SET_TIMERSLACK, 1, 0, 0, 0)
@@ -291,8 +299,8 @@ def punctual() -> Iterator[None]:
 def memory_bytes(cluster: Cluster) -> int:
     """Return what a cluster occupies: its processes' share of anonymous memory, and its segments once.
 
-    Pages of files (programs, libraries, the change log) are the system's page cache and are not counted. A
-    segment that is unlinked and still mapped is.
+    Pages of files (programs, libraries, the change log) are the system's page cache and are not counted.
+    Unlinked segments that are still mapped are counted.
     """
     return sum(memory_parts(cluster).values())
 

@@ -8,12 +8,15 @@ event over all clauses, and the total planning time for the largest catalogue. S
 
 from __future__ import annotations
 
-import argparse
-import sys
-import time
+from collections.abc import Iterator
 
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.levels import SAMPLE_BATCH, SAMPLE_EVENTS
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    benchmark,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.tuner.model.configuration import Problem, TableSchema
@@ -27,10 +30,11 @@ from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
 VERSION = 1
 ALL = 1 << 40
+TARGETS = {"expected cost, tables of a sample / of all": "<= 1.05", "configuration": "<= 30"}
 
 
 def problem_of(workload: Workload) -> tuple[Problem, float]:
-    """Return all clauses of a workload as the greedy sees them, and the seconds that making them took."""
+    """Return all clauses of a workload as the planner's input, and the seconds to prepare it."""
     rules = workload.rules()
     writer = CatalogueWriter.in_memory(rules.size)
     writer.append_columns(rules.columns())
@@ -38,18 +42,18 @@ def problem_of(workload: Workload) -> tuple[Problem, float]:
     sample, events = EventSample(), workload.events(SAMPLE_EVENTS, first=1 << 30)
     for first in range(0, events.size, SAMPLE_BATCH):
         sample.add(events.slice(first, first + SAMPLE_BATCH).raw())
-    begin = time.perf_counter()
+    watch = Stopwatch()
     work = prepare(catalogue, counts, VERSION, sample)
     clauses = work.clauses(slice(None))
     problem = make_problem(clauses, work.spaces, work.predicates, work.ways, work.statistics)
-    return problem, time.perf_counter() - begin
+    return problem, watch.wall_s()
 
 
 def choose(
     problem: Problem, clause_count_max: int, literal_count_max: int
 ) -> tuple[list[TableSchema], float, float]:
-    """Return the tables of the greedy on so many clauses, its own estimate, and seconds."""
-    begin = time.perf_counter()
+    """Return the greedy search's tables on a sample of this size, its cost estimate, and seconds."""
+    watch = Stopwatch()
     slices = choose_slices(problem)
     sampled = sample_clauses(
         problem,
@@ -60,11 +64,11 @@ def choose(
     )
     search = Search(sampled, DEFAULT_CONSTANTS)
     search.run()
-    return [table.schema for table in search.chosen], search.total_cost, time.perf_counter() - begin
+    return [table.schema for table in search.chosen], search.total_cost, watch.wall_s()
 
 
-def compare(name: str, subscriptions: int, seed: int) -> list[Figure]:
-    """Choose tables from a sample and from all clauses; return seconds of both, and what the sample costs."""
+def compare(name: str, subscriptions: int, seed: int) -> Results:
+    """Choose tables from a sample and from all clauses; compare their times and costs."""
     problem, _ = problem_of(WORKLOADS[name].make(subscriptions=subscriptions, seed=seed))
     tables, _, sample_s = choose(problem, SAMPLE_CLAUSES, SAMPLE_LITERALS)
     _, full_cost, full_s = choose(problem, ALL, ALL)
@@ -72,37 +76,28 @@ def compare(name: str, subscriptions: int, seed: int) -> list[Figure]:
         problem, choose_slices(problem), DEFAULT_CONSTANTS, clause_count_max=ALL, literal_count_max=ALL
     )
     cost = Search(everyone, DEFAULT_CONSTANTS).cost_with(tables)
-
-    def figure(what: str, value: float, unit: str, target: str = "") -> Figure:
-        return Figure(what, value, unit, target, "", seed, name, subscriptions)
-
-    return [
-        figure("choosing tables, from a sample", sample_s, "s"),
-        figure("choosing tables, from all clauses", full_s, "s"),
-        figure("expected cost, tables of a sample / of all", cost / full_cost, "", "<= 1.05"),
-    ]
+    results = Results(name, subscriptions, seed, TARGETS)
+    results.add("choosing tables, from a sample", "s", sample_s)
+    results.add("choosing tables, from all clauses", "s", full_s)
+    results.add("expected cost, tables of a sample / of all", "", cost / full_cost)
+    return results
 
 
-def time_all(name: str, subscriptions: int, seed: int) -> list[Figure]:
+def time_all(name: str, subscriptions: int, seed: int) -> Results:
     """Return the seconds of a configuration: code spaces, predicates, statistics, sample and greedy."""
     problem, prepare_s = problem_of(WORKLOADS[name].make(subscriptions=subscriptions, seed=seed))
     _, _, choose_s = choose(problem, SAMPLE_CLAUSES, SAMPLE_LITERALS)
-    return [Figure("configuration", prepare_s + choose_s, "s", "<= 30", "", seed, name, subscriptions)]
+    results = Results(f"{name}, whole configuration", subscriptions, seed, TARGETS)
+    results.add("configuration", "s", prepare_s + choose_s)
+    return results
 
 
-def main() -> int:
-    """Measure and keep the figures."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--subscriptions", type=int, default=1_000_000, help="Of the comparison.")
-    parser.add_argument("--largest", type=int, default=6_000_000, help="Of the configuration that is timed.")
-    parser.add_argument("--seed", type=int, default=1)
-    arguments = parser.parse_args()
-    figures = time_all("W0", arguments.largest, arguments.seed)
+@benchmark("configuration", subscriptions=1_000_000, largest=6_000_000, seed=1, keep=True)
+def main(options: Options) -> Iterator[Results]:
+    """Time the largest catalogue, then compare on two workloads."""
+    yield time_all("W0", options.largest, options.seed)
     for name in ("W0", "W2"):
-        figures += compare(name, arguments.subscriptions, arguments.seed)
-    path = write("configuration", figures)
-    sys.stdout.write(path.read_text())
-    return 0
+        yield compare(name, options.subscriptions, options.seed)
 
 
 if __name__ == "__main__":

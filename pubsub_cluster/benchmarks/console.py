@@ -8,23 +8,31 @@ from __future__ import annotations
 
 import http.client
 import json
-import statistics
-import sys
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-import psutil
-
-from pubsub_cluster.benchmarks.cluster_level import expressions
-from pubsub_cluster.benchmarks.flights.stream import await_generation
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.cluster_level import (
+    index_for_timing,
+    subscribe_rules,
+)
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.benchmarks.workloads.service import service
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.coordinator.activity.recorder import TAIL_IDLE_S
 
-ROUNDS, ROUND_S, LOAD_STEP, BATCH_EVENTS = 25, 4.0, 50_000, 1_000
+ROUND_S, BATCH_EVENTS = 4.0, 1_000
 
 
 class Tabs:
@@ -61,64 +69,56 @@ class Tabs:
             self.refresh()
 
 
-def measure(client: Client, batch: dict[str, Any], match_count: int) -> dict[str, float]:
-    """Publish at full speed for one round."""
+def publish(results: Results, state: str, client: Client, batch: dict[str, Any], match_count: int) -> float:
+    """Publish at full speed for one round; return events per second."""
     status = client.status()
-    coordinator, gateway = psutil.Process(status["pid"]), psutil.Process(status["http"]["pid"])
-    coordinator.cpu_percent()
-    gateway.cpu_percent()
-    started_s, event_count = time.monotonic(), 0
-    batches = (batch for _ in iter(lambda: time.monotonic() < started_s + ROUND_S, False))
+    coordinator, gateway, event_count = Stopwatch(status["pid"]), Stopwatch(status["http"]["pid"]), 0
+    batches = (batch for _ in iter(lambda: gateway.wall_s() < ROUND_S, False))
     for matches in client.publish_stream(batches):
         assert matches.match_count == match_count
         event_count += BATCH_EVENTS
-    rate = event_count / (time.monotonic() - started_s)
-    return {
-        "events/s": rate,
-        "coordinator, CPU ns/event": 1e7 * coordinator.cpu_percent() / rate,
-        "gateway, % of a core": gateway.cpu_percent(),
-    }
+    seconds = gateway.wall_s()
+    results.add(f"rate, {state}", "events/s", event_count / seconds)
+    results.add(f"coordinator, {state}", "CPU us/event", 1e6 * coordinator.cpu_s() / event_count)
+    results.add(f"gateway, {state}", "% of a core", 100 * gateway.cpu_s() / seconds)
+    return event_count / seconds
 
 
-def main(subscription_count: int = 1_000_000) -> None:
-    """Print the median and range of alternating rounds with the console closed and open."""
-    workload = service(subscription_count)
-    rules, batch = workload.rules(), workload.events(BATCH_EVENTS).columns()
+@benchmark("console", option("subscriptions", type=positive, nargs="?", default=1_000_000), rounds=25)
+def main(options: Options) -> Iterator[Results]:
+    """Alternate rounds with the console closed and open."""
+    workload, results = service(options.subscriptions), Results("SERVICE", options.subscriptions)
+    batch = workload.events(BATCH_EVENTS).columns()
     with Cluster(http="127.0.0.1:0") as cluster, cluster.client(timeout_s=120) as client:
-        for first in range(0, rules.size, LOAD_STEP):
-            client.subscribe_many(expressions(rules, first, min(first + LOAD_STEP, rules.size)))
-        match_count = client.publish(batch).match_count
-        measure(client, batch, match_count)  # gives the tuner its sample
-        client.tune_set("retune_interval_s", 3_600)
-        await_generation(client, client.status()["generation"] + 1)
+        subscribe_rules(client, workload.rules())
+        traffic = client, batch, client.publish(batch).match_count
+        publish(Results(), "warm-up", *traffic)  # gives the tuner its sample
+        index_for_timing(client)
         tabs = Tabs(cluster.started["http"]["url"], client.temporary_token()["token"])
         tabs.refresh()
-        rounds: dict[str, list[dict[str, float]]] = {"closed": [], "open": []}
-        for _ in range(ROUNDS):
+
+        def closed() -> float:
             time.sleep(TAIL_IDLE_S)  # until the coordinator has stopped sampling
-            rounds["closed"].append(measure(client, batch, match_count))
+            return publish(results, "closed", *traffic)
+
+        def opened() -> float:
             with ThreadPoolExecutor(1) as thread:
-                polling = thread.submit(tabs.poll, closed := threading.Event())
+                polling = thread.submit(tabs.poll, done := threading.Event())
                 try:
-                    rounds["open"].append(measure(client, batch, match_count))
+                    return publish(results, "open", *traffic)
                 finally:
-                    closed.set()
-                polling.result()
-        print(
-            f"{client.status()['subscriptions']:,} subscriptions, load average {psutil.getloadavg()[0]:.1f}"
+                    done.set()
+                    polling.result()
+
+        rates = alternate({"closed": closed, "open": opened}, options.rounds)
+        results.add_ratio("rate, open / closed", rates["open"], rates["closed"], "%")
+        results.add(
+            "subscriptions read by a search without hits",
+            "",
+            tabs.get("/console/search?query=absent")["scanned"],
         )
-        for name in rounds["open"][0]:
-            for state, results in rounds.items():
-                values = [result[name] for result in results]
-                spread = f"{min(values):,.1f} to {max(values):,.1f}"
-                print(f"{name}, {state}: {statistics.median(values):,.1f} ({spread})")
-        shares = [100 * b["events/s"] / a["events/s"] for a, b in zip(*rounds.values(), strict=True)]
-        print(
-            f"open as % of closed: {statistics.median(shares):.1f} ({min(shares):.1f} to {max(shares):.1f})"
-        )
-        scanned = tabs.get("/console/search?query=absent")["scanned"]
-        print(f"a search without hits reads {scanned:,} subscriptions")
+    yield results
 
 
 if __name__ == "__main__":
-    main(*map(int, sys.argv[1:]))
+    raise SystemExit(main())

@@ -10,10 +10,7 @@ group counts, thresholds and narrow interests runs first, then a real cluster.
 
 from __future__ import annotations
 
-import argparse
-import sys
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -21,8 +18,15 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.delivery_cluster import deliver
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    benchmark,
+    note,
+    option,
+)
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.coordinator.delivery.multicast.calibration_process import measure_costs
@@ -44,7 +48,7 @@ THRESHOLDS = (None, 0.0, 0.15, 0.5)
 TARGETS = {"messages, of unicast's": "<= 35", "receipts wasted, of all": "<= 30"}
 
 
-class Heard(NamedTuple):
+class Interest(NamedTuple):
     """The receivers interested in each event: bool[events, receivers]."""
 
     is_interested: npt.NDArray[np.bool_]
@@ -55,7 +59,7 @@ class Heard(NamedTuple):
         found: I8 = self.is_interested.sum(axis=1, dtype=np.int64)
         return found
 
-    def told(self) -> NotificationBatch:
+    def notifications(self) -> NotificationBatch:
         """Return the (event, receiver) pairs as notifications, without match details."""
         event, number = np.nonzero(self.is_interested)
         return NotificationBatch(
@@ -95,12 +99,12 @@ def _columns_of(
 
 
 def receiver_name(receiver: int) -> str:
-    """Return the owner that a receiver is."""
+    """Return a receiver's owner name."""
     return f"receiver-{receiver}"
 
 
-def interested(stock: Stock, first: int, count: int) -> Heard:
-    """Say by brute force who is interested in events [first, first + count)."""
+def interested(stock: Stock, first: int, count: int) -> Interest:
+    """Find by brute force the receivers of events [first, first + count)."""
     rectangles = stock.rectangles()
     order = np.argsort(rectangles.receiver, kind="stable")
     receiver = rectangles.receiver[order]
@@ -110,7 +114,7 @@ def interested(stock: Stock, first: int, count: int) -> Heard:
     for event, point in enumerate(stock.numbers(stock.events(count, first))):
         holds = np.logical_and.reduce([(lo[axis] < x) & (x <= hi[axis]) for axis, x in enumerate(point)])
         found[event, receiver[start]] = np.logical_or.reduceat(holds, start)
-    return Heard(found)
+    return Interest(found)
 
 
 class Groups(NamedTuple):
@@ -129,11 +133,11 @@ def groups_of(stock: Stock, options: GroupOptions) -> Groups:
         writer.append_columns(columns)
         receivers.append(receiver)
     owners = np.arange(len(receivers), dtype=np.int32)
-    begin = time.process_time()
+    watch = Stopwatch()
     sample = stock.events(SAMPLE_EVENTS_MAX).raw()
     built = build_groups(CatalogueReader.of(writer), writer.counts(), 0, owners, sample, options)
     assert built is not None
-    seconds = time.process_time() - begin
+    seconds = watch.cpu_s()
     number: I4 = np.array(receivers, np.int32)
     members = {1 + group: number[mine] for group, mine in enumerate(built.members())}
     return Groups(built, Members({0: number, **members}), seconds)
@@ -149,9 +153,9 @@ class Account(NamedTuple):
     receipts : int64[n]
         By its members.
     wasted : int64[n]
-        Of them in vain.
+        Receipts by uninterested members.
     unicasts : int
-        Notifications that went alone.
+        Notifications sent by unicast.
     """
 
     records: I8
@@ -160,12 +164,12 @@ class Account(NamedTuple):
     unicasts: int
 
 
-def account(told: NotificationBatch, members: Members, way: I4) -> Account:
-    """Return the delivery totals when each event takes its route in `way`."""
-    chosen = told.of_entries(way)
-    goes_with = members.holds(chosen, told.number)
+def account(batch: NotificationBatch, members: Members, route: I4) -> Account:
+    """Return the delivery totals when each event takes its route in `route`."""
+    chosen = batch.of_entries(route)
+    goes_with = members.holds(chosen, batch.number)
     count = members.group_count
-    records = np.bincount(way[way >= EVERYBODY], minlength=count).astype(np.int64)
+    records = np.bincount(route[route >= EVERYBODY], minlength=count).astype(np.int64)
     receipts = records * members.size[:count]
     useful = np.bincount(chosen[goes_with], minlength=count)
     return Account(records, receipts, receipts - useful, int(len(chosen) - goes_with.sum()))
@@ -178,97 +182,73 @@ class Outcome(NamedTuple):
     wasted: float
 
     @classmethod
-    def of(cls, told: NotificationBatch, found: Account) -> Outcome:
-        """Return what an account comes to."""
+    def of(cls, batch: NotificationBatch, found: Account) -> Outcome:
+        """Compute the message and waste ratios."""
         records, receipts, wasted = (int(one.sum()) for one in found[:3])
-        return cls((found.unicasts + records) / len(told.event), wasted / (found.unicasts + receipts))
+        return cls((found.unicasts + records) / len(batch.event), wasted / (found.unicasts + receipts))
 
-    def figures(self, stock: Stock, what: str, has_targets: bool = True) -> list[Figure]:
-        """Return them as figures; `what` says of which events and groups."""
-        return [
-            _figure(stock, f"{what}: {name}", 100 * share, "%", target if has_targets else "")
-            for (name, target), share in zip(TARGETS.items(), self, strict=True)
-        ]
-
-
-def _figure(stock: Stock, name: str, value: float, unit: str, target: str = "") -> Figure:
-    return Figure(name, value, unit, target, "", stock.seed, "STOCK", stock.subscriptions)
+    def add_to(self, results: Results, setting: str) -> None:
+        """Add both ratios as percentages."""
+        for name, share in zip(TARGETS, self, strict=True):
+            results.add(f"{setting}: {name}", "%", 100 * share)
 
 
 def outcome(
-    groups: Groups, stock: Stock, told: NotificationBatch, events: int, rule: MulticastRule
+    groups: Groups, stock: Stock, batch: NotificationBatch, events: int, rule: MulticastRule
 ) -> Outcome:
-    """Let the distribution method decide on events after the sampled ones."""
+    """Route the events that follow the sampled ones."""
     formed = groups.built.formed.groups
-    cell = formed.grid.locate(stock.events(events, SAMPLE_EVENTS_MAX).raw())[told.events]
+    cell = formed.grid.locate(stock.events(events, SAMPLE_EVENTS_MAX).raw())[batch.events]
     group = np.where((cell >= 0) & (formed.of_cell[cell] >= 0), 1 + formed.of_cell[cell], UNICAST)
-    way = decide(told, groups.members, group.astype(np.int32), rule)
-    return Outcome.of(told, account(told, groups.members, way))
+    route = decide(batch, groups.members, group.astype(np.int32), rule)
+    return Outcome.of(batch, account(batch, groups.members, route))
 
 
-def offline(stock: Stock, rule: MulticastRule) -> list[Figure]:
-    """Form groups and decide, without a cluster: by cost, and by some thresholds."""
-    heard = interested(stock, SAMPLE_EVENTS_MAX, EVENTS)
-    told = heard.told()
+def offline(results: Results, stock: Stock, rule: MulticastRule) -> None:
+    """Form groups and route events without a cluster: by cost, and by fixed thresholds."""
+    interest = interested(stock, SAMPLE_EVENTS_MAX, EVENTS)
+    batch = interest.notifications()
     name = f"{stock.modes} mode{'s' * (stock.modes > 1)}" + (
         f", 1/{stock.narrowing:g} as wide" if stock.narrowing > 1 else ""
     )
-    share = 100 * float(heard.counts.mean()) / stock.receivers
-    figures = [_figure(stock, f"{name}: interested in an event, of receivers", share, "%")]
+    share = 100 * float(interest.counts.mean()) / stock.receivers
+    results.add(f"{name}: interested in an event, of receivers", "%", share)
     for count in GROUPS:
         groups = groups_of(stock, GroupOptions(group_count=count))
         formed = groups.built.formed.groups
         shape = " x ".join(f"{one.attribute} {one.cell_count}" for one in formed.grid.dimensions)
-        print(f"{name}: {len(formed.size)} groups over {shape}", flush=True)
-        figures.append(_figure(stock, f"{name}, {count} groups: formed, CPU", groups.seconds, "s"))
+        note(f"{name}: {len(formed.size)} groups over {shape}")
+        results.add(f"{name}, {count} groups: formed, CPU", "s", groups.seconds)
         for threshold in THRESHOLDS if count == GROUPS_DEFAULT else (None,):
-            found = outcome(groups, stock, told, EVENTS, rule._replace(threshold=threshold))
+            found = outcome(groups, stock, batch, EVENTS, rule._replace(threshold=threshold))
             when = "by cost" if threshold is None else f"from {threshold:.0%} on"
-            is_default = threshold is None and count == GROUPS_DEFAULT and stock.narrowing == 1
-            figures += found.figures(stock, f"{name}, {count} groups, {when}", is_default)
-            _print(figures[-2:])
-    return figures
+            found.add_to(results, f"{name}, {count} groups, {when}")
 
 
-def in_a_cluster(stock: Stock) -> list[Figure]:
-    """Deliver in a cluster whose listeners receive multicast records."""
-    expected = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).is_interested
-    found = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], expected)
-    what = (
-        f"in a cluster, {stock.modes} modes, {found.groups} groups, by cost (from {found.threshold:.0%} on)"
-    )
-    figures = Outcome(found.messages_share, found.wasted_share).figures(stock, what)
-    _print(figures)
-    return figures
-
-
-def _print(figures: Sequence[Figure]) -> None:
-    for one in figures:
-        print(f"  {one.figure}: {one.value:.3g} {one.unit} {one.target}", flush=True)
-
-
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure; print, and keep if that is asked for."""
-    parser = argparse.ArgumentParser(prog="pubsub_cluster.benchmarks.delivery")
-    parser.add_argument("--subscriptions", type=int, default=SUBSCRIPTIONS)
-    parser.add_argument("--receivers", type=int, default=RECEIVERS)
-    parser.add_argument("--offline", action="store_true", help="Leave the cluster out.")
-    parser.add_argument("--keep", action="store_true", help="Write benchmarks/results/delivery.csv.")
-    options = parser.parse_args(argv)
+@benchmark(
+    "delivery",
+    option("--offline", action="store_true", help="skip the cluster"),
+    subscriptions=SUBSCRIPTIONS,
+    receivers=RECEIVERS,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Run the offline sweep, then the cluster."""
     stock = Stock(subscriptions=options.subscriptions, receivers=options.receivers)
-    costs = measure_costs()
-    names = ("a push", "a record to a group", "a receipt in vain")
-    figures = [Figure(name, cost / 1e3, "us") for name, cost in zip(names, costs, strict=True)]
-    _print(figures)
+    default = f"{stock.modes} modes, {GROUPS_DEFAULT} groups, by cost"
+    targets = {f"{default}: {name}": target for name, target in TARGETS.items()}
+    results, costs = Results("STOCK", stock.subscriptions, stock.seed, targets), measure_costs()
+    for name, cost_ns in zip(("a push", "a record to a group", "a wasted receipt"), costs, strict=True):
+        results.add(name, "us", cost_ns / 1e3)
     for modes in MODES:
-        figures += offline(replace(stock, modes=modes), MulticastRule(None, costs))
-    figures += offline(replace(stock, narrowing=NARROWING, fraction_bits=8), MulticastRule(None, costs))
+        offline(results, replace(stock, modes=modes), MulticastRule(None, costs))
+    offline(results, replace(stock, narrowing=NARROWING, fraction_bits=8), MulticastRule(None, costs))
     if not options.offline:
-        figures += in_a_cluster(stock)
-    if options.keep:
-        write("delivery", figures)
-    return 0
+        expected = interested(stock, SAMPLE_EVENTS_MAX, CLUSTER_EVENTS).is_interested
+        live = deliver(stock, [receiver_name(number) for number in range(stock.receivers)], expected)
+        setting = f"in a cluster, {live.groups} groups, by cost (from {live.threshold:.0%} on)"
+        Outcome(live.messages_share, live.wasted_share).add_to(results, setting)
+    yield results
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -6,7 +6,6 @@ Traffic comes from the cluster's counters. The listeners' notifications are chec
 from __future__ import annotations
 
 import contextlib
-import multiprocessing
 import time
 import zlib
 from collections.abc import Iterator, Sequence
@@ -16,8 +15,8 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.benchmarks.cluster_level import expressions
+from pubsub_cluster.benchmarks.child import Child, child_process
+from pubsub_cluster.benchmarks.cluster_level import expressions, raise_first
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.cluster import Cluster
@@ -31,7 +30,7 @@ BATCH_EVENTS = 10
 WAIT_S_MAX = 120.0
 POLL_S, WAITING_S = 0.05, 0.005
 SETTLED_S = 4.0
-"""Groups that are in use for so long are those that stay, while nothing changes."""
+"""Groups that have been in use for this long are taken to be final."""
 
 
 class Delivered(NamedTuple):
@@ -44,7 +43,7 @@ class Delivered(NamedTuple):
     unicasts, records, receipts, wasted : int
         As the cluster counts them.
     threshold : float
-        Share of a large group from which on a record was sent.
+        The interested share of a large group at which multicast was used.
     groups : int
     grid : dict of str to int
         Cells of each attribute.
@@ -66,7 +65,7 @@ class Delivered(NamedTuple):
 
     @property
     def wasted_share(self) -> float:
-        """Receipts in vain, as a share of all."""
+        """Wasted receipts, as a share of all."""
         return self.wasted / (self.unicasts + self.receipts)
 
 
@@ -104,21 +103,21 @@ def receive(part: Part, pipe: Connection) -> None:
 class Listening:
     """Processes that listen for all owners."""
 
-    def __init__(self, pipes: Sequence[Connection]) -> None:
-        self._pipes = pipes
+    def __init__(self, listeners: Sequence[Child]) -> None:
+        self._listeners = listeners
 
     def counts(self) -> list[int]:
         """Return the notifications received, those reported lost, and the sum of their checksums."""
-        for pipe in self._pipes:
-            pipe.send(True)
-        return [sum(column) for column in zip(*map(_answer, self._pipes), strict=True)]
+        for listener in self._listeners:
+            listener.send()
+        return [sum(column) for column in zip(*map(Child.receive, self._listeners), strict=True)]
 
     def wait_for(self, count: int, checksum: int) -> None:
         """Wait for `count` notifications in all, and check that the right owners received them."""
         end_s = time.monotonic() + WAIT_S_MAX
         while (found := self.counts())[0] < count:
             if time.monotonic() > end_s:
-                raise TimeoutError(f"{found[0]} notifications instead of {count}, {found[1]} told as lost")
+                raise TimeoutError(f"{found[0]} notifications instead of {count}, {found[1]} reported lost")
             time.sleep(WAITING_S)
         if found[0] > count:
             raise AssertionError(f"{found[0]} notifications instead of {count}")
@@ -126,41 +125,19 @@ class Listening:
             raise AssertionError("the wrong owners were notified")
 
 
-def _answer(pipe: Connection) -> Any:
-    if not pipe.poll(WAIT_S_MAX):
-        raise TimeoutError("a process that listens does not answer")
-    return pipe.recv()
-
-
 @contextlib.contextmanager
 def listening(data_dir: str, owners: Sequence[str]) -> Iterator[Listening]:
     """Listen for owners, spread over `PROCESSES`."""
-    context = multiprocessing.get_context("spawn")
-    pipes, processes = [], []
-    try:
-        for number in range(PROCESSES):
-            mine, theirs = context.Pipe()
-            part = Part(data_dir, list(owners[number::PROCESSES]))
-            process = context.Process(target=receive, args=(part, theirs), daemon=True)
-            process.start()
-            theirs.close()
-            pipes.append(mine)
-            processes.append(process)
-        for pipe in pipes:
-            _answer(pipe)
-        yield Listening(pipes)
-    finally:
-        for pipe in pipes:
-            pipe.close()
-        for process in processes:
-            process.join(10.0)
-            if process.is_alive():
-                process.kill()
-                process.join()
+    with contextlib.ExitStack() as stack:
+        parts = [Part(data_dir, list(owners[number::PROCESSES])) for number in range(PROCESSES)]
+        listeners = [stack.enter_context(child_process(receive, part)) for part in parts]
+        for listener in listeners:
+            listener.receive()
+        yield Listening(listeners)
 
 
 def load(client: Client, stock: Stock, names: Sequence[str]) -> None:
-    """Make all subscriptions, each for its receiver."""
+    """Subscribe every rule, with its receiver as the owner."""
     rules, receivers = stock.rules(), stock.receiver_of()
     for first in range(0, stock.subscriptions, LOADED_TOGETHER):
         stop = min(first + LOADED_TOGETHER, stock.subscriptions)
@@ -170,9 +147,7 @@ def load(client: Client, stock: Stock, names: Sequence[str]) -> None:
                 expressions(rules, first, stop), receivers[first:stop].tolist(), strict=True
             )
         ]
-        for made in client.subscribe_many(items):
-            if isinstance(made, PubSubError):
-                raise made
+        raise_first(client.subscribe_many(items))
 
 
 def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_]) -> Delivered:
@@ -184,7 +159,7 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
     names : sequence of str
         Owners, by receiver.
     interested : bool[events, receivers]
-        Who must be notified of each event.
+        Which receivers must be notified of each event.
     """
     expected, checksum = np.cumsum(interested.sum(axis=1)), 0
     with (
@@ -195,7 +170,7 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
         owners = [names[receiver] for receiver in np.unique(stock.receiver_of()).tolist()]
         _publish_until_sampled(client, stock)
         _have_layout_built(client)
-        with listening(str(cluster.data_dir), owners) as heard:
+        with listening(str(cluster.data_dir), owners) as listeners:
             forming = _wait_for_groups(client, len(owners))
             # The threshold for one process per owner; these few processes would get bulk pushes.
             threshold = float(client.tune_show()["delivery"]["threshold"])
@@ -205,7 +180,7 @@ def deliver(stock: Stock, names: Sequence[str], interested: npt.NDArray[np.bool_
                 last = min(first + BATCH_EVENTS, len(interested))
                 _publish(client, stock, SAMPLE_EVENTS_MAX + first, last - first, BATCH_EVENTS)
                 checksum += sum(_checksum(at, names[to]) for at, to in np.argwhere(interested[first:last]))
-                heard.wait_for(int(expected[last - 1]), checksum)
+                listeners.wait_for(int(expected[last - 1]), checksum)
             after = client.status()["multicast"]
             spent = {name: after[name] - before[name] for name in before if isinstance(before[name], int)}
             if after["generation"] != before["generation"]:
@@ -229,7 +204,7 @@ def _publish(client: Client, stock: Stock, first: int, count: int, together: int
 
 
 def _publish_until_sampled(client: Client, stock: Stock) -> None:
-    """Let the tuner see the first events until its sample is full; there are no listeners yet."""
+    """Publish the first events until the tuner's sample is full; there are no listeners yet."""
     end_s, first = time.monotonic() + WAIT_S_MAX, 0
     while client.status()["tuner"]["sampled_events"] <= SAMPLE_EVENTS_MAX - SAMPLED_TOGETHER:
         if time.monotonic() > end_s:
@@ -240,7 +215,7 @@ def _publish_until_sampled(client: Client, stock: Stock) -> None:
 
 
 def _have_layout_built(client: Client) -> None:
-    """Have all subscriptions in the layout."""
+    """Index all subscriptions."""
     before = int(client.tune_now()["generation"])
     end_s = time.monotonic() + WAIT_S_MAX
     while int(client.status()["generation"]) == before or client.status()["tuner"]["building"] is not None:
@@ -250,7 +225,7 @@ def _have_layout_built(client: Client) -> None:
 
 
 def _wait_for_groups(client: Client, owners: int) -> dict[str, Any]:
-    """Wait until groups of all owners are in use and stay so."""
+    """Wait until stable groups cover all owners."""
     end_s = time.monotonic() + WAIT_S_MAX
     since_s, generation = time.monotonic(), -1
     while time.monotonic() < end_s:

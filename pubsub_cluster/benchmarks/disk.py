@@ -8,37 +8,32 @@ from __future__ import annotations
 
 import contextlib
 import mmap
-import multiprocessing
 import os
 import tempfile
 import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
+from pubsub_cluster.benchmarks.child import Child, child_process
 from pubsub_cluster.system.process import SHORT_SLICE_US, set_time_slice
 
 PAGES = 1_024
-JOIN_S = 10.0
 
 
-class Disk:
-    """Controls the probe process through `pipe`."""
-
-    def __init__(self, pipe: Connection) -> None:
-        self._pipe = pipe
+class Disk(Child):
+    """The probe process."""
 
     def took_s(self) -> list[float]:
-        """Return what each page took since this was asked last."""
-        self._pipe.send(True)
-        took_s: list[float] = self._pipe.recv()
-        return took_s
+        """Return the duration of each sync since the last call."""
+        self.send()
+        return list(self.receive())
 
 
 def write(folder: str, every_s: float, pipe: Connection) -> None:
     """Sync a page every `every_s`; report the durations on request and exit when the pipe closes."""
     set_time_slice(SHORT_SLICE_US)
     took_s: list[float] = []
-    with contextlib.suppress(EOFError, BrokenPipeError), tempfile.TemporaryFile(dir=folder) as file:
+    with tempfile.TemporaryFile(dir=folder) as file:
         file.write(bytes(PAGES * mmap.PAGESIZE))
         file.flush()
         os.fsync(file.fileno())
@@ -55,19 +50,8 @@ def write(folder: str, every_s: float, pipe: Connection) -> None:
 
 @contextlib.contextmanager
 def watching(folder: str, per_second: float) -> Iterator[Disk]:
-    """Have pages written into a folder at a rate."""
-    context = multiprocessing.get_context("spawn")
-    mine, theirs = context.Pipe()
-    process = context.Process(target=write, args=(folder, 1.0 / per_second, theirs), daemon=True)
-    process.start()
-    theirs.close()
-    try:
-        mine.send(True)
-        mine.recv()  # it writes
-        yield Disk(mine)
-    finally:
-        mine.close()  # its end is the end of the process
-        process.join(JOIN_S)
-        if process.is_alive():
-            process.terminate()
-            process.join()
+    """Run the probe in a folder."""
+    with child_process(write, folder, 1.0 / per_second) as child:
+        disk = Disk(*child)
+        disk.took_s()  # waits for its start
+        yield disk

@@ -10,21 +10,27 @@ resumed, it must receive every notification or a count of those dropped.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
-import multiprocessing
 import os
 import signal
-import sys
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from multiprocessing.connection import Connection
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.child import Child, child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.client import Client, Notification
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES
 from pubsub_cluster.cluster import Cluster
@@ -33,17 +39,21 @@ RECEIVERS, EVENTS, ROUNDS = 1_000, 60, 3
 PROCESSES = (2, 4)
 """One for each core of a small machine, and twice as many."""
 WARM_EVENTS = 10
-VICTIM_OWNERS = 10
+SUSPENDED_OWNERS = 10
 """Kept small, so that matching and notifying them does not dominate the measurement."""
 PAIRS, PAIR_EVENTS = 8, 150
-"""Rounds without and with a stopped process, one after the other: 99th percentiles take many events."""
+"""Alternating rounds without and with a suspended listener; a p99 needs many events."""
 WAIT_S_MAX = 30.0
 POLL_S = 0.05
-NOBODY, UNICAST = "nobody", "unicast"
+NO_LISTENER, UNICAST = "no listener", "unicast"
 RING = "auto"
-"""On one host."""
+"""The delivery mode that uses the ring on one host."""
 SHOWN = {RING: "ring"}
-LATENCY_TARGET_MS, CPU_SHARE_TARGET, STALLED_TARGET = 5.0, 0.1, 1.1
+TARGETS = {
+    "one event to the last receiver, ring, median": "<= 5",
+    "sender's CPU, ring / unicast": "<= 0.1",
+    "p99 beside a suspended listener / alone": "<= 1.1",
+}
 
 
 class Part(NamedTuple):
@@ -59,65 +69,40 @@ class Part(NamedTuple):
     owners: list[str]
 
 
-class Heard:
+class Counter:
     """Counts a process's notifications and signals when an event has reached all its owners."""
 
     def __init__(self, owners: int, pipe: Connection) -> None:
         self._owners = owners
         self._pipe = pipe
-        self._told: dict[int, int] = {}
+        self._counts: dict[int, int] = {}
         self.count = self.dropped = 0
 
     def __call__(self, notification: Notification) -> None:
-        """Take one."""
+        """Count one notification."""
         if notification.ids != (notification.owner,):  # each owner has one subscription, named after it
             raise RuntimeError(f"{notification.owner} was notified of {notification.ids}")
         number = notification.event["number"]
         self.count += 1
         self.dropped += notification.dropped
-        self._told[number] = self._told.get(number, 0) + 1
-        if self._told[number] == self._owners:
-            del self._told[number]
+        self._counts[number] = self._counts.get(number, 0) + 1
+        if self._counts[number] == self._owners:
+            del self._counts[number]
             self._pipe.send((number, time.monotonic()))
 
 
 def receive(part: Part, pipe: Connection) -> None:
-    """Listen by a way whenever the pipe names one, until it says None; end with it."""
-    with contextlib.suppress(EOFError, BrokenPipeError):
-        while True:
-            heard = Heard(len(part.owners), pipe)
-            with Client(part.data_dir, notified_by=pipe.recv(), timeout_s=WAIT_S_MAX) as client:
-                for owner in part.owners:
-                    client.listen(owner, on_notification=heard)
-                pipe.send("listening")
-                while client.receive(POLL_S) or not pipe.poll():  # looked at only when nothing comes
-                    pass
-                pipe.recv()
-                pipe.send((heard.count, heard.dropped))
-
-
-@contextlib.contextmanager
-def receivers(parts: Sequence[Part]) -> Iterator[list[tuple[int, Connection]]]:
-    """Have a process for each part: its pid and the pipe to it."""
-    context = multiprocessing.get_context("spawn")
-    pipes, processes = [], []
-    try:
-        for part in parts:
-            mine, theirs = context.Pipe()
-            process = context.Process(target=receive, args=(part, theirs), daemon=True)
-            process.start()
-            theirs.close()
-            pipes.append(mine)
-            processes.append(process)
-        yield [(process.pid or 0, pipe) for process, pipe in zip(processes, pipes, strict=True)]
-    finally:
-        for pipe in pipes:
-            pipe.close()
-        for process in processes:
-            process.join(WAIT_S_MAX)
-            if process.is_alive():
-                process.kill()
-                process.join()
+    """Listen in each delivery mode that the pipe names, until its next message; then report the counts."""
+    while True:
+        counter = Counter(len(part.owners), pipe)
+        with Client(part.data_dir, notified_by=pipe.recv(), timeout_s=WAIT_S_MAX) as client:
+            for owner in part.owners:
+                client.listen(owner, on_notification=counter)
+            pipe.send("listening")
+            while client.receive(POLL_S) or not pipe.poll():  # polls the pipe only when idle
+                pass
+            pipe.recv()
+            pipe.send((counter.count, counter.dropped))
 
 
 class Round(NamedTuple):
@@ -135,83 +120,69 @@ class Round(NamedTuple):
     cpu_ms: float
 
 
-def cpu_ms(pid: int) -> float:
-    """Return the processor time that a process has had, to the nanosecond, unlike ``times``."""
-    tasks = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(task.read_text().split()[0]) for task in tasks) / 1e6
-
-
-def answer(pipe: Connection) -> Any:
-    """Return what a process says next; raises `TimeoutError`."""
-    if not pipe.poll(WAIT_S_MAX):
-        raise TimeoutError("a process with receivers does not answer")
-    return pipe.recv()
-
-
-def publish(client: Client, pid: int, numbers: range, pipes: Sequence[Connection]) -> Round:
+def publish(client: Client, pid: int, numbers: range, listeners: Sequence[Child]) -> Round:
     """Publish events one by one, each when all processes have the one before."""
-    last_ms, before_ms = [], cpu_ms(pid)
+    last_ms, coordinator = [], Stopwatch(pid)
     for number in numbers:
         begin_s = time.monotonic()
         client.publish([{"price": 1.0, "number": number}], answer="none")
-        told = [answer(pipe) for pipe in pipes]
-        if any(one != number for one, _ in told):
-            raise RuntimeError(f"told of {told} instead of event {number}")
-        last_ms.append(1e3 * (max((at_s for _, at_s in told), default=time.monotonic()) - begin_s))
-    return Round(last_ms, (cpu_ms(pid) - before_ms) / len(numbers))
+        arrivals = [listener.receive() for listener in listeners]
+        if any(one != number for one, _ in arrivals):
+            raise RuntimeError(f"notified of {arrivals} instead of event {number}")
+        last_ms.append(1e3 * (max((at_s for _, at_s in arrivals), default=time.monotonic()) - begin_s))
+    return Round(last_ms, 1e3 * coordinator.cpu_s() / len(numbers))
 
 
 class Bench:
     """A cluster, its receivers and the numbers of their events."""
 
-    def __init__(
-        self, client: Client, parts: Sequence[Part], processes: Sequence[tuple[int, Connection]]
-    ) -> None:
+    def __init__(self, client: Client, parts: Sequence[Part], processes: Sequence[Child]) -> None:
         self._client = client
         self._pid = int(client.status()["pid"])
-        *self._pipes, self._victim = [pipe for _, pipe in processes]
-        self._victim_pid = processes[-1][0]
-        self._owners = {pipe: len(part.owners) for part, (_, pipe) in zip(parts, processes, strict=True)}
+        *self._listeners, self._suspended = processes
+        self._owners = {listener: len(part.owners) for part, listener in zip(parts, processes, strict=True)}
         self._number = 0
 
-    def round(self, way: str, events: int) -> Round:
-        """Measure one round in delivery mode `way`; `NOBODY` runs it without listeners."""
-        pipes = self._pipes if way != NOBODY else []
-        self._listen(way, pipes)
-        self._publish(WARM_EVENTS, pipes)
-        found = self._publish(events, pipes)
-        for pipe in pipes:
-            self._finish(pipe, WARM_EVENTS + events)
+    def round(self, mode: str, events: int) -> Round:
+        """Measure one round in delivery mode `mode`; `NO_LISTENER` runs it without listeners."""
+        listeners = self._listeners if mode != NO_LISTENER else []
+        self._listen(mode, listeners)
+        self._publish(WARM_EVENTS, listeners)
+        found = self._publish(events, listeners)
+        for listener in listeners:
+            self._finish(listener, WARM_EVENTS + events)
         return found
 
-    def round_beside_a_stopped_one(self, way: str, events: int) -> Round:
-        """Let the last process listen as well, and stop it while the events are published."""
-        self._listen(way, [*self._pipes, self._victim])
-        self._publish(WARM_EVENTS, [*self._pipes, self._victim])
-        os.kill(self._victim_pid, signal.SIGSTOP)
+    def round_beside_suspended(self, mode: str, events: int) -> Round:
+        """Let the last process listen as well, and suspend it while the events are published."""
+        self._listen(mode, [*self._listeners, self._suspended])
+        self._publish(WARM_EVENTS, [*self._listeners, self._suspended])
+        os.kill(self._suspended.pid, signal.SIGSTOP)
         try:
-            found = self._publish(events, self._pipes)
+            found = self._publish(events, self._listeners)
         finally:
-            os.kill(self._victim_pid, signal.SIGCONT)
-        self._publish(1, self._pipes)  # the next notification reports the gap
-        while answer(self._victim)[0] != self._number - 1:
-            pass  # of an event before
-        for pipe in self._pipes:
-            self._finish(pipe, WARM_EVENTS + events + 1)
-        self._finish(self._victim, WARM_EVENTS + events + 1, may_lose=True)
+            os.kill(self._suspended.pid, signal.SIGCONT)
+        self._publish(1, self._listeners)  # the next notification reports the gap
+        while self._suspended.receive()[0] != self._number - 1:
+            pass  # an earlier event
+        for listener in self._listeners:
+            self._finish(listener, WARM_EVENTS + events + 1)
+        self._finish(self._suspended, WARM_EVENTS + events + 1, may_lose=True)
         return found
 
-    def _listen(self, way: str, pipes: Sequence[Connection]) -> None:
-        for pipe in pipes:
-            pipe.send(way)
-        for pipe in pipes:
-            answer(pipe)
-        self._wait_until_joined(0 if way == UNICAST else sum(self._owners[pipe] for pipe in pipes))
+    def _listen(self, mode: str, listeners: Sequence[Child]) -> None:
+        for listener in listeners:
+            listener.send(mode)
+        for listener in listeners:
+            listener.receive()
+        self._wait_until_joined(
+            0 if mode == UNICAST else sum(self._owners[listener] for listener in listeners)
+        )
 
-    def _publish(self, events: int, pipes: Sequence[Connection]) -> Round:
+    def _publish(self, events: int, listeners: Sequence[Child]) -> Round:
         numbers = range(self._number, self._number + events)
         self._number += events
-        return publish(self._client, self._pid, numbers, pipes)
+        return publish(self._client, self._pid, numbers, listeners)
 
     def _wait_until_joined(self, owners: int) -> None:
         deadline_s = time.monotonic() + WAIT_S_MAX
@@ -220,119 +191,73 @@ class Bench:
                 raise TimeoutError(f"not all of {owners} owners have joined")
             time.sleep(0.01)
 
-    def _finish(self, pipe: Connection, events: int, may_lose: bool = False) -> None:
-        pipe.send(None)
-        count, dropped = answer(pipe)
-        expected = events * self._owners[pipe]
+    def _finish(self, listener: Child, events: int, may_lose: bool = False) -> None:
+        listener.send(None)
+        count, dropped = listener.receive()
+        expected = events * self._owners[listener]
         if count + dropped != expected or (dropped and not may_lose):
             raise RuntimeError(f"{count} notifications and {dropped} lost instead of {expected}")
 
 
-def measure(receivers_count: int, processes: int, events: int, rounds: int) -> list[Figure]:
-    """Return the figures."""
-    owners = [f"receiver {idx}" for idx in range(receivers_count + VICTIM_OWNERS)]
-    times: dict[str, list[float]] = {way: [] for way in DELIVERY_MODES}
-    pairs: list[tuple[list[float], list[float]]] = []
-    costs: dict[str, list[float]] = {way: [] for way in (*DELIVERY_MODES, NOBODY)}
-    with Cluster() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+def measure(results: Results, receiver_count: int, processes: int, events: int, rounds: int) -> None:
+    """Measure with the receivers divided among `processes`."""
+    owners = [f"receiver {idx}" for idx in range(receiver_count + SUSPENDED_OWNERS)]
+    places = [
+        *(slice(idx, receiver_count, processes) for idx in range(processes)),
+        slice(receiver_count, None),
+    ]
+    with (
+        Cluster() as cluster,
+        cluster.client(timeout_s=WAIT_S_MAX) as client,
+        contextlib.ExitStack() as stack,
+    ):
         client.subscribe_many([{"expr": "price > 0", "id": owner, "owner": owner} for owner in owners])
-        places = [slice(idx, receivers_count, processes) for idx in range(processes)]
-        parts = [
-            Part(str(cluster.data_dir), owners[place]) for place in (*places, slice(receivers_count, None))
-        ]
-        with receivers(parts) as started:
-            bench = Bench(client, parts, started)
-            for _ in range(rounds):
-                for way in (*DELIVERY_MODES, NOBODY):
-                    found = bench.round(way, events)
-                    costs[way].append(found.cpu_ms)
-                    if way != NOBODY:
-                        times[way] += found.last_ms
-            for _ in range(PAIRS):
-                alone = bench.round(RING, PAIR_EVENTS).last_ms
-                pairs.append((alone, bench.round_beside_a_stopped_one(RING, PAIR_EVENTS).last_ms))
-    return figures_of(times, costs, pairs, receivers_count, processes)
+        parts = [Part(str(cluster.data_dir), owners[place]) for place in places]
+        bench = Bench(client, parts, [stack.enter_context(child_process(receive, part)) for part in parts])
+        modes = alternate(
+            {mode: partial(bench.round, mode, events) for mode in (*DELIVERY_MODES, NO_LISTENER)}, rounds
+        )
+        pair = {"alone": bench.round, "beside": bench.round_beside_suspended}
+        pairs = alternate({name: partial(run, RING, PAIR_EVENTS) for name, run in pair.items()}, PAIRS)
+    summarise(results, f"{processes} processes", modes | pairs)
 
 
-def figures_of(
-    times: dict[str, list[float]],
-    costs: dict[str, list[float]],
-    pairs: Sequence[tuple[list[float], list[float]]],
-    receivers_count: int,
-    processes: int,
-) -> list[Figure]:
-    """Return the figures of what was measured: latencies in ms, CPU in ms per event and round."""
-    found = []
-
-    def add(figure: str, value: float, unit: str, target: str = "", spread: str = "") -> None:
-        what = f"{processes} processes: {figure}"
-        found.append(Figure(what, value, unit, target, spread, None, "FAN-OUT", receivers_count))
-
-    base_ms = float(np.median(costs[NOBODY]))
-    sent_ms = {way: float(np.median(costs[way])) - base_ms for way in DELIVERY_MODES}
-    for way in DELIVERY_MODES:
-        target = f"<= {LATENCY_TARGET_MS:g}" if way == RING else ""
-        add(
-            f"one event to the last receiver, {SHOWN.get(way, way)}, median",
-            float(np.median(times[way])),
-            "ms",
-            target,
-        )
-        add(
-            f"one event to the last receiver, {SHOWN.get(way, way)}, p99",
-            float(np.quantile(times[way], 0.99)),
-            "ms",
-        )
-        spread = f"{min(costs[way]):.3g} to {max(costs[way]):.3g}"
-        add(
-            f"coordinator's CPU of an event, {SHOWN.get(way, way)}",
-            float(np.median(costs[way])),
-            "ms",
-            spread=spread,
-        )
-    add("coordinator's CPU of an event, nobody listens", base_ms, "ms")
-    for way in (way for way in DELIVERY_MODES if way != UNICAST):
-        target = f"<= {CPU_SHARE_TARGET:g}" if way == RING else ""
-        whole = float(np.median(costs[way]) / np.median(costs[UNICAST]))
-        add(f"coordinator's CPU, {SHOWN.get(way, way)} by unicast, matching included", whole, "ratio", target)
-        add(
-            f"sender's CPU, {SHOWN.get(way, way)} by unicast",
-            sent_ms[way] / sent_ms[UNICAST],
-            "ratio",
-            target,
-        )
-    ratios = sorted(float(np.quantile(beside, 0.99) / np.quantile(alone, 0.99)) for alone, beside in pairs)
-    add(
-        "p99 of the others beside a receiver that is stopped, median of pairs of rounds",
-        float(np.median(ratios)),
-        "ratio",
-        f"<= {STALLED_TARGET}",
-        f"{ratios[0]:.3g} to {ratios[-1]:.3g}",
+def summarise(results: Results, prefix: str, rounds: dict[str, list[Round]]) -> None:
+    """Add the figures of the rounds: by delivery mode, and ``alone`` and ``beside`` a suspended listener."""
+    cpu_ms = {name: np.array([one.cpu_ms for one in each]) for name, each in rounds.items()}
+    results.add(f"{prefix}: coordinator's CPU of an event, no listener", "ms", *cpu_ms[NO_LISTENER])
+    for mode in DELIVERY_MODES:
+        name, times = SHOWN.get(mode, mode), [one.last_ms for one in rounds[mode]]
+        latency = f"{prefix}: one event to the last receiver, {name}"
+        results.add(f"{latency}, median", "ms", *(float(np.median(one)) for one in times))
+        results.add(f"{latency}, p99", "ms", float(np.quantile(np.concatenate(times), 0.99)))
+        results.add(f"{prefix}: coordinator's CPU of an event, {name}", "ms", *cpu_ms[mode])
+        if mode != UNICAST:
+            results.add_ratio(f"{prefix}: coordinator's CPU, {name} / unicast", cpu_ms[mode], cpu_ms[UNICAST])
+            sending = (cpu_ms[one] - cpu_ms[NO_LISTENER] for one in (mode, UNICAST))
+            results.add_ratio(f"{prefix}: sender's CPU, {name} / unicast", *sending)
+    beside, alone = (
+        [float(np.quantile(one.last_ms, 0.99)) for one in rounds[name]] for name in ("beside", "alone")
     )
-    return found
+    results.add_ratio(f"{prefix}: p99 beside a suspended listener / alone", beside, alone)
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure; with ``--keep`` write ``benchmarks/results/fan_out.csv``."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--receivers", type=int, default=RECEIVERS)
-    parser.add_argument(
-        "--processes", type=int, nargs="+", default=PROCESSES, help="divisors of the receivers"
-    )
-    parser.add_argument("--events", type=int, default=EVENTS, help="of each round and way")
-    parser.add_argument("--rounds", type=int, default=ROUNDS)
-    parser.add_argument("--keep", action="store_true")
-    options = parser.parse_args(arguments)
-    figures: list[Figure] = []
+@benchmark(
+    "fan_out",
+    option("--processes", type=positive, nargs="+", default=PROCESSES, help="divisors of the receivers"),
+    receivers=RECEIVERS,
+    events=EVENTS,
+    rounds=ROUNDS,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each number of listener processes."""
+    targets = {
+        f"{count} processes: {name}": goal for count in options.processes for name, goal in TARGETS.items()
+    }
+    results = Results("FAN-OUT", options.receivers, targets=targets)
     for processes in options.processes:
-        figures += measure(options.receivers, processes, options.events, options.rounds)
-    for one in figures:
-        sys.stdout.write(f"{one.figure:64} {one.value:10.3f} {one.unit:6} {one.target:8} {one.spread}\n")
-    if options.keep:
-        sys.stdout.write(f"{write('fan_out', figures)}\n")
-    return 0
+        measure(results, options.receivers, processes, options.events, options.rounds)
+    yield results
 
 
 if __name__ == "__main__":

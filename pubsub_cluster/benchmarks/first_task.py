@@ -10,12 +10,12 @@ from __future__ import annotations
 import importlib
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.pipeline.matching.plan import FileSlice
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
@@ -28,9 +28,9 @@ TIMEOUT_S = 120
 def first_task_s(layout: Path, file: Path) -> float:
     """Return the seconds from starting such a process to its end."""
     command = [sys.executable, "-m", "pubsub_cluster.benchmarks.first_task", str(layout), str(file)]
-    begin_s = time.perf_counter()
+    watch = Stopwatch()
     subprocess.run(command, check=True, timeout=TIMEOUT_S)
-    return time.perf_counter() - begin_s
+    return watch.wall_s()
 
 
 def main() -> int:

@@ -6,14 +6,24 @@ a new interpreter, timed from start to exit together with all its child processe
 
 from __future__ import annotations
 
-import argparse
 import os
-import statistics
 import subprocess
 import sys
 import tempfile
-from collections import defaultdict
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
+
+from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    UsageError,
+    alternate,
+    benchmark,
+    option,
+)
 
 USES = {
     "start": """
@@ -34,42 +44,41 @@ assert engine.publish([{"price": 101}], ids=True).ids_of(0) == ["high"]
 def cpu_seconds(program: str, checkout: Path, cache: str) -> float:
     """Run a program against a checkout and a kernel cache; return the CPU time of its process tree."""
     environment = dict(os.environ, PYTHONPATH=str(checkout), PUBSUB_CLUSTER_CACHE=cache)
-    before = os.times()
-    subprocess.run([sys.executable, "-c", program], env=environment, cwd=cache, check=True)
-    after = os.times()
-    return after.children_user + after.children_system - before.children_user - before.children_system
+    command = [sys.executable, "-c", program]
+    return timed(lambda: subprocess.run(command, env=environment, cwd=cache, check=True), tree=True).cpu_s
 
 
-def measure(program: str, rounds: int, baseline: Path | None = None) -> dict[str, list[float]]:
-    """Return times and ratios by name, one value per round; the checkouts alternate."""
-    checkout = Path(__file__).parents[2]
-    figures = defaultdict(list)
-    for _ in range(rounds):
-        with tempfile.TemporaryDirectory() as cache:
-            cold_s, warm_s = cpu_seconds(program, checkout, cache), cpu_seconds(program, checkout, cache)
-        found = {"cold, s": cold_s, "warm, s": warm_s, "cold / warm": cold_s / warm_s}
-        if baseline is not None:
-            with tempfile.TemporaryDirectory() as cache:
-                baseline_s = cpu_seconds(program, baseline.absolute(), cache)
-            found |= {"baseline cold, s": baseline_s, "cold / baseline cold": cold_s / baseline_s}
-        for name, value in found.items():
-            figures[name].append(value)
-    return figures
+def first_uses_s(program: str, checkout: Path, count: int) -> list[float]:
+    """Return the CPU time of `count` successive runs that start with an empty cache."""
+    with tempfile.TemporaryDirectory() as cache:
+        return [cpu_seconds(program, checkout.absolute(), cache) for _ in range(count)]
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--use", choices=USES, action="append", help="default: all")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--baseline", type=Path, help="a checkout of another version to compare with")
-    options = parser.parse_args()
-    if options.baseline is not None and not (options.baseline / "pubsub_cluster").is_dir():
-        parser.error(f"{options.baseline} has no pubsub_cluster folder")
+@benchmark(
+    "first_use",
+    option("--use", choices=USES, action="append", help="default: all"),
+    option("--baseline", type=Path, help="a checkout of another version to compare with"),
+    rounds=3,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each use."""
+    if options.baseline and not (options.baseline / "pubsub_cluster").is_dir():
+        raise UsageError(f"{options.baseline} has no pubsub_cluster folder")
     for use in options.use or USES:
-        for name, values in measure(USES[use], options.rounds, options.baseline).items():
-            print(f"{use:8}{name:22}{statistics.median(values):7.2f}  ({min(values):.2f}-{max(values):.2f})")
+        checkouts = {"ours": partial(first_uses_s, USES[use], ROOT, 2)}
+        if options.baseline:
+            checkouts["baseline"] = partial(first_uses_s, USES[use], options.baseline, 1)
+        seconds, results = alternate(checkouts, options.rounds), Results(use)
+        cold_s, warm_s = zip(*seconds["ours"], strict=True)
+        results.add("cold", "s", *cold_s)
+        results.add("warm", "s", *warm_s)
+        results.add_ratio("cold / warm", cold_s, warm_s)
+        if options.baseline:
+            baseline_s = [cold for (cold,) in seconds["baseline"]]
+            results.add("baseline cold", "s", *baseline_s)
+            results.add_ratio("cold / baseline cold", cold_s, baseline_s)
+        yield results
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

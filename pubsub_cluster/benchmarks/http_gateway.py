@@ -6,12 +6,11 @@ NDJSON, one call at a time, and end with a list of ids for each event.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import socket
-import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from http.client import HTTPConnection
 from random import Random
 from urllib.parse import urlsplit
@@ -19,13 +18,22 @@ from urllib.parse import urlsplit
 import orjson
 import psutil
 
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.cluster_level import index_for_timing
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.rules import expression
 from pubsub_cluster.benchmarks.peers.workloads import nested
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
-BATCH_EVENTS, BATCHES, PASSES, ROUNDS = 1_000, 8, 5, 7
+BATCH_EVENTS, BATCHES, PASSES = 1_000, 8, 5
 STALLED, STALLED_ROUNDS = 100, 5
 UPLOAD_BYTES = 3 << 20
 Matched = list[list[str]]
@@ -35,7 +43,7 @@ class Bench:
     """A loaded cluster and its two clients."""
 
     def __init__(self, client: Client, rule_count: int) -> None:
-        self._client = client
+        self._client, self._rule_count = client, rule_count
         draw = nested(Random(1), rule_count)
         client.subscribe_many(
             {"id": str(at), "expr": expression(rule).decode()} for at, rule in enumerate(draw.rules)
@@ -51,14 +59,7 @@ class Bench:
             expected = [list(map(str, sorted(oracle.match(event)))) for event in batch.splitlines()]
             if not self.by_http(batch) == self.by_zeromq(batch) == expected:
                 raise SystemExit("wrong matches")
-        generation = client.status()["generation"]
-        client.tune_now()
-        while (
-            (now := client.status())["generation"] == generation
-            or now["delta_rows"]
-            or now["tuner"]["building"]
-        ):
-            time.sleep(0.2)
+        index_for_timing(client)
 
     def by_zeromq(self, batch: bytes) -> Matched:
         """Publish through the native client."""
@@ -71,33 +72,37 @@ class Bench:
         matches: Matched = orjson.loads(self._connection.getresponse().read())["matches"]
         return matches
 
-    def rate(self) -> None:
-        """Compare the clients in alternating rounds."""
-        cpu_s = sum(self._gateway.cpu_times()[:2])
-        rounds = [(self._round(self.by_zeromq), self._round(self.by_http)) for _ in range(ROUNDS)]
-        _report("ZeroMQ, events/s", [native for native, _ in rounds])
-        _report("HTTP, events/s", [http for _, http in rounds])
-        _report("HTTP as % of ZeroMQ", [100 * http / native for native, http in rounds])
-        cpu_s = sum(self._gateway.cpu_times()[:2]) - cpu_s
-        print(f"gateway CPU per batch: {1e3 * cpu_s / (ROUNDS * PASSES * BATCHES):.2f} ms")
+    def rate(self, rounds: int) -> Results:
+        """Alternate the two clients."""
+        results, gateway = Results("NESTED", self._rule_count), Stopwatch(self._gateway.pid)
+        clients = {"ZeroMQ": self.by_zeromq, "HTTP": self.by_http}
+        rates = alternate({name: partial(self._round, one) for name, one in clients.items()}, rounds)
+        for name, values in rates.items():
+            results.add(name, "events/s", *values)
+        results.add_ratio("HTTP / ZeroMQ", rates["HTTP"], rates["ZeroMQ"], "%")
+        results.add("gateway CPU per batch", "ms", 1e3 * gateway.cpu_s() / (rounds * PASSES * BATCHES))
+        return results
 
-    def stalled(self) -> None:
-        """Publish beside readers that take nothing and uploads that stop; every event is notified."""
+    def stalled(self) -> Results:
+        """Publish beside readers that read nothing and uploads that stop; every event is notified."""
         self._client.subscribe('account != ""', owner="all")
         listen = "GET /v1/notifications?owner=all"
         self._open(listen).close()  # its feed lingers, so both sides pay for notifications
-        ratios = []
-        for _ in range(STALLED_ROUNDS):
-            alone = self._round(self.by_http, 1)
+        results = Results(f"NESTED, {STALLED} stalled readers and uploads", self._rule_count)
+
+        def beside() -> float:
             with contextlib.ExitStack() as sockets:
                 for _ in range(STALLED):
                     sockets.enter_context(self._open(listen))
                     sockets.enter_context(self._open("POST /v1/events", UPLOAD_BYTES))
                 time.sleep(1)  # until then an upload does not count as slow
                 self._round(self.by_http, 1)  # fills the readers' socket buffers
-                ratios.append(100 * self._round(self.by_http, 1) / alone)
-                print(f"gateway memory: {self._gateway.memory_info().rss >> 20} MiB")
-        _report(f"rate beside {STALLED} stalled readers and {STALLED} stalled uploads, %", ratios)
+                results.add("gateway memory", "MiB", self._gateway.memory_info().rss >> 20)
+                return self._round(self.by_http, 1)
+
+        rates = alternate({"alone": lambda: self._round(self.by_http, 1), "beside": beside}, STALLED_ROUNDS)
+        results.add_ratio("rate beside stalled clients / alone", rates["beside"], rates["alone"], "%")
+        return results
 
     def _open(self, request: str, body_bytes: int = 0) -> socket.socket:
         """Send a request without the last byte of its body."""
@@ -109,29 +114,20 @@ class Bench:
         return peer
 
     def _round(self, publish: Callable[[bytes], Matched], passes: int = PASSES) -> float:
-        started_s = time.perf_counter()
-        return sum(len(publish(batch)) for batch in self._batches * passes) / (
-            time.perf_counter() - started_s
-        )
+        watch = Stopwatch()
+        return sum(len(publish(batch)) for batch in self._batches * passes) / watch.wall_s()
 
 
-def _report(name: str, values: list[float]) -> None:
-    print(f"{name}: {statistics.median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})")
-
-
-def main() -> None:
-    """Print medians and ranges."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("part", nargs="?", choices=["rate", "stalled"])
-    parser.add_argument("--rules", type=int, default=100_000)
-    options = parser.parse_args()
+@benchmark("http_gateway", option("part", nargs="?", choices=["rate", "stalled"]), rules=100_000, rounds=7)
+def main(options: Options) -> Iterator[Results]:
+    """Run one part, or both."""
     with Cluster(http="127.0.0.1:0") as cluster, cluster.client(timeout_s=120) as client:
         bench = Bench(client, options.rules)
         if options.part != "stalled":
-            bench.rate()
+            yield bench.rate(options.rounds)
         if options.part != "rate":
-            bench.stalled()
+            yield bench.stalled()
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

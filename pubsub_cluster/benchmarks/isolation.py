@@ -6,21 +6,28 @@ cluster with those beside each input. ``memory`` follows the coordinator over re
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import multiprocessing
 import random
-import statistics
 import string
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    note,
+    option,
+)
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
@@ -86,29 +93,35 @@ def round_trips_ms(client: Client, is_over: Callable[[], bool] = lambda: True) -
     return found
 
 
-def latency(cluster: Cluster, rounds: int) -> None:
-    """Print the p99 round trip without and beside each input."""
+def latency(cluster: Cluster, rounds: int) -> Iterator[Results]:
+    """Yield the p99 round trip without and beside each input."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool, cluster.client() as client:
+        quiet = partial(round_trips_ms, client)
+
+        def beside(name: str) -> list[float]:
+            sent = pool.submit(send_case, cluster.started["endpoint"], name)
+            times_ms = round_trips_ms(client, sent.done)
+            note(f"{name}: {sent.result()}")
+            client.unsubscribe_many([one.id for one in client.subscriptions() if one.id != "other"])
+            return times_ms
+
         pool.submit(int).result()
         client.subscribe("other = 1", id="other")
-        round_trips_ms(client)
+        quiet()
         for name in CASES:
-            quiet, beside, longest = [], [], 0.0
-            for _ in range(rounds):
-                quiet.append(float(np.percentile(round_trips_ms(client), 99)))
-                sent = pool.submit(send_case, cluster.started["endpoint"], name)
-                times = round_trips_ms(client, sent.done)
-                beside.append(float(np.percentile(times, 99)))
-                longest, outcome = max(longest, *times), sent.result()
-                client.unsubscribe_many([one.id for one in client.subscriptions() if one.id != "other"])
-            ratio = statistics.median(beside) / statistics.median(quiet)
-            print(f"{name} ({outcome}): p99 {_spread(quiet)} quiet, {_spread(beside)} beside", end="")
-            print(f", {ratio:.1f}x, longest {longest:.0f} ms", flush=True)
-        print("worker restarts:", client.status()["counters"]["worker_restarts"])
+            times = alternate({"quiet": quiet, "beside": partial(beside, name)}, rounds)
+            p99 = {state: [float(np.percentile(one, 99)) for one in each] for state, each in times.items()}
+            results = Results(name)
+            for state, values in p99.items():
+                results.add(f"p99, {state}", "ms", *values)
+            results.add_ratio("p99, beside / quiet", p99["beside"], p99["quiet"])
+            results.add("longest, beside", "ms", *map(max, times["beside"]))
+            results.add("worker restarts so far", "", client.status()["counters"]["worker_restarts"])
+            yield results
 
 
-def memory(cluster: Cluster, requests: int) -> None:
-    """Print the coordinator's resident memory, with one new connection per 100 refused requests."""
+def memory(cluster: Cluster, requests: int) -> Results:
+    """Measure the coordinator's resident memory, with one new connection per 100 refused requests."""
     refused: list[Callable[[Client], object]] = [
         lambda client: client.subscribe("a = = 1"),
         lambda client: client.subscribe("a = 1", id="taken"),
@@ -128,29 +141,28 @@ def memory(cluster: Cluster, requests: int) -> None:
                         raise AssertionError("a request was accepted")
         status = Path(f"/proc/{cluster.started['pid']}/status").read_text()
         sizes_mb.append(int(status.split("VmRSS:")[1].split()[0]) / 1_024)
-    print("resident MB:", *(f"{size:.1f}" for size in sizes_mb))
-    print(f"growth after warm-up: {max(sizes_mb) / sizes_mb[0] - 1:.1%}")
+    results = Results("refused requests")
+    results.add("resident memory", "MiB", *sizes_mb)
+    results.add("growth after warm-up", "%", 100 * (max(sizes_mb) / sizes_mb[0] - 1))
+    return results
 
 
-def _spread(times_ms: list[float]) -> str:
-    return f"{statistics.median(times_ms):.1f} ms ({min(times_ms):.1f} to {max(times_ms):.1f})"
-
-
-def main() -> None:
+@benchmark(
+    "isolation",
+    option("what", choices=["latency", "memory"]),
+    option("--deadline-s", type=float, help="instead of the default batch_deadline_s"),
+    rounds=3,
+    requests=1_000_000,
+)
+def main(options: Options) -> Iterator[Results]:
     """Run one measurement on a cluster of two shards."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("what", choices=["latency", "memory"])
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--requests", type=int, default=1_000_000)
-    parser.add_argument("--deadline-s", type=float, help="instead of the default batch_deadline_s")
-    options = parser.parse_args()
     settings = {"batch_deadline_s": options.deadline_s} if options.deadline_s else {}
     with Cluster(shards=2, **settings) as cluster:
         if options.what == "latency":
-            latency(cluster, options.rounds)
+            yield from latency(cluster, options.rounds)
         else:
-            memory(cluster, options.requests)
+            yield memory(cluster, options.requests)
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

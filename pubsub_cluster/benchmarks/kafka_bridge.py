@@ -9,26 +9,33 @@ from __future__ import annotations
 import contextlib
 import itertools
 import statistics
-import sys
 import time
 import uuid
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import orjson
-import psutil
 from confluent_kafka import Consumer, Producer
 
-from pubsub_cluster.benchmarks.flights.stream import await_generation
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.cluster_level import index_for_timing
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.rules import expression
 from pubsub_cluster.benchmarks.peers.workloads import nested
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.gateway.kafka.bridge import POLL_S, Bridge
 from pubsub_cluster.gateway.kafka.settings import Settings
 
-RULES, DISTINCT_EVENTS, RECORDS, ROUNDS = 100_000, 4_000, 100_000, 5
+RULES, DISTINCT_EVENTS, RECORDS = 100_000, 4_000, 100_000
 
 
 def plain_rate(settings: Settings) -> float:
@@ -44,10 +51,10 @@ def plain_rate(settings: Settings) -> float:
             producer.poll(0)
             count += len(records)
             if not first_count:
-                first_count, started_s = count, time.monotonic()
+                first_count, watch = count, Stopwatch()
         producer.flush()
         consumer.store_offsets(message=records[-1])
-    return (RECORDS - first_count) / (time.monotonic() - started_s)
+    return (RECORDS - first_count) / watch.wall_s()
 
 
 def bridge_rate(client: Client, settings: Settings, match_count: int) -> float:
@@ -58,29 +65,30 @@ def bridge_rate(client: Client, settings: Settings, match_count: int) -> float:
         try:
             while (count := bridge.totals.record_count) < RECORDS and not run.done():
                 if not first_count:
-                    first_count, started_s = count, time.monotonic()
+                    first_count, watch = count, Stopwatch()
                 time.sleep(0.01)
         finally:
             bridge.stop()
         run.result()
     assert bridge.totals.match_count == match_count, bridge.totals
-    return (RECORDS - first_count) / (time.monotonic() - started_s)
+    return (RECORDS - first_count) / watch.wall_s()
 
 
-def main(brokers: str) -> None:
-    """Print the median and range of alternating rounds."""
+@benchmark("kafka_bridge", option("brokers"), rounds=5)
+def main(options: Options) -> Iterator[Results]:
+    """Alternate the plain loop with the bridge."""
     draw, topic = nested(Random(1), RULES), uuid.uuid4().hex
     events = [orjson.dumps(draw.event(at)) for at in range(DISTINCT_EVENTS)]
     counts = list(map(len, map(Oracle(draw.rules).match, events)))
     match_count = sum(counts) * RECORDS // DISTINCT_EVENTS
-    producer = Producer({"bootstrap.servers": brokers})
+    producer = Producer({"bootstrap.servers": options.brokers})
     for event in itertools.islice(itertools.cycle(events), RECORDS):
         producer.produce(topic, event)
     producer.flush()
 
     def settings() -> Settings:
         properties = {
-            "bootstrap.servers": brokers,
+            "bootstrap.servers": options.brokers,
             "consumer.group.id": uuid.uuid4().hex,
             "consumer.fetch.wait.max.ms": "10",  # no idle wait at the end of the topic
         }
@@ -91,21 +99,19 @@ def main(brokers: str) -> None:
             {"id": str(at), "expr": expression(rule).decode()} for at, rule in enumerate(draw.rules)
         )
         bridge_rate(client, settings(), match_count)  # warms the broker and gives the tuner its sample
-        client.tune_set("retune_interval_s", 3_600)
-        await_generation(client, client.status()["generation"] + 1)
-        rounds = [
-            (plain_rate(settings()), bridge_rate(client, settings(), match_count)) for _ in range(ROUNDS)
-        ]
-    print(
-        f"{statistics.mean(map(bool, counts)):.0%} of events match; load average {psutil.getloadavg()[0]:.1f}"
-    )
-    for name, values in {
-        "plain loop, records/s": [plain for plain, _ in rounds],
-        "bridge, records/s": [bridged for _, bridged in rounds],
-        "bridge as % of the loop": [100 * bridged / plain for plain, bridged in rounds],
-    }.items():
-        print(f"{name}: {statistics.median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})")
+        index_for_timing(client)
+        contenders = {
+            "plain loop": lambda: plain_rate(settings()),
+            "bridge": lambda: bridge_rate(client, settings(), match_count),
+        }
+        rates = alternate(contenders, options.rounds)
+    results = Results("NESTED", RULES)
+    results.add("events that match", "%", 100 * statistics.mean(map(bool, counts)))
+    for name, values in rates.items():
+        results.add(name, "records/s", *values)
+    results.add_ratio("bridge / plain loop", rates["bridge"], rates["plain loop"], "%")
+    yield results
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    raise SystemExit(main())

@@ -8,30 +8,34 @@ files. Every file has the same events under new ids, and every result is checked
 
 from __future__ import annotations
 
-import argparse
-import contextlib
 import functools
 import multiprocessing
-import statistics
-import sys
-import time
 import tracemalloc
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
 import numpy as np
 import orjson
-import psutil
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.rules import expression
 from pubsub_cluster.benchmarks.peers.workloads import nested
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.pipeline.build.job import build
 from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.match import match_files
@@ -110,15 +114,15 @@ class Lake:
         files = [next(self.folder(form, 1).rglob(f"*.{form}"))] * BARE_FILES
         counts: list[int] = []
         cost = _cost(
-            lambda: counts.extend(pool.map(functools.partial(_match_count, self._layout), files)),
+            lambda: counts.extend(pool.map(partial(_match_count, self._layout), files)),
             BARE_FILES * FILE_EVENTS,
         )
         if set(counts) != {checksums.match_counts(self._expected).sum()}:
             raise checksums.WrongAnswer(f"bare engines found {counts} matches")
         return cost
 
-    def driver_memory(self, form: str, files: int, rows: int) -> str:
-        """Describe the peak of Python's allocations and the JVM's live heap for a planned job."""
+    def driver_memory(self, form: str, files: int, rows: int) -> dict[str, float]:
+        """Return the MiB of Python's peak allocation and of the JVM's live heap for a planned job."""
         paths = [str(self.folder(form, files, rows))]
         tracemalloc.start()
         planned = match_files(self._session, paths, self._layout)
@@ -128,7 +132,7 @@ class Lake:
         runtime.gc()
         heap_bytes = runtime.totalMemory() - runtime.freeMemory()
         del planned
-        return f"Python {peak_bytes / 2**20:.1f} MiB, JVM {heap_bytes / 2**20:.0f} MiB"
+        return {"Python": peak_bytes / 2**20, "JVM": heap_bytes / 2**20}
 
 
 @functools.cache
@@ -144,57 +148,54 @@ def _match_count(layout: Path, file: Path) -> int:
     return sum(len(engine.match(encode(batch), 0).event) for batch in batches)
 
 
-def _cpu_s() -> dict[int, float]:
-    """Return CPU time by process. A total would fall whenever Spark ends an idle worker."""
-    times = {}
-    for process in (psutil.Process(), *psutil.Process().children(recursive=True)):
-        with contextlib.suppress(psutil.Error):
-            times[process.pid] = sum(process.cpu_times()[:2])
-    return times
-
-
 def _cost(run: Callable[[], object], events: int) -> Cost:
-    before, begin_s = _cpu_s(), time.perf_counter()
-    run()
-    elapsed_s = time.perf_counter() - begin_s
-    cpu_s = sum(used_s - before.get(pid, 0.0) for pid, used_s in _cpu_s().items())
-    return Cost(elapsed_s / events, cpu_s / events)
+    _, wall_s, cpu_s = timed(run, tree=True)
+    return Cost(wall_s / events, cpu_s / events)
 
 
-def _report(title: str, pairs: Sequence[tuple[Cost, Cost]], factor: int = 1) -> None:
-    """Print the ratio of the first cost of each pair to the second."""
-    text = f"{title:<44}"
-    for at, clock in enumerate(("elapsed", "CPU")):
-        ratios = [factor * first[at] / second[at] for first, second in pairs]
-        text += f"{clock} {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})  "
-    first_us, second_us = (statistics.median(pair[at].cpu_s for pair in pairs) * 1e6 for at in (0, 1))
-    sys.stdout.write(f"{text}CPU us/event {first_us:.1f} / {second_us:.1f}\n")
-    sys.stdout.flush()
+def measure(lake: Lake, pool: ProcessPoolExecutor, form: str, files: int, passes: int) -> Results:
+    """Measure one format."""
+    sizes = {
+        "large": (files, FILE_EVENTS),
+        "small": (files // 10, FILE_EVENTS),
+        "many files": (10 * SMALL_FILES, SMALL_FILE_EVENTS),
+        "few files": (SMALL_FILES, SMALL_FILE_EVENTS),
+    }
+    jobs: dict[str, Callable[[], Cost]] = {"bare": partial(lake.bare, pool, form)}
+    jobs |= {name: partial(lake.job, form, *size) for name, size in sizes.items()}
+    jobs["Spark route"] = partial(lake.job, form, files, route="spark")
+    for name in ("bare", "small"):
+        jobs[name]()  # warm-up
+    costs, results = alternate(jobs, passes), Results(f"NESTED, {form}", RULES, SEED)
+    for name, rounds in costs.items():
+        results.add(f"{name}, CPU time", "us/event", *(1e6 * one.cpu_s for one in rounds))
+    for figure, top, bottom, factor in (
+        ("share of bare engines", "bare", "large", 1),
+        ("Spark route, share of bare engines", "bare", "Spark route", 1),
+        ("time for ten times the rows", "large", "small", 10),
+        ("time for ten times the files", "many files", "few files", 10),
+    ):
+        for at, clock in enumerate(("wall", "CPU")):
+            results.add_ratio(
+                f"{figure}, {clock}",
+                [factor * one[at] for one in costs[top]],
+                [one[at] for one in costs[bottom]],
+            )
+    for name, size in sizes.items():
+        for runtime, mib in lake.driver_memory(form, *size).items():
+            results.add(f"driver memory, {name}, {runtime}", "MiB", mib)
+    return results
 
 
-def measure(lake: Lake, pool: ProcessPoolExecutor, form: str, files: int, passes: range) -> None:
-    """Print the figures of one format."""
-    lake.bare(pool, form)
-    lake.job(form, files // 10)
-    runs = [(lake.bare(pool, form), lake.job(form, files), lake.job(form, files // 10)) for _ in passes]
-    _report(f"{form}: share of bare engines", [(bare, large) for bare, large, _ in runs])
-    _report(f"{form}: time for ten times the rows", [(large, small) for _, large, small in runs], 10)
-    many, few = (form, 10 * SMALL_FILES, SMALL_FILE_EVENTS), (form, SMALL_FILES, SMALL_FILE_EVENTS)
-    _report(f"{form}: time for ten times the files", [(lake.job(*many), lake.job(*few)) for _ in passes], 10)
-    for size in (few, many, (form, files // 10, FILE_EVENTS), (form, files, FILE_EVENTS)):
-        sys.stdout.write(f"  driver, {size[1]:,} files of {size[2]:,} rows: {lake.driver_memory(*size)}\n")
-    through_spark = [(bare, lake.job(form, files, route="spark")) for bare, _, _ in runs]
-    _report(f"{form}: Spark route, share of bare engines", through_spark)
-
-
-def main() -> int:
-    """Measure and print."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--work", type=Path, required=True, help="Folder for layout, events and matches.")
-    parser.add_argument("--events", type=int, default=600_000, help="A multiple of 100,000.")
-    parser.add_argument("--passes", type=int, default=3)
-    parser.add_argument("--format", choices=["parquet", "ndjson"], help="Only this one.")
-    options = parser.parse_args()
+@benchmark(
+    "lake",
+    option("--work", type=Path, required=True, help="folder for layout, events and matches"),
+    option("--events", type=positive, default=600_000, help="a multiple of 100,000"),
+    option("--format", choices=["parquet", "ndjson"], help="default: both"),
+    passes=3,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each format."""
     options.work.mkdir(parents=True, exist_ok=True)
     with (
         local_session(CORES) as session,
@@ -202,8 +203,7 @@ def main() -> int:
     ):
         lake = Lake(session, options.work.absolute())
         for form in [options.format] if options.format else ["parquet", "ndjson"]:
-            measure(lake, pool, form, options.events // FILE_EVENTS, range(options.passes))
-    return 0
+            yield measure(lake, pool, form, options.events // FILE_EVENTS, options.passes)
 
 
 if __name__ == "__main__":

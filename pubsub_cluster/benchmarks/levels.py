@@ -8,7 +8,6 @@ production tuner and builder, and every timed pass verifies each event's matches
 from __future__ import annotations
 
 import multiprocessing
-import time
 from typing import Any, NamedTuple
 
 import msgspec
@@ -17,6 +16,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.passes import Answer, PeakMemory, Run
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -36,7 +36,7 @@ MATCHES_MAX = 1 << 30
 WIDE = Limits(
     matches_per_batch_max=MATCHES_MAX, attributes_per_event_max=1 << 16, batch_size_bytes_max=1 << 30
 )
-"""Limits that no workload meets."""
+"""Limits that no workload reaches."""
 
 
 class Loaded(NamedTuple):
@@ -52,7 +52,7 @@ class Loaded(NamedTuple):
     load_s, build_s : float
         Seconds of appending the columns and of building.
     build_peak_bytes : int or None
-        The most memory that building took, the layout among it; the catalogue was there before.
+        Peak memory of the build, including the layout but not the catalogue.
     """
 
     catalogue: CatalogueReader
@@ -76,23 +76,23 @@ def load(rules: Rules, sample_events: Events | None, **build_options: Any) -> Lo
     ----------
     rules : Rules
     sample_events : Events, optional
-        What the tuner sees; never the events that are timed.
+        The tuner's sample; never the timed events.
     **build_options
         Passed to `build_layout`.
     """
-    begin = time.perf_counter()
+    watch = Stopwatch()
     writer = CatalogueWriter.in_memory(_rows_for(rules))
     writer.append_columns(rules.columns())
-    load_s = time.perf_counter() - begin
+    load_s = watch.wall_s()
     catalogue, counts = CatalogueReader.of(writer), writer.counts()
     sample = EventSample()
     if sample_events is not None:
         for first in range(0, min(sample_events.size, SAMPLE_EVENTS), SAMPLE_BATCH):
             sample.add(sample_events.slice(first, first + SAMPLE_BATCH).raw())
     with PeakMemory() as memory:
-        begin = time.perf_counter()
+        watch = Stopwatch()
         layout = build_layout(catalogue, counts, 1, sample, GENERATION, **build_options)
-        build_s = time.perf_counter() - begin
+        build_s = watch.wall_s()
     engine = MatchEngine(
         catalogue,
         EMPTY_SCHEMA,
@@ -118,7 +118,7 @@ class KernelRun:
     loaded : Loaded
     batches : list of Events
     prefetch : bool
-        Whether the kernel asks for memory ahead.
+        Whether the kernel prefetches.
     """
 
     def __init__(self, loaded: Loaded, batches: list[Events], prefetch: bool = True) -> None:
@@ -133,7 +133,7 @@ class KernelRun:
         return twin
 
     def observe(self) -> Observation:
-        """Return what the first batch takes."""
+        """Return the work counters of the first batch."""
         return self._base.observe(self.batches[0], self.batches[0].event_count)
 
     def run(self) -> Answer:
@@ -189,7 +189,7 @@ class ParallelKernels:
     kernel : Run
     count : int
     repeats : int
-        Of all batches, in each run.
+        Repeats of all batches in each run.
     """
 
     def __init__(self, kernel: Run, count: int, repeats: int) -> None:

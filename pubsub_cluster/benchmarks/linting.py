@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import contextlib
 import random
-import statistics
-import time
 import warnings
+from collections.abc import Iterator
+from functools import partial
 from typing import Any
 from unittest import mock
 
+from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.lint.linter import Linter
 
-COUNT, ROUNDS = 10_000, 7
 WORKLOADS = {
     "conjunctions": "city = 'c{}' AND rooms = {} AND price < {}",
     "two-sided ranges": "city = 'c{}' AND price > {} AND price < 100{}",
@@ -26,26 +32,24 @@ def load_us(items: list[dict[str, Any]], lints: bool) -> float:
     """Return the CPU microseconds per subscription of `Engine.subscribe_many`."""
     engine = Engine()
     with contextlib.nullcontext() if lints else mock.patch.object(Linter, "check", lambda *_: ()):
-        started_s = time.process_time()
-        engine.subscribe_many(items)
-        spent_s = time.process_time() - started_s
+        spent_s = timed(lambda: engine.subscribe_many(items)).cpu_s
     assert len(engine) == len(items)
     return 1e6 * spent_s / len(items)
 
 
-def main() -> None:
-    """Print the median and range of alternating loads without and with the linter."""
+@benchmark("linting", subscriptions=10_000, rounds=7)
+def main(options: Options) -> Iterator[Results]:
+    """Alternate loads without and with the linter."""
     warnings.simplefilter("ignore")
-    chance = random.Random(0)
+    chance, count = random.Random(0), options.subscriptions
     for name, text in WORKLOADS.items():
-        items = [{"id": str(n), "expr": text.format(*chance.choices(range(100), k=3))} for n in range(COUNT)]
-        rounds = [(load_us(items, False), load_us(items, True)) for _ in range(ROUNDS)]
-        off, on = (
-            f"{statistics.median(us):.1f} ({min(us):.1f} to {max(us):.1f})"
-            for us in zip(*rounds, strict=True)
-        )
-        print(f"{name}: {off} us without, {on} with")
+        items = [{"id": str(n), "expr": text.format(*chance.choices(range(100), k=3))} for n in range(count)]
+        loads = {"without": partial(load_us, items, False), "with": partial(load_us, items, True)}
+        results = Results(name, count)
+        for variant, us in alternate(loads, options.rounds).items():
+            results.add(f"{variant} the linter", "us/subscription", *us)
+        yield results
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

@@ -5,21 +5,20 @@
 One client publishes steadily while another replaces every subscription; later the events become skewed.
 The cluster gets no tuning request. After each drift, two more clusters start on copies of its data: one
 chooses tables from scratch, and one is frozen at the tables from before that drift. The three then take
-turns on the same events. ``--keep`` writes the CSV, the manual's table and its plot.
+turns on the same events.
 
 Every reply is checked against the matches at its catalogue version, and a sample of those by brute force.
 """
 
 from __future__ import annotations
 
-import argparse
 import contextlib
-import functools
 import multiprocessing
 import shutil
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,18 +26,25 @@ import numpy as np
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks import checksums, timeline
-from pubsub_cluster.benchmarks.changers import raise_first
-from pubsub_cluster.benchmarks.churn import BATCH, BATCHES, note
+from pubsub_cluster.benchmarks.churn import BATCH, BATCHES
 from pubsub_cluster.benchmarks.cluster_level import (
     LOAD_STEP,
     RETUNE_INTERVAL_S,
     await_generation,
+    await_idle,
     expressions,
-    rest,
+    raise_first,
 )
 from pubsub_cluster.benchmarks.open_loop import for_seconds, publish_on_schedule
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    note,
+)
 from pubsub_cluster.benchmarks.timeline import TIMEOUT_S, Phase
-from pubsub_cluster.benchmarks.timeline_report import Report, add_options
+from pubsub_cluster.benchmarks.timeline_plot import PLOT, draw
 from pubsub_cluster.benchmarks.workloads import live_drift as workload
 from pubsub_cluster.benchmarks.workloads.rules import Rules, matching
 from pubsub_cluster.client import Client
@@ -68,10 +74,10 @@ class Traffic:
     def _keep(self, number: int, matches: Any) -> None:
         self._replies[number, matches.version, checksums.of_replies([matches]).tobytes()] = matches
 
-    def steady(self, name: str, cluster: Cluster, goes_on: Callable[[], bool]) -> Phase:
+    def steady(self, name: str, cluster: Cluster, keep_going: Callable[[], bool]) -> Phase:
         """Publish at the steady rate."""
         with cluster.client(timeout_s=TIMEOUT_S) as client:
-            publish = functools.partial(publish_on_schedule, client, self.batches, RATE, goes_on, self._keep)
+            publish = partial(publish_on_schedule, client, self.batches, RATE, keep_going, self._keep)
             phase = timeline.watch(name, cluster, RATE, publish)
         note(f"{name}: {phase.due_s[-1]:.0f} s")
         for at_s, build in phase.builds:
@@ -81,8 +87,8 @@ class Traffic:
 
     def worker_us(self, client: Client) -> float:
         """Publish one batch after another; return the worker's CPU time per event."""
-        before, goes_on = timeline.reading(client), for_seconds(PASS_S)
-        while goes_on():
+        before, keep_going = timeline.reading(client), for_seconds(PASS_S)
+        while keep_going():
             for number, batch in enumerate(self.batches):
                 self._keep(number, client.publish(batch))
         after = timeline.reading(client)
@@ -140,7 +146,7 @@ def until_settled(client: Client, idle_s: float) -> Callable[[], bool]:
     """Return a condition that holds until the tuner has built nothing for `idle_s`."""
     begin_s = looked_s = busy_s = time.monotonic()
 
-    def goes_on() -> bool:
+    def keep_going() -> bool:
         nonlocal looked_s, busy_s
         now_s = time.monotonic()
         if now_s - looked_s >= timeline.INTERVAL_S:
@@ -149,7 +155,7 @@ def until_settled(client: Client, idle_s: float) -> Callable[[], bool]:
                 busy_s = now_s
         return looked_s - busy_s < idle_s and now_s - begin_s < SETTLE_S_MAX
 
-    return goes_on
+    return keep_going
 
 
 def frozen_now(client: Client) -> Settings:
@@ -174,43 +180,42 @@ def copy_of(live: Cluster, settings: Settings) -> Iterator[Cluster]:
         yield copy
 
 
-def compare(report: Report, drift: str, live: Cluster, traffic: Traffic, frozen: Settings) -> None:
+def compare(report: timeline.Timeline, drift: str, live: Cluster, traffic: Traffic, frozen: Settings) -> None:
     """Measure the live cluster beside a fresh build and a frozen tuner."""
     with contextlib.ExitStack() as stack:
         clients, copies = {LIVE: stack.enter_context(live.client(timeout_s=TIMEOUT_S))}, {}
         for name, settings in ((FRESH, Settings()), (FROZEN, frozen)):
-            rest(clients[LIVE])
+            await_idle(clients[LIVE])
             copies[name] = stack.enter_context(copy_of(live, settings))
             clients[name] = stack.enter_context(copies[name].client(timeout_s=TIMEOUT_S))
         for name in copies:
-            rest(clients[name])
+            await_idle(clients[name])
             traffic.fill_sample(clients[name])
             await_generation(clients[name])
         assert clients[FRESH].tune_show()["layout"]["tables_chosen_anew"], "the fresh build is not fresh"
         for name, client in clients.items():
-            rest(client)
+            await_idle(client)
             report.add(f"after {drift}: tables, {name}", "", client.tune_show()["layout"]["table_count"])
         for name, copy in copies.items():
             report.phases[-1].references[name] = traffic.steady(name, copy, for_seconds(REFERENCE_S))
-        for _ in range(PASSES):
-            took_us = {name: traffic.worker_us(client) for name, client in clients.items()}
-            for name, value in took_us.items():
-                report.add(f"after {drift}: {name}", "µs/event", value)
-            report.add(f"after {drift}: live / fresh", "", took_us[LIVE] / took_us[FRESH])
+        took_us = alternate({name: partial(traffic.worker_us, one) for name, one in clients.items()}, PASSES)
+        for name, values in took_us.items():
+            report.add(f"after {drift}: {name}", "µs/event", *values)
+        report.add_ratio(f"after {drift}: live / fresh", took_us[LIVE], took_us[FRESH])
         unplotted = clients[LIVE].status()["generation"] - report.phases[-1].readings[-1]["generation"]
         report.add(f"after {drift}: builds during the comparison", "", unplotted)
 
 
-def measure(count: int) -> Report:
+def measure(count: int) -> timeline.Timeline:
     """Run both drifts on `count` subscriptions."""
-    report = Report("live_drift", "LIVE-DRIFT", count, workload.SEED, TARGETS)
+    report = timeline.Timeline("LIVE-DRIFT", count, workload.SEED, TARGETS)
     uniform, skewed = Traffic(is_skewed=False), Traffic(is_skewed=True)
     moved = workload.rules(count, is_moved=True)
     with Cluster() as live, live.client(timeout_s=TIMEOUT_S) as client:
         uniform.fill_sample(client)
         send_rules(live.data_dir, count, is_moved=False)
         old = uniform.answers(client, workload.rules(count, is_moved=False), 1)
-        rest(client)
+        await_idle(client)
         report.add_phase(uniform.steady("before", live, for_seconds(STEADY_S)))
 
         frozen = frozen_now(client)
@@ -235,11 +240,13 @@ def measure(count: int) -> Report:
     return report
 
 
-def main() -> int:
-    """Measure and print, or keep."""
-    options = add_options(argparse.ArgumentParser(description=__doc__)).parse_args()
-    measure(options.subscriptions).publish(options)
-    return 0
+@benchmark("live_drift", PLOT, subscriptions=1_000_000)
+def main(options: Options) -> Iterator[Results]:
+    """Measure, and plot if asked to."""
+    report = measure(options.subscriptions)
+    yield report
+    if options.plot:
+        draw(report, options.plot)
 
 
 if __name__ == "__main__":

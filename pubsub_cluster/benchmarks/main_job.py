@@ -4,46 +4,58 @@
 
 Every stream must match the same alerts for each flight, and the naive matcher confirms a sample of flights.
 The total must equal that of an independent run of the demonstration with the same seed.
-Needs the `demo` extra. Takes about five minutes; leave the machine alone meanwhile.
+Needs the `demo` extra. Takes about five minutes.
 """
 
 from __future__ import annotations
 
-import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from pathlib import Path
+from collections.abc import Iterator
+from functools import partial
 
 import orjson
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import Stopwatch, timed
+from pubsub_cluster.benchmarks.cluster_level import await_generation, raise_first
 from pubsub_cluster.benchmarks.flights.alerts import draw_alerts
 from pubsub_cluster.benchmarks.flights.dataset import read_flights
 from pubsub_cluster.benchmarks.flights.stream import publish_flights
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 ALERTS, SEED, SHARDS = 200_000, 1, 2
+TARGETS = {
+    "whole demonstration": "<= 150",
+    "flights matched through the client, swaps included": ">= 20,000",
+    "matches per flight": "20 to 50",
+    "load, durable": ">= 10,000",
+    "start to READY, kernels cached": "<= 5",
+    "import of the client": "<= 0.3",
+}
 IMPORT_RUNS, START_RUNS, STREAM_RUNS = 7, 3, 3
 CHECKED_FLIGHTS = 10
 
 
 def import_seconds() -> list[float]:
-    """Time ``import pubsub_cluster.client`` in fresh processes, interpreter start taken off."""
-    found = []
-    for _ in range(IMPORT_RUNS):
-        seconds = []
-        for statement in ("pass", "import pubsub_cluster.client, sys; assert 'numba' not in sys.modules"):
-            begin = time.perf_counter()
-            subprocess.run([sys.executable, "-c", statement], check=True)
-            seconds.append(time.perf_counter() - begin)
-        found.append(seconds[1] - seconds[0])
-    return found
+    """Time ``import pubsub_cluster.client`` in new processes, minus the interpreter's start."""
+
+    def run(code: str) -> float:
+        return timed(lambda: subprocess.run([sys.executable, "-c", code], check=True)).wall_s
+
+    codes = "pass", "import pubsub_cluster.client, sys; assert 'numba' not in sys.modules"
+    empty, importing = alternate({code: partial(run, code) for code in codes}, IMPORT_RUNS).values()
+    return [whole - start for start, whole in zip(empty, importing, strict=True)]
 
 
 def start_seconds() -> list[float]:
@@ -52,29 +64,21 @@ def start_seconds() -> list[float]:
         pass
     found = []
     for _ in range(START_RUNS):
-        begin = time.perf_counter()
+        watch = Stopwatch()
         with Cluster(shards=SHARDS):
-            found.append(time.perf_counter() - begin)
+            found.append(watch.wall_s())
     return found
 
 
 def demonstration() -> tuple[dict[str, float], float]:
     """Run ``pubsub-cluster demo flights --json``; return what it prints and its seconds from outside."""
     with tempfile.TemporaryDirectory() as folder:
-        command = [
-            sys.executable,
-            "-m",
-            "pubsub_cluster.cli",
-            "demo",
-            "flights",
-            "--json",
-            "--output",
-            folder,
-        ]
-        begin = time.perf_counter()
+        command = [sys.executable, "-m", "pubsub_cluster.cli", "demo", "flights", "--json"]
+        command += ["--output", folder]
+        watch = Stopwatch()
         run = subprocess.run(command, check=True, capture_output=True)
         body: dict[str, float] = orjson.loads(run.stdout)
-        return body, time.perf_counter() - begin
+        return body, watch.wall_s()
 
 
 def load_and_match(expected_matches: int) -> tuple[float, list[float]]:
@@ -89,14 +93,11 @@ def load_and_match(expected_matches: int) -> tuple[float, list[float]]:
         cluster.client(timeout_s=120.0) as client,
         cluster.client() as control,
     ):
-        begin = time.perf_counter()
+        watch = Stopwatch()
         made = client.subscribe_many(items)
-        load_s = time.perf_counter() - begin
-        assert not any(isinstance(result, Exception) for result in made)
-        generation = client.status()["generation"]
-        client.tune_now()
-        while client.status()["generation"] == generation or client.status()["delta_rows"]:
-            time.sleep(0.05)
+        load_s = watch.wall_s()
+        raise_first(made)
+        await_generation(client)
         rates, answers = [], []
         for _ in range(STREAM_RUNS):
             record = publish_flights(client, control, flights, lambda _: None)
@@ -113,31 +114,21 @@ def load_and_match(expected_matches: int) -> tuple[float, list[float]]:
     return len(items) / load_s, rates
 
 
-def main() -> int:
-    """Run everything; write ``benchmarks/results/main_job.csv``."""
-    imports, starts = import_seconds(), start_seconds()
+@benchmark("main_job", keep=True)
+def main(options: Options) -> Iterator[Results]:
+    """Run every part."""
+    results = Results(seed=SEED, targets=TARGETS)
+    results.add("import of the client", "s", *import_seconds())
+    results.add("start to READY, kernels cached", "s", *start_seconds())
     outcome, demo_s = demonstration()
     assert outcome["mismatches"] == 0, outcome
     load_rate, rates = load_and_match(int(outcome["matches"]))
-
-    def spread(values: list[float]) -> str:
-        return f"{min(values):.3g} to {max(values):.3g}"
-
-    path = write(
-        "main_job",
-        [
-            Figure("whole demonstration", demo_s, "s", "<= 150", seed=SEED),
-            Figure("flights matched through the client, swaps included", statistics.median(rates),
-                   "flights/s", ">= 20,000", spread(rates), SEED),
-            Figure("flights matched in the demo", outcome["events_per_second"], "flights/s", seed=SEED),
-            Figure("matches per flight", outcome["matches"] / outcome["events"], "", "20 to 50", seed=SEED),
-            Figure("load, durable", load_rate, "alerts/s", ">= 10,000", seed=SEED),
-            Figure("start to READY, kernels cached", statistics.median(starts), "s", "<= 5", spread(starts)),
-            Figure("import of the client", statistics.median(imports), "s", "<= 0.3", spread(imports)),
-        ],
-    )  # fmt: skip
-    sys.stdout.write(f"{path}\n{Path(path).read_text()}")
-    return 0
+    results.add("whole demonstration", "s", demo_s)
+    results.add("flights matched through the client, swaps included", "flights/s", *rates)
+    results.add("flights matched in the demo", "flights/s", outcome["events_per_second"])
+    results.add("matches per flight", "", outcome["matches"] / outcome["events"])
+    results.add("load, durable", "alerts/s", load_rate)
+    yield results
 
 
 if __name__ == "__main__":

@@ -19,10 +19,10 @@ def publish_on_schedule(
     client: Client,
     batches: list[Any],
     rate: float,
-    goes_on: Callable[[], bool],
+    keep_going: Callable[[], bool],
     check: Callable[[int, Any], None],
 ) -> I8:
-    """Send `rate` batches a second while `goes_on`; return microseconds from each due time to its reply.
+    """Send `rate` batches a second while `keep_going`; return microseconds from each due time to its reply.
 
     The batches are sent in turn, and `check` gets each one's index and matches.
     """
@@ -37,7 +37,7 @@ def publish_on_schedule(
 
     with punctual():
         start = time.monotonic() + START_S
-        for number in itertools.takewhile(lambda _: goes_on(), itertools.count()):
+        for number in itertools.takewhile(lambda _: keep_going(), itertools.count()):
             while (left := start + number / rate - time.monotonic()) > 0:
                 client.receive(left)
                 while waiting and waiting[0][1].done:

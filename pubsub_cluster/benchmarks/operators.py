@@ -5,17 +5,23 @@ Run ``python -m pubsub_cluster.benchmarks.operators``. Two engines take turns on
 
 from __future__ import annotations
 
-import argparse
-import statistics
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from random import Random
 from typing import Any, NamedTuple
 
 import orjson
 
 from pubsub_cluster import Engine
+from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.peers.workloads import words_of
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.language.expression import Within
 from pubsub_cluster.language.geometry import bounding_box
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -55,8 +61,8 @@ def words(random: Random, count: int) -> Pair:
     return Pair(rules, substrings, lambda: {"text": " ".join(random.choices(known, k=30)).capitalize() + "."})
 
 
-def compare(pair: Pair) -> str:
-    """Return the CPU times and their ratio, after checking some answers against the naive matcher."""
+def compare(results: Results, pair: Pair) -> None:
+    """Add the CPU times and their ratio, after checking some answers against the naive matcher."""
 
     def batch() -> bytes:
         return b"\n".join(orjson.dumps(pair.event()) for _ in range(BATCH_EVENTS))
@@ -73,28 +79,27 @@ def compare(pair: Pair) -> str:
     for event in (pair.event() for _ in range(40)):
         if [name for name in engines[0].match(event) if int(name) < CHECKED_RULES] != naive.match(event):
             raise SystemExit(f"wrong matches for {event}")
-    times: list[list[float]] = [[], []]
-    for events in (batch() for _ in range(ROUNDS)):
-        for engine, taken in zip(engines, times, strict=True):
-            started = time.process_time()
-            engine.publish(events)
-            taken.append(1e6 * (time.process_time() - started) / BATCH_EVENTS)
-    ratios = [ours / base for ours, base in zip(*times, strict=True)]
-    return (
-        f"{engines[0].publish(sample).match_count / BATCH_EVENTS:.1f} matches per event, "
-        f"{statistics.median(times[0]):.2f} us against {statistics.median(times[1]):.2f} us, "
-        f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-    )
+    batches = [batch() for _ in range(ROUNDS)]
+
+    def publish_us(engine: Engine, remaining: Iterator[bytes]) -> float:
+        return 1e6 * timed(partial(engine.publish, next(remaining))).cpu_s / BATCH_EVENTS
+
+    names = zip(("operator", "baseline"), engines, strict=True)
+    times = alternate({name: partial(publish_us, engine, iter(batches)) for name, engine in names}, ROUNDS)
+    results.add("matches", "per event", engines[0].publish(sample).match_count / BATCH_EVENTS)
+    for name, us in times.items():
+        results.add(name, "us/event", *us)
+    results.add_ratio("operator / baseline", times["operator"], times["baseline"])
 
 
-def main() -> None:
-    """Print one line per operator."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--scale", type=float, default=1.0, help="fraction of the full numbers of alerts")
-    scale = parser.parse_args().scale
-    for draw, count in ((words, int(100_000 * scale)), (radius, int(1_000_000 * scale))):
-        print(f"{draw.__name__}, {count:,} alerts: {compare(draw(Random(0), count))}")
+@benchmark("operators", option("--scale", type=float, default=1.0, help="multiplies the numbers of alerts"))
+def main(options: Options) -> Iterator[Results]:
+    """Measure each operator."""
+    for draw, count in ((words, int(100_000 * options.scale)), (radius, int(1_000_000 * options.scale))):
+        results = Results(draw.__name__, count)
+        compare(results, draw(Random(0), count))
+        yield results
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

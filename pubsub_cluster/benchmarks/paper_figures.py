@@ -47,7 +47,7 @@ def claims_of(paper: str) -> str:
         if mine:
             rows = [[line[column] for column in ("claim", "says", *more)] for line in mine]
             parts += [f"## {title}", markdown_table(("claim", "the paper says", *more), rows)]
-    return "\n\n".join([*parts, provenance(lines, "claims", [COMMAND])])
+    return "\n\n".join([*parts, provenance(lines, "claims", COMMAND)])
 
 
 def summary() -> str:
@@ -63,7 +63,7 @@ def summary() -> str:
         (name, str(count.total()), *(str(count[one]) for one in VERDICTS)) for name, count in counts.items()
     ]
     table = markdown_table(("paper", "claims", "hold", "fail", "inconclusive", "not decided"), rows)
-    source = provenance(lines, "claims", [COMMAND])
+    source = provenance(lines, "claims", COMMAND)
     small = sum(line["scale"] == "small" for line in lines)
     return f"{table}\n\n{source}" + (f" {small} verdicts used `--scale small`." if small else "")
 

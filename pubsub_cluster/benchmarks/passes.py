@@ -1,25 +1,26 @@
-"""Interleaved, verified timing.
-
-A *run* matches a fixed list of events. Compared runs alternate in one process (A B A B), so that machine
-noise affects both. Ratios are taken within each round and reported as median and range.
-"""
+"""Timed passes over a fixed list of events, with the matches of every pass verified."""
 
 from __future__ import annotations
 
 import gc
 import statistics
-import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.record import range_of
+from pubsub_cluster.benchmarks.runner import (
+    alternate,
+    ratios,
+)
 from pubsub_cluster.system.memory import release_memory
 
 Answer = Callable[[], I8]
-"""Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""
+"""Rerounds a pass's checksum for each event. Deferred, so that computing it is not timed."""
 _STATUS, _CLEAR_REFS = Path("/proc/self/status"), Path("/proc/self/clear_refs")
 
 
@@ -83,7 +84,7 @@ class Timing(NamedTuple):
 
     @property
     def median(self) -> float:
-        """The middle pass."""
+        """Microseconds per event of the median pass."""
         return statistics.median(self.us_per_event)
 
     @property
@@ -97,39 +98,30 @@ class Timing(NamedTuple):
         return f"{min(self.us_per_event):.3g} to {max(self.us_per_event):.3g}"
 
 
-def interleaved(runs: Mapping[str, Run], expected: Mapping[str, I8], passes: int) -> dict[str, Timing]:
-    """Time runs in turn; the matches of every pass are compared with `expected`.
+def time_passes(
+    runs: Mapping[str, Run],
+    expected: Mapping[str, I8],
+    passes: int,
+    clock: Callable[[Stopwatch], float] = Stopwatch.wall_s,
+) -> dict[str, Timing]:
+    """Alternate runs after one warm-up pass; raise `WrongAnswer` unless each pass gives its `expected`."""
 
-    Parameters
-    ----------
-    runs : mapping of str to Run
-    expected : mapping of str to int64[n]
-        Checksum of each event, for each run (a baseline may take fewer events).
-    passes : int
-        Turns; one more is made before them and not counted.
+    def one_pass(name: str) -> float:
+        gc.collect()
+        watch = Stopwatch()
+        answer = runs[name].run()
+        seconds = clock(watch)
+        checksums.compare(name, answer(), expected[name])
+        return 1e6 * seconds / len(expected[name])
 
-    Raises
-    ------
-    WrongAnswer
-    """
-    times: dict[str, list[float]] = {name: [] for name in runs}
-    for turn in range(passes + 1):
-        for name, run in runs.items():
-            gc.collect()
-            begin = time.perf_counter_ns()
-            answer = run.run()
-            elapsed_ns = time.perf_counter_ns() - begin
-            checksums.compare(name, answer(), expected[name])
-            del answer  # or the next run would be timed freeing it
-            if turn:
-                times[name].append(elapsed_ns / 1_000 / len(expected[name]))
+    times = alternate({name: partial(one_pass, name) for name in runs}, passes, warm_up=1)
     return {
-        name: Timing(tuple(found), len(expected[name]), int(checksums.match_counts(expected[name]).sum()))
-        for name, found in times.items()
+        name: Timing(tuple(us), len(expected[name]), int(checksums.match_counts(expected[name]).sum()))
+        for name, us in times.items()
     }
 
 
 def ratio(base: Timing, other: Timing) -> tuple[float, float, float]:
-    """Return how many times slower `other` is: median over the turns, least and most."""
-    turns = [b / a for a, b in zip(base.us_per_event, other.us_per_event, strict=True)]
-    return statistics.median(turns), min(turns), max(turns)
+    """Return how many times slower `other` is: the median, minimum and maximum over the rounds."""
+    rounds = ratios(other.us_per_event, base.us_per_event)
+    return statistics.median(rounds), min(rounds), max(rounds)

@@ -10,12 +10,9 @@ first task's cost is reported separately.
 
 from __future__ import annotations
 
-import argparse
+import contextlib
 import re
-import statistics
-import sys
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -27,10 +24,17 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.bare_engines import BareEngines
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.clock import Stopwatch, timed
 from pubsub_cluster.benchmarks.first_task import first_task_s
 from pubsub_cluster.benchmarks.levels import load
 from pubsub_cluster.benchmarks.pipeline_statistics import check, write_events
-from pubsub_cluster.benchmarks.record import Figure, range_of, write
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.pipeline.build.statistics import count_files
@@ -49,12 +53,15 @@ from pubsub_cluster.shm.files.layout_folder import (
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.selectivity import EventSample
 
-CSV = "pipeline"
 EVENTS, BARE_EVENTS, SAMPLE_EVENTS, CHECKED = 5_000_000, 500_000, 2_048, 20
 CORES, PASSES, SEED, GENERATION = 2, 3, 1, 1
 TINY, STEP = 1_000, 1 << 16
-GROWTH_EVENTS = (500_000, 1_000_000, 2_000_000, EVENTS)
-GROWTH_TASKS = (2, 4, 10, 20, 40)
+TARGETS = {
+    "first task of a worker": "<= 3",
+    "Parquet to Parquet, share of bare engines": ">= 0.6",
+    "DataFrame to Parquet, share of bare engines": ">= 0.25",
+    "statistics": "<= 20",
+}
 NOW_US = 0
 
 
@@ -76,7 +83,7 @@ def write_layout(folder: Path, workload: Workload) -> Path:
 
 
 def sample_of(workload: Workload) -> EventSample:
-    """Return what the tuner sees: events that are never matched."""
+    """Return the tuner's sample: other events than the timed ones."""
     sample, step = EventSample(), 128
     events = workload.events(SAMPLE_EVENTS, first=1 << 30)
     for first in range(0, SAMPLE_EVENTS, step):
@@ -119,9 +126,9 @@ class Jobs:
         )
 
     def _timed(self, job: Callable[[], Any], events: int) -> float:
-        begin_s = time.perf_counter()
+        watch = Stopwatch()
         summary = write_result(job(), self._work / "matches")
-        elapsed_s = time.perf_counter() - begin_s
+        elapsed_s = watch.wall_s()
         if summary["rejects"]:
             raise WrongAnswer(f"events were rejected: {summary}")
         sums = np.zeros(events, np.int64)
@@ -133,10 +140,7 @@ class Jobs:
 
 
 def expected_matches(workload: Workload, events: int) -> I8:
-    """Return the checksum of each event, from one engine.
-
-    Brute force on the first events stands behind it.
-    """
+    """Return the checksum of each event, from one engine; brute force checks the first events."""
     loaded = load(workload.rules(), workload.events(SAMPLE_EVENTS, first=1 << 30))
     sums = np.zeros(events, np.int64)
     for first in range(0, events, STEP):
@@ -147,108 +151,57 @@ def expected_matches(workload: Workload, events: int) -> I8:
     return sums
 
 
-def measure(work: Path, subscriptions: int, event_count: int, cores: int) -> list[Figure]:
-    """Measure everything; return the figures."""
-    workload = WORKLOADS["W0"].make(subscriptions=subscriptions, seed=SEED)
-    layout = write_layout(work, workload)
-    for count in (TINY, *GROWTH_EVENTS, event_count):
-        write_events(work, count)
-    expected = expected_matches(workload, max(event_count, *GROWTH_EVENTS))
-    engines = BareEngines(layout, workload, BARE_EVENTS, cores)
-    begin_s = time.perf_counter()
-    session = local_session(cores)
-    session.range(1).count()
-    found = [Figure("session start", time.perf_counter() - begin_s, "s")]
-    try:
+def measure(results: Results, work: Path, event_count: int, cores: int) -> None:
+    """Run every job."""
+    workload = WORKLOADS["W0"].make(subscriptions=results.subscriptions, seed=SEED)
+    layout, events = write_layout(work, workload), write_events(work, event_count)
+    tiny = next(write_events(work, TINY).glob("*.parquet"))
+    expected = expected_matches(workload, max(event_count, BARE_EVENTS))
+    with contextlib.ExitStack() as stack:
+        engines = BareEngines(stack, layout, workload, BARE_EVENTS, cores)
+        watch = Stopwatch()
+        session = stack.enter_context(local_session(cores))
+        session.range(1).count()
+        results.add("session start", "s", watch.wall_s())
         jobs = Jobs(session, work, layout, expected)
-        first_s = jobs.files(TINY, 1)
-        repeats = [jobs.files(TINY, 1) for _ in range(PASSES)]
-        again_s = statistics.median(repeats)
-        found.append(Figure("first job of a session, beyond what the next one takes", first_s - again_s, "s"))
-        found.append(Figure("smallest job", again_s, "s", "", range_of(repeats)))
-        tiny = next(write_events(work, TINY).glob("*.parquet"))
-        starts = [first_task_s(layout, tiny) for _ in range(PASSES)]
-        spread = f"{min(starts):.3g} to {max(starts):.3g}"
-        name = "first task of a worker: imports, map, kernels from the cache"
-        found.append(Figure(name, statistics.median(starts), "s", "<= 3", spread))
-        rates: dict[str, list[float]] = {"bare": [], "files": [], "DataFrame": []}
-        for turn in range(PASSES + 1):
-            timed = {
-                "bare": engines.events_per_second(expected[:BARE_EVENTS]),
-                "files": event_count / jobs.files(event_count),
-                "DataFrame": event_count / jobs.frame(event_count),
-            }
-            for name, rate in timed.items() if turn else ():
-                rates[name].append(rate)
-        engines.close()
-        found += rate_figures(rates, event_count, subscriptions)
+        results.add("first job of a session", "s", jobs.files(TINY, 1))
+        results.add("smallest job", "s", *(jobs.files(TINY, 1) for _ in range(PASSES)))
+        results.add("first task of a worker", "s", *(first_task_s(layout, tiny) for _ in range(PASSES)))
+        contenders = {
+            "bare engines": lambda: engines.events_per_second(expected[:BARE_EVENTS]),
+            "Parquet to Parquet": lambda: event_count / jobs.files(event_count),
+            "DataFrame to Parquet": lambda: event_count / jobs.frame(event_count),
+        }
+        rates = alternate(contenders, PASSES, warm_up=1)
+        for name, values in rates.items():
+            results.add(f"{name}, {event_count:,} events", "events/s", *values)
+            if name != "bare engines":
+                results.add_ratio(f"{name}, share of bare engines", values, rates["bare engines"])
         part = open_folder(layout).paths[0]
         share, users = mapped_share(part, part.stat().st_size)
-        title = f"layout's memory in {users} processes / its size"
-        found.append(Figure(title, share, "PSS", "<= 1.2" if subscriptions >= 1_000_000 else ""))
-        per_row = part.stat().st_size / subscriptions
-        found.append(Figure("layout file, bytes per subscription", per_row, "bytes"))
-        found += growth(jobs, event_count)
-        begin_s = time.perf_counter()
-        counted = count_files(session, [str(write_events(work, event_count))])
-        seconds = time.perf_counter() - begin_s
-        check(counted, event_count)
-        found.append(Figure("statistics", seconds, "s", "<= 20" if event_count >= EVENTS else ""))
-    finally:
-        engines.close()
-        session.stop()
-    return [one._replace(seed=SEED, workload="W0", subscriptions=subscriptions) for one in found]
-
-
-def rate_figures(rates: dict[str, list[float]], event_count: int, subscriptions: int) -> list[Figure]:
-    """Return rates, and shares taken within each turn."""
-    is_whole = event_count >= EVENTS and subscriptions >= 1_000_000
-    found = []
-    for name, title, target in (
-        ("bare", "bare engines", ""),
-        ("files", "Parquet to Parquet", ">= 0.6"),
-        ("DataFrame", "DataFrame to Parquet", ">= 0.25"),
-    ):
-        mine = rates[name]
-        spread = f"{min(mine):.4g} to {max(mine):.4g}"
-        found.append(
-            Figure(f"{title}, {event_count:,} events", statistics.median(mine), "events/s", "", spread)
+        results.add(f"layout's memory in {users} processes / its size", "PSS", share)
+        results.add(
+            "layout file, bytes per subscription", "bytes", part.stat().st_size / workload.subscriptions
         )
-        if target:
-            shares = [one / bare for one, bare in zip(mine, rates["bare"], strict=True)]
-            spread = f"{min(shares):.3g} to {max(shares):.3g}"
-            share = statistics.median(shares)
-            found.append(
-                Figure(f"{title}, share of bare engines", share, "", target if is_whole else "", spread)
-            )
-    return found
+        counted = timed(lambda: count_files(session, [str(events)]))
+        check(counted.result, event_count)
+        results.add("statistics", "s", counted.wall_s)
 
 
-def growth(jobs: Jobs, event_count: int) -> list[Figure]:
-    """Return how long files take by number of events, and all of them by number of tasks."""
-    by_events = [Figure(f"files by events, {count}", jobs.files(count), "s") for count in GROWTH_EVENTS]
-    by_tasks = [
-        Figure(f"files by tasks, {tasks}", jobs.files(event_count, tasks), "s") for tasks in GROWTH_TASKS
-    ]
-    return by_events + by_tasks
-
-
-def main() -> int:
-    """Measure and print, or keep."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--work", type=Path, required=True, help="Folder for layout, events and matches.")
-    parser.add_argument("--subscriptions", type=int, default=1_000_000)
-    parser.add_argument("--events", type=int, default=EVENTS)
-    parser.add_argument("--cores", type=int, default=CORES)
-    parser.add_argument("--keep", action="store_true")
-    options = parser.parse_args()
+@benchmark(
+    "pipeline",
+    option("--work", type=Path, required=True, help="folder for layout, events and matches"),
+    subscriptions=1_000_000,
+    events=EVENTS,
+    cores=CORES,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure W0."""
     options.work.mkdir(parents=True, exist_ok=True)
-    figures = measure(options.work, options.subscriptions, options.events, options.cores)
-    if options.keep:
-        write(CSV, figures)
-    for one in figures:
-        sys.stdout.write(f"{one.figure:<56}{one.value:>14,.4g} {one.unit:<9}{one.target:<9}{one.spread}\n")
-    return 0
+    is_full_size = options.events >= EVENTS and options.subscriptions >= 1_000_000
+    results = Results("W0", options.subscriptions, SEED, TARGETS if is_full_size else {})
+    measure(results, options.work.absolute(), options.events, options.cores)
+    yield results
 
 
 if __name__ == "__main__":

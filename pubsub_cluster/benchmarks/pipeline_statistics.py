@@ -1,30 +1,19 @@
-"""Time the Spark statistics job on W0 events, excluding session startup.
-
-    python -m pubsub_cluster.benchmarks.pipeline_statistics --work FOLDER [--events 5000000] [--cores 2]
-
-The Parquet files are cached in the work folder. Every count is checked against NumPy on regenerated events.
-"""
+"""W0's events as Parquet files, and a check of the Spark statistics job on them."""
 
 from __future__ import annotations
 
-import argparse
-import sys
-import time
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from pubsub_cluster.benchmarks.record import Figure
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Domain
-from pubsub_cluster.pipeline.build.statistics import Statistics, count_files
-from pubsub_cluster.pipeline.spark.session import local_session
+from pubsub_cluster.pipeline.build.statistics import Statistics
 
-EVENTS, CORES, PASSES, SEED = 5_000_000, 2, 3, 1
+SEED = 1
 FILE_EVENTS, GROUP_EVENTS = 1 << 19, 1 << 17
-TARGET = "<= 20"
 
 
 def workload() -> Workload:
@@ -72,43 +61,3 @@ def check(found: Statistics, count: int) -> None:
         assert mine.is_exact and mine.totals.present == count
         assert mine.numbers.whole.tolist() == np.flatnonzero(times[at]).tolist()
         assert mine.numbers.times.tolist() == times[at][times[at] > 0].tolist()
-
-
-def measure(work: Path, count: int = EVENTS, cores: int = CORES) -> list[Figure]:
-    """Count W0's events a few times; return the figures."""
-    folder = write_events(work, count)
-    session = local_session(cores)
-    try:
-        session.range(1).count()
-        seconds = []
-        for _ in range(PASSES):
-            begin_s = time.perf_counter()
-            found = count_files(session, [str(folder)])
-            seconds.append(time.perf_counter() - begin_s)
-    finally:
-        session.stop()
-    check(found, count)
-    first, *later = seconds
-    spread = f"{min(later):.3g} to {max(later):.3g}"
-    title = f"statistics of {count:,} events"
-    target = TARGET if count == EVENTS else ""
-    return [
-        Figure(f"{title}, first job", first, "s", target, seed=SEED, workload="W0"),
-        Figure(title, sorted(later)[len(later) // 2], "s", target, spread, SEED, "W0"),
-    ]
-
-
-def main() -> int:
-    """Measure and print."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--work", type=Path, required=True, help="Folder for the events.")
-    parser.add_argument("--events", type=int, default=EVENTS)
-    parser.add_argument("--cores", type=int, default=CORES)
-    options = parser.parse_args()
-    for figure in measure(options.work, options.events, options.cores):
-        sys.stdout.write(f"{figure.figure}: {figure.value:.2f} {figure.unit} {figure.spread}\n")
-    return 0
-
-
-if __name__ == "__main__":
-    raise SystemExit(main())

@@ -6,12 +6,10 @@ Run ``python -m pubsub_cluster.benchmarks.reading``. Times are CPU seconds on on
 from __future__ import annotations
 
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -19,12 +17,18 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv, parquet
 
+from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+)
 from pubsub_cluster.readers import Reader
 from pubsub_cluster.readers.formats.tables import table_lines
 
 ROW_COUNT = 100_000
 SCALE = 10
-RUN_COUNT = 5
 _READ_AND_REPORT = """
 import sys
 from pubsub_cluster.readers import Reader
@@ -73,10 +77,10 @@ BASELINES: dict[str, Callable[[Path], int]] = {
 
 
 def _seconds(read: Callable[[Path], int], path: Path) -> float:
-    begin = time.process_time()
-    if read(path) != ROW_COUNT * SCALE:
+    row_count, _, cpu_s = timed(partial(read, path))
+    if row_count != ROW_COUNT * SCALE:
         raise AssertionError(f"wrong number of rows in {path.name}")
-    return time.process_time() - begin
+    return cpu_s
 
 
 def _peak_mib(path: Path) -> int:
@@ -84,23 +88,28 @@ def _peak_mib(path: Path) -> int:
     return int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) >> 10
 
 
-def main() -> None:
-    """Print the median and range of alternating runs, then peak memory at both sizes."""
+@benchmark("reading", rounds=5)
+def main(options: Options) -> Iterator[Results]:
+    """Alternate the reader with each format's baseline, and measure peak memory at both sizes."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         write_files(folder)
-        for suffix, baseline in BASELINES.items():
-            path = folder / f"{SCALE}.{suffix}"
-            pairs = [(_seconds(_read, path), _seconds(baseline, path)) for _ in range(RUN_COUNT)]
-            columns = zip(*((ours, theirs, ours / theirs) for ours, theirs in pairs), strict=True)
-            for label, runs in zip(("reader", "baseline", "ratio"), columns, strict=True):
-                print(
-                    f"{suffix:8}{label:9}{statistics.median(runs):.3f} ({min(runs):.3f} to {max(runs):.3f})"
-                )
         for suffix in (*BASELINES, "json"):
-            small, large = (_peak_mib(folder / f"{scale}.{suffix}") for scale in (1, SCALE))
-            print(f"{suffix:8}peak {small} MiB, and {large} MiB at {SCALE} times the size")
+            results, path = Results(suffix), folder / f"{SCALE}.{suffix}"
+            if suffix in BASELINES:
+                readers = {"reader": _read, "baseline": BASELINES[suffix]}
+                times = alternate(
+                    {key: partial(_seconds, read, path) for key, read in readers.items()}, options.rounds
+                )
+                for key, seconds in times.items():
+                    results.add(key, "s", *seconds)
+                results.add_ratio("reader / baseline", times["reader"], times["baseline"])
+            for scale in (1, SCALE):
+                results.add(
+                    f"peak memory, {scale * ROW_COUNT:,} rows", "MiB", _peak_mib(folder / f"{scale}.{suffix}")
+                )
+            yield results
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "benchmarks" / "results"
-MADE_OF_FIGURES = ("benchmarks/results", "docs", "README.md")
+GENERATED_PATHS = ("benchmarks/results", "docs", "README.md")
 FIELDS = (
     "workload",
     "subscriptions",
@@ -37,6 +37,7 @@ FIELDS = (
     "numpy",
     "numba",
     "load",
+    "other_cpu",
 )
 
 
@@ -46,17 +47,17 @@ class Figure(NamedTuple):
     Attributes
     ----------
     figure : str
-        What was measured, in words.
+        What was measured.
     value : float
     unit : str
     target : str
         Performance goal; empty if there is none.
     spread : str
-        How far repeats lay apart; empty for a single run.
+        The range over the rounds; empty for a single one.
     seed : int or None
     workload : str
     subscriptions : int or None
-        Of the workload; empty for a benchmark that is none.
+        The size of the workload, if it has one.
     """
 
     figure: str
@@ -79,6 +80,11 @@ def range_of(values: Sequence[float]) -> str:
     return f"{rounded(min(values))} to {rounded(max(values))}" if len(values) > 1 else ""
 
 
+def run_name(workload: str, subscriptions: int | None) -> str:
+    """Return the label of a run: its workload and size."""
+    return ", ".join(filter(None, (workload, f"{subscriptions:,}" if subscriptions else "")))
+
+
 def cpu_model() -> str:
     """Return the CPU's name as the kernel gives it."""
     for line in Path("/proc/cpuinfo").read_text().splitlines():
@@ -88,9 +94,9 @@ def cpu_model() -> str:
 
 
 def commit() -> str:
-    """Return the commit, with a mark when more of the tree differs than figures and documents."""
+    """Return the commit, marked as dirty if anything but results and documents has changed."""
     found = _git("describe", "--always", "--exclude=*", "--abbrev=10")
-    changed = _git("status", "--porcelain", "--", ".", *(f":!{path}" for path in MADE_OF_FIGURES))
+    changed = _git("status", "--porcelain", "--", ".", *(f":!{path}" for path in GENERATED_PATHS))
     return (found or "unknown") + ("-dirty" if changed else "")
 
 
@@ -99,8 +105,8 @@ def _git(*arguments: str) -> str:
     return done.stdout.strip()
 
 
-def facts() -> dict[str, str]:
-    """Return what every line says about the machine and the moment."""
+def facts(other_cpu: float | None = None) -> dict[str, str]:
+    """Return the date, commit and machine columns."""
     allowed = sorted(os.sched_getaffinity(0))
     return {
         "date": datetime.date.today().isoformat(),
@@ -112,11 +118,16 @@ def facts() -> dict[str, str]:
         "numpy": importlib.metadata.version("numpy"),
         "numba": importlib.metadata.version("numba"),
         "load": f"{os.getloadavg()[0]:.2f}",
+        "other_cpu": "" if other_cpu is None else f"{other_cpu:.3f}",
     }
 
 
 def write(
-    name: str, figures: Iterable[Figure], keep_others: bool = False, only_figures: bool = False
+    name: str,
+    figures: Iterable[Figure],
+    keep_others: bool = False,
+    folder: Path | None = None,
+    other_cpu: float | None = None,
 ) -> Path:
     """Write the CSV of one benchmark; return its path.
 
@@ -125,12 +136,15 @@ def write(
     name : str
     figures : iterable of Figure
     keep_others : bool
-        Keep the earlier lines of other workloads and sizes; else the last run's lines are all replaced.
-    only_figures : bool
-        Keep also the other figures of the same workloads and sizes.
+        Keep the rows of other workloads and sizes.
+    folder : Path, optional
+        Instead of `RESULTS`.
+    other_cpu : float, optional
+        Cores that other processes used during the run.
     """
-    RESULTS.mkdir(parents=True, exist_ok=True)
-    now = facts()
+    folder = folder or RESULTS
+    folder.mkdir(parents=True, exist_ok=True)
+    now = facts(other_cpu)
     lines = [
         {
             **figure._asdict(),
@@ -142,11 +156,13 @@ def write(
         for figure in figures
     ]
     if keep_others:
-        key = ("workload", "subscriptions", "figure")[: 3 if only_figures else 2]
+        key = ("workload", "subscriptions")
         replaced = {tuple(line[part] for part in key) for line in lines}
-        lines = [line for line in read(name) if tuple(line[part] for part in key) not in replaced] + lines
+        lines = [
+            line for line in read(name, folder) if tuple(line[part] for part in key) not in replaced
+        ] + lines
         lines.sort(key=lambda line: (line["workload"], int(line["subscriptions"] or 0)))
-    path = RESULTS / f"{name}.csv"
+    path = folder / f"{name}.csv"
     with path.open("w", newline="") as file:
         writer = csv.DictWriter(file, FIELDS, restval="")
         writer.writeheader()
@@ -154,9 +170,9 @@ def write(
     return path
 
 
-def read(name: str) -> list[dict[str, str]]:
+def read(name: str, folder: Path | None = None) -> list[dict[str, str]]:
     """Return the lines of a benchmark's CSV; none when it was never run."""
-    path = RESULTS / f"{name}.csv"
+    path = (folder or RESULTS) / f"{name}.csv"
     if not path.exists():
         return []
     with path.open(newline="") as file:

@@ -9,17 +9,24 @@ with and without retained events.
 
 from __future__ import annotations
 
-import argparse
-import sys
+import itertools
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from functools import partial
 
 import numpy as np
 import orjson
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks.clock import Stopwatch, timed
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules, matching
 from pubsub_cluster.cluster import Cluster
@@ -36,7 +43,8 @@ LIVE_SUBSCRIPTIONS = 100
 FOREVER_US = 1 << 60
 AS_COLUMNS = ("W0",)
 NAMES = ("W0", "ADS", "SERVICE")
-TARGET = "<= 20"
+QUERY = "100,000 retained events answered"
+TARGETS = {f"{QUERY}, {statistic}": "<= 20" for statistic in ("median", "p99")}
 
 
 def forms(rules: Rules, count: int) -> list[NormalForm]:
@@ -63,7 +71,7 @@ def payload_of(name: str, events: Events) -> Payload:
 
 
 def retained(name: str, workload: Workload) -> tuple[RetainedEvents, float]:
-    """Return the retained events of a workload, and the seconds that taking them in took."""
+    """Return the retained events of a workload, and the CPU seconds to store them."""
     events, store = (
         workload.events(EVENTS),
         RetainedEvents(EMPTY_SCHEMA, DEFAULT_LIMITS, EVENTS, 1 << 40, 1 << 60),
@@ -73,9 +81,9 @@ def retained(name: str, workload: Workload) -> tuple[RetainedEvents, float]:
         payload = payload_of(name, events.slice(first, first + BATCH_EVENTS))
         buffers = [bytes(buffer) for buffer in payload.buffers]
         batch = Batch("benchmark", str(first), 0, 0, FOREVER_US, payload.header, buffers)
-        begin = time.process_time()
+        watch = Stopwatch()
         store.add(batch, 0)
-        taken_s += time.process_time() - begin
+        taken_s += watch.cpu_s()
     return store, taken_s
 
 
@@ -90,8 +98,8 @@ def _check(rules: Rules, events: Events, answers: list[tuple[int, list[int]]]) -
             raise WrongAnswer(f"subscription {row} matched other retained events than brute force finds")
 
 
-def measure(name: str) -> Iterator[Figure]:
-    """Yield the figures of one workload, in this process."""
+def measure(name: str) -> Results:
+    """Measure one workload in this process."""
     workload = WORKLOADS[name].make(subscriptions=SUBSCRIPTIONS, seed=1)
     store, taken_s = retained(name, workload)
     rules = workload.rules()
@@ -99,30 +107,24 @@ def measure(name: str) -> Iterator[Figure]:
     store.matching(wanted[0], 1, 1, 0)
     times, answers, found = [], [], 0
     for form in wanted:
-        begin = time.perf_counter()
-        count, told = store.matching(form, 1, 1, RETAINED_DEFAULT)
-        matches_as_json(told)
-        times.append(1_000 * (time.perf_counter() - begin))
+        watch = Stopwatch()
+        count, newest = store.matching(form, 1, 1, RETAINED_DEFAULT)
+        matches_as_json(newest)
+        times.append(1_000 * watch.wall_s())
         found += count
-        answers.append((count, [int(one.batch.batch_id) + one.event_idx for one in told]))
+        answers.append((count, [int(one.batch.batch_id) + one.event_idx for one in newest]))
     _check(rules, workload.events(EVENTS), answers)
-    shown = "columns" if name in AS_COLUMNS else "JSON"
-
-    def figure(what: str, value: float, unit: str, target: str = "") -> Figure:
-        return Figure(f"{what}, {shown}", value, unit, target, "", 1, name, SUBSCRIPTIONS)
-
-    yield figure("100,000 retained events answered, median", float(np.median(times)), "ms", TARGET)
-    yield figure(
-        "100,000 retained events answered, 99th percentile", float(np.quantile(times, 0.99)), "ms", TARGET
-    )
-    yield figure("100,000 retained events answered, longest", max(times), "ms")
-    yield figure("matches of a subscription, mean", found / SUBSCRIPTIONS, "events")
-    yield figure("taken in, CPU of an event", 1e6 * taken_s / EVENTS, "µs")
-    yield figure("memory of an event", store.counts.size_bytes / EVENTS, "B")
+    results = Results(f"{name}, {'columns' if name in AS_COLUMNS else 'JSON'}", SUBSCRIPTIONS, 1, TARGETS)
+    results.add(f"{QUERY}, median", "ms", *times)
+    results.add(f"{QUERY}, p99", "ms", float(np.quantile(times, 0.99)))
+    results.add("matches of a subscription, mean", "events", found / SUBSCRIPTIONS)
+    results.add("CPU time to store an event", "µs", 1e6 * taken_s / EVENTS)
+    results.add("memory of an event", "B", store.counts.size_bytes / EVENTS)
+    return results
 
 
-def live(name: str) -> Iterator[Figure]:
-    """Yield what a subscription takes in a cluster, with and without the retained events."""
+def live(name: str) -> Results:
+    """Time subscribing in a cluster, with and without asking for retained events."""
     workload = WORKLOADS[name].make(subscriptions=SUBSCRIPTIONS, seed=1)
     events, end = workload.events(EVENTS), time.time_ns() // 1_000 + 3_600_000_000
     with Cluster() as cluster, cluster.client(timeout_s=120.0) as client:
@@ -132,32 +134,26 @@ def live(name: str) -> Iterator[Figure]:
         while client.status()["retained"]["events"] < EVENTS:
             time.sleep(0.05)
         names = [domain.name for domain in workload.events(1).domains]
-        times: dict[int, list[float]] = {0: [], RETAINED_DEFAULT: []}
-        for number in range(2 * LIVE_SUBSCRIPTIONS):
-            told_max = (0, RETAINED_DEFAULT)[number % 2]
+        numbers = itertools.count()
+
+        def subscribe_ms(retained_max: int) -> float:
+            number = next(numbers)
             parts = [f"{names[(number + step) % len(names)]} = {number % (step + 5)}" for step in range(3)]
-            begin = time.perf_counter()
-            client.subscribe(" AND ".join(parts), retained=told_max)
-            times[told_max].append(1_000 * (time.perf_counter() - begin))
-    for told_max, what in ((0, "without"), (RETAINED_DEFAULT, "with")):
-        value = float(np.median(times[told_max]))
-        figure = f"durable subscription in a cluster, {what} 100,000 retained events, median"
-        yield Figure(figure, value, "ms", "", "", 1, name, SUBSCRIPTIONS)
+            return 1e3 * timed(lambda: client.subscribe(" AND ".join(parts), retained=retained_max)).wall_s
+
+        variants = {"without": partial(subscribe_ms, 0), "with": partial(subscribe_ms, RETAINED_DEFAULT)}
+        results = Results(f"{name}, cluster", SUBSCRIPTIONS, 1)
+        for variant, times in alternate(variants, LIVE_SUBSCRIPTIONS).items():
+            results.add(f"durable subscription {variant} retained events", "ms", *times)
+    return results
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure; write ``benchmarks/results/retained.csv``."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--live", action="store_true", help="a cluster too")
-    options = parser.parse_args(arguments)
-    figures = [figure for name in NAMES for figure in measure(name)]
+@benchmark("retained", option("--live", action="store_true", help="also measure a cluster"), keep=True)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each workload."""
+    yield from map(measure, NAMES)
     if options.live:
-        figures += live("W0")
-    path = write("retained", figures, keep_others=True)
-    sys.stdout.write(f"{path}\n{path.read_text()}")
-    return 0
+        yield live("W0")
 
 
 if __name__ == "__main__":

@@ -6,12 +6,12 @@ product is reloaded with that subset so that ratios compare equal work.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.engines.libraries import DuckDb, Mokaccino, RuleEngine
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.engines.rr4089 import TwoPhaseBaseline
@@ -58,9 +58,9 @@ class BaselineRun:
         self._engine = engine
         probe = events.slice(0, min(4, events.size))
         engine.match(probe)
-        begin = time.perf_counter()
+        watch = Stopwatch()
         engine.match(probe)
-        each_s = (time.perf_counter() - begin) / probe.size
+        each_s = watch.wall_s() / probe.size
         self.event_count = max(1, min(PASS_EVENTS_MAX, events.size, int(PASS_SECONDS / max(each_s, 1e-7))))
         self._events = events.slice(0, self.event_count)
 

@@ -10,18 +10,24 @@ Memory and total command time are measured in a fresh process.
 
 from __future__ import annotations
 
-import argparse
 import random
 import statistics
 import subprocess
 import sys
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.record import ROOT, Figure, range_of, write
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, from_text, read_events
 from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
 from pubsub_cluster.embedded import Engine
@@ -37,6 +43,13 @@ FROZEN = ROOT / "tests" / "data" / "sigma-matches.txt"
 SEED = 1
 VARIANTS = 10
 NAIVE_STEP = 200
+TARGETS = {
+    "rules loaded of those that apply": ">= 0.995",
+    "load and build": "<= 5",
+    "events, from the archives": ">= 30,000",
+    f"time with {VARIANTS} x the rules / with them": "<= 3",
+    "command, peak memory": "<= 300",
+}
 RUN = """
 import sys
 from pubsub_cluster.cli.main import run
@@ -60,30 +73,30 @@ class Pass(NamedTuple):
 
 def timed_pass(book: RuleBook, archives: Sequence[str]) -> Pass:
     """Load the rules into a new engine and match all events of the archives."""
-    begin = time.perf_counter()
+    watch = Stopwatch()
     bad: list[BadLine] = []
     detector = Detector(book.expressions, EngineMatcher(Engine(), book), bad.append, book.form({}))
-    loaded = time.perf_counter()
+    load_s, watch = watch.wall_s(), Stopwatch()
     matches = {}
     for block in Reader(archives, on_bad=bad.append).blocks():
         for found in detector.matches_of(block):
             matches[block.file, found.line] = {book.rules[at].id for at in found.rules}
-    done = time.perf_counter()
+    match_s = watch.wall_s()
     assert not bad, bad[0]
-    return Pass(loaded - begin, done - loaded, detector.tally.event_count, matches)
+    return Pass(load_s, match_s, detector.tally.event_count, matches)
 
 
 def floor_s(archives: Sequence[str]) -> float:
     """Time reading and decoding alone."""
-    begin = time.perf_counter()
+    watch = Stopwatch()
     for block in Reader(archives, on_bad=lambda bad: None).blocks():
         for line in block.lines:
             parse_line(line)
-    return time.perf_counter() - begin
+    return watch.wall_s()
 
 
 def variants(book: RuleBook, count: int, seed: int) -> RuleBook:
-    """Return the rules with `count` - 1 variants of each: a letter of every text constant is another one."""
+    """Return the rules with `count` - 1 variants of each: one letter of every text constant is changed."""
     draw = random.Random(seed)
     rules, expressions = list(book.rules), list(book.expressions)
     for number in range(1, count):
@@ -120,14 +133,14 @@ def _other(text: str, draw: random.Random) -> str:
 
 
 def naive_us(rules_path: Path, archives: Iterable[Path], step: int) -> tuple[float, float, int]:
-    """Time the naive matcher on every so-many-th event.
+    """Time the naive matcher on one event in `step`.
 
     Returns
     -------
     us_per_event : float
-        Of the naive matcher as it is: every rule is asked about every event.
+        With every rule tested on every event.
     gated_us_per_event : float
-        Of the same tests behind one test per log source.
+        With one test per log source first.
     event_count : int
     """
     rules = [rule for rule in load_rules([rules_path]).rules if rule.logsource.product == "windows"]
@@ -138,29 +151,29 @@ def naive_us(rules_path: Path, archives: Iterable[Path], step: int) -> tuple[flo
     frozen = _frozen()
     times_us = []
     for match in (naive.match_canonical, gated.match):
-        begin = time.perf_counter()
+        watch = Stopwatch()
         found = [match(event.values) for event in events]
-        times_us.append(1e6 * (time.perf_counter() - begin) / len(events))
+        times_us.append(1e6 * watch.wall_s() / len(events))
         for event, matched in zip(events, found, strict=True):
             assert set(matched) == frozen.get((event.file, event.line), set())
     return times_us[0], times_us[1], len(events)
 
 
 def sqlite_us(rules_path: Path, archive: Path) -> tuple[float, int, float]:
-    """Time one query per rule over one file, the making of its table included.
+    """Time one query per rule over one file, including the creation of its table.
 
     Returns
     -------
     us_per_event : float
     event_count : int
     convert_s : float
-        Seconds that the conversion of the rules took, not in the first.
+        Seconds to convert the rules, which `us_per_event` excludes.
     """
     queries = queries_of(rules_path, load_rules([rules_path]).rules)
     events = list(read_events([archive]))
-    begin = time.perf_counter()
+    watch = Stopwatch()
     SqliteRun(queries).answers(events)
-    seconds = time.perf_counter() - begin
+    seconds = watch.wall_s()
     return 1e6 * seconds / len(events), len(events), queries.convert_s
 
 
@@ -178,84 +191,72 @@ def command(rules_path: Path, archives: Sequence[str]) -> tuple[float, float]:
 
     The process reports its own peak, because the figure a parent gets includes the parent's size.
     """
-    begin = time.perf_counter()
+    watch = Stopwatch()
     arguments = ["match", "--rules", str(rules_path), *archives]
     done = subprocess.run([sys.executable, "-c", RUN, *arguments], check=True, capture_output=True, text=True)
-    return time.perf_counter() - begin, int(done.stderr.split()[-2]) * 1024 / 1e6
+    return watch.wall_s(), int(done.stderr.split()[-2]) * 1024 / 1e6
 
 
-def measure(rules_path: Path, folder: Path, passes: int, without: Sequence[str]) -> list[Figure]:
-    """Measure everything that is not left out; return the figures."""
+def measure(rules_path: Path, folder: Path, passes: int, without: Sequence[str]) -> Results:
+    """Measure all parts but those in `without`."""
     paths = sorted(folder.glob("*.zip"))
     archives = [str(path) for path in paths]
     expected = _frozen()
-    begin = time.perf_counter()
-    load_rules([rules_path])  # past the cache
-    parse_s = time.perf_counter() - begin
+    watch = Stopwatch()
+    load_rules([rules_path])  # bypasses the cache
+    parse_s = watch.wall_s()
     book = read_book([rules_path])
     # As in `match`, where the other rules have an index of their own.
     book = book.only([i for i, rule in enumerate(book.rules) if rule.logsource.product == "windows"])
     applicable = len(book.rules) + len(book.refused)
     timed_pass(book, archives[:1])
-    turns = [(floor_s(archives), timed_pass(book, archives)) for _ in range(passes)]
-    assert all(found.matches == expected for _, found in turns), f"the matches differ from {FROZEN}"
-    events = turns[0][1].event_count
-    rates = [found.event_count / found.match_s for _, found in turns]
-    floors = [events / seconds for seconds, _ in turns]
-    loads = [found.load_s for _, found in turns]
-    match_us = 1e6 / statistics.median(rates)
-    figures = [
-        _figure("rules loaded of those that apply", len(book.rules) / applicable, "", ">= 0.995"),
-        _figure("parsing and translating the rules", parse_s, "s"),
-        _figure("load and build", statistics.median(loads), "s", "<= 5", range_of(loads)),
-        _figure(
-            "events, from the archives", statistics.median(rates), "events/s", ">= 30,000", range_of(rates)
-        ),
-        _figure(
-            "events, reading and decoding alone", statistics.median(floors), "events/s", "", range_of(floors)
-        ),
-        _figure("matches", sum(map(len, expected.values())), ""),
-    ]
+    results = Results("SIGMA", len(book.rules), SEED, TARGETS)
+
+    def match_s() -> float:
+        done = timed_pass(book, archives)
+        assert done.matches == expected, f"the matches differ from {FROZEN}"
+        results.add("load and build", "s", done.load_s)
+        results.add("events, from the archives", "events/s", done.event_count / done.match_s)
+        results.add("events", "", done.event_count)
+        return done.match_s
+
+    seconds = alternate({"floor": lambda: floor_s(archives), "match": match_s}, passes)
+    median_s = statistics.median(seconds["match"])
+    match_us = 1e6 * median_s / results.values["events", ""][0]
+    results.add_ratio("time of match / reading and decoding alone", seconds["match"], seconds["floor"])
+    results.add("rules loaded of those that apply", "", len(book.rules) / applicable)
+    results.add("parsing and translating the rules", "s", parse_s)
+    results.add("matches", "", sum(map(len, expected.values())))
     if "naive" not in without:
         naive, gated, count = naive_us(rules_path, paths, NAIVE_STEP)
-        figures.append(_figure(f"time of naive / match, {count:,} events", naive / match_us, "", ">= 100"))
-        name = f"time of naive behind log sources / match, {count:,} events"
-        figures.append(_figure(name, gated / match_us, ""))
+        results.add(f"time of naive / match, {count:,} events", "", naive / match_us)
+        results.add(f"time of naive behind log sources / match, {count:,} events", "", gated / match_us)
     if "sqlite" not in without:
-        smallest = min(paths, key=lambda path: path.stat().st_size)
-        sql, count, convert_s = sqlite_us(rules_path, smallest)
-        figures.append(_figure(f"time of sqlite / match, {count:,} events", sql / match_us, "", ">= 13"))
-        figures.append(_figure("sqlite, converting the rules", convert_s, "s"))
+        sql, count, convert_s = sqlite_us(rules_path, min(paths, key=lambda path: path.stat().st_size))
+        results.add(f"time of sqlite / match, {count:,} events", "", sql / match_us)
+        results.add("sqlite, converting the rules", "s", convert_s)
     if "growth" not in without:
         grown = timed_pass(variants(book, VARIANTS, SEED), archives)
-        ratio = grown.match_s / statistics.median(found.match_s for _, found in turns)
-        figures.append(_figure(f"time with {VARIANTS} x the rules / with them", ratio, "", "<= 3"))
-        figures.append(_figure(f"load and build of {VARIANTS} x the rules", grown.load_s, "s"))
+        results.add(f"time with {VARIANTS} x the rules / with them", "", grown.match_s / median_s)
+        results.add(f"load and build of {VARIANTS} x the rules", "s", grown.load_s)
     if "command" not in without:
-        seconds, peak_mb = command(rules_path, archives)
-        figures.append(_figure("command, peak memory", peak_mb, "MB", "<= 300"))
-        figures.append(_figure("command, start to end", seconds, "s"))
-    return [figure._replace(subscriptions=len(book.rules)) for figure in figures]
+        command_s, peak_mb = command(rules_path, archives)
+        results.add("command, peak memory", "MB", peak_mb)
+        results.add("command, start to end", "s", command_s)
+    return results
 
 
-def _figure(name: str, value: float, unit: str, target: str = "", spread: str = "") -> Figure:
-    return Figure(name, value, unit, target, spread, SEED, "SIGMA")
-
-
-def main() -> int:
-    """Measure; write ``benchmarks/results/sigma.csv``."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("rules", type=Path)
-    parser.add_argument("events", type=Path, help="folder of zip archives")
-    parser.add_argument("--passes", type=int, default=3)
-    parser.add_argument("--without", nargs="*", default=[], choices=["naive", "sqlite", "growth", "command"])
-    options = parser.parse_args()
-    figures = measure(options.rules, options.events, options.passes, options.without)
-    path = write("sigma", figures, keep_others=True, only_figures=True)
-    sys.stdout.write(f"{path}\n{path.read_text()}")
-    return 0
+@benchmark(
+    "sigma",
+    option("rules", type=Path),
+    option("events", type=Path, help="folder of zip archives"),
+    option("--without", nargs="*", default=[], choices=["naive", "sqlite", "growth", "command"]),
+    passes=3,
+    keep=True,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure one rule set."""
+    yield measure(options.rules, options.events, options.passes, options.without)
 
 
 if __name__ == "__main__":

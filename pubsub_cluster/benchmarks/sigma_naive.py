@@ -75,7 +75,7 @@ def read_events(archives: Iterable[Path]) -> Iterator[NumberedEvent]:
 
 
 def answers_of(rules: Sequence[Rule], events: Iterable[NumberedEvent]) -> Answers:
-    """Return what matches what."""
+    """Return the matching line numbers by rule and file."""
     naive = NaiveRules(rules)
     found: Answers = {}
     for event in events:

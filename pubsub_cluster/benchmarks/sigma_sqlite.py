@@ -12,13 +12,13 @@ from __future__ import annotations
 import importlib
 import re
 import sqlite3
-import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.sigma_naive import Answers, NumberedEvent
 from pubsub_cluster.sigma_rules.documents import read_documents
 from pubsub_cluster.sigma_rules.logsources import Where, default_logsources
@@ -40,7 +40,7 @@ class Queries(NamedTuple):
     columns : set of str
         Fields that conditions name.
     refused : dict of str to str
-        Why a rule has no query.
+        The reason for each rule that has no query.
     convert_s : float
     """
 
@@ -64,7 +64,7 @@ def queries_of(path: Path, rules: Sequence[Rule]) -> Queries:
 
     backend: Any = importlib.import_module(BACKEND).sqliteBackend(fulltext_field=FULL_TEXT)
     wanted = {rule.where: rule for rule in rules if rule.logsource.product == "windows"}
-    begin = time.perf_counter()
+    watch = Stopwatch()
     by_rule: dict[str, str] = {}
     columns = set(GATE)
     refused: dict[str, str] = {}
@@ -75,14 +75,14 @@ def queries_of(path: Path, rules: Sequence[Rule]) -> Queries:
         try:
             parsed = SigmaRule.from_dict(document.body)
             found = [_WHERE.sub("", text) for text in backend.convert(SigmaCollection([parsed]))]
-        except Exception as error:  # whatever the baseline does not take is its answer
+        except Exception as error:  # a rule that the backend cannot convert counts as refused
             refused[rule.id] = f"{type(error).__name__}: {error}"
             continue
         where = _gate(rule)
         condition = " OR ".join(f"({text})" for text in found)
         by_rule[rule.id] = f"({where}) AND ({condition})" if where else condition
         columns.update(_names(rule))
-    return Queries(by_rule, columns, refused, time.perf_counter() - begin)
+    return Queries(by_rule, columns, refused, watch.wall_s())
 
 
 def _gate(rule: Rule) -> str:
@@ -126,7 +126,7 @@ class SqliteRun:
         self.failed: dict[str, str] = {}
 
     def answers(self, events: Iterable[NumberedEvent]) -> Answers:
-        """Return what matches what; rules whose query fails are in `failed`."""
+        """Return the matching lines; rules whose query fails are in `failed`."""
         found: Answers = {}
         for file, group in groupby(events, key=lambda event: event.file):
             connection = sqlite3.connect(":memory:")
@@ -146,7 +146,7 @@ class SqliteRun:
 
 def fill(connection: sqlite3.Connection, events: Sequence[NumberedEvent], columns: set[str]) -> None:
     """Make the table of one file: a column per field of its events and per field that rules name."""
-    # SQLite knows one column for all spellings of a name, and finds the first columns of a row soonest.
+    # SQLite's column names ignore case, and it reads the first columns of a row fastest.
     names = {name.lower(): name for name in GATE}
     for event in events:
         for name in event.values:

@@ -2,63 +2,74 @@
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
-import resource
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 
 
 def timed_match(checkout: Path, rules: Path, log: Path) -> tuple[float, set[tuple[str, str, int]]]:
     """Run the command of a checkout; return its CPU seconds and its detections."""
-    before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    watch = Stopwatch(tree=True)
     output = subprocess.check_output(
         [sys.executable, "-m", "pubsub_cluster.cli", "match", "--json", "--rules", rules, log.resolve()],
         cwd=checkout,
         env={**os.environ, "PYTHONPATH": str(checkout.resolve())},
         stderr=subprocess.DEVNULL,
     )
-    cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+    cpu_s = watch.cpu_s()
     return cpu_s, {(row["rule_id"], row["file"], row["line"]) for row in map(json.loads, output.splitlines())}
 
 
-def main() -> None:
-    """Print the median and range of each kind of run."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("rules", type=Path, help="a zip archive of Sigma rules")
-    parser.add_argument("log", type=Path)
-    parser.add_argument("--baseline", type=Path, help="another checkout to compare with")
-    parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
-    runs = ({"baseline": options.baseline} if options.baseline else {}) | {
-        "first run": ROOT,
-        "second run": ROOT,
-    }
-    times_s: dict[str, list[float]] = {name: [] for name in runs}
-    answers = []
-    for _ in range(options.rounds):
-        with tempfile.TemporaryDirectory() as folder:
-            rules = Path(shutil.copy(options.rules, folder))  # a new path is not in the cache
-            for name, checkout in runs.items():
-                cpu_s, detections = timed_match(checkout, rules, options.log)
-                times_s[name].append(cpu_s)
-                answers.append(detections)
-    assert all(each == answers[0] for each in answers), "the detections differ"
-    reference_s = statistics.median(next(iter(times_s.values())))
-    for name, each in times_s.items():
-        median_s = statistics.median(each)
-        print(
-            f"{name}: {median_s:.2f} s ({min(each):.2f} to {max(each):.2f}), {median_s / reference_s:.2f} x"
+@benchmark(
+    "sigma_startup",
+    option("rules", type=Path, help="a zip archive of Sigma rules"),
+    option("log", type=Path),
+    option("--baseline", type=Path, help="another checkout to compare with"),
+    rounds=3,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Alternate the kinds of run; all must give the same detections."""
+    checkouts = {"baseline": options.baseline} if options.baseline else {}
+    checkouts |= {"first run": ROOT, "second run": ROOT}
+    with tempfile.TemporaryDirectory() as folder:
+        # A new path is not in the rule cache.
+        copies = [
+            Path(shutil.copy(options.rules, tempfile.mkdtemp(dir=folder))) for _ in range(options.rounds)
+        ]
+
+        def run(checkout: Path, remaining: Iterator[Path]) -> tuple[float, set[tuple[str, str, int]]]:
+            return timed_match(checkout, next(remaining), options.log)
+
+        runs = alternate(
+            {name: partial(run, one, iter(copies)) for name, one in checkouts.items()}, options.rounds
         )
-    print(f"{len(answers[0]):,} detections in every run")
+    results, reference = Results("SIGMA"), next(iter(runs))
+    reference_s, (expected, *_) = zip(*runs[reference], strict=True)
+    for name, rounds in runs.items():
+        seconds, detections = zip(*rounds, strict=True)
+        assert all(each == expected for each in detections), "the detections differ"
+        results.add(name, "s", *seconds)
+        if name != reference:
+            results.add_ratio(f"{name} / {reference}", seconds, reference_s)
+    results.add("detections", "", len(expected))
+    yield results
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

@@ -1,27 +1,29 @@
-"""Run the workloads that the documents quote, and keep their figures in ``benchmarks/results/engine.csv``.
+"""Run ``pubsub-cluster bench`` on a list of workloads, and record the results in ``engine.csv``.
 
-    python -m pubsub_cluster.benchmarks.suite [--only W0] [--size 1000000] [--no-cluster]
-
-Each workload runs in a process of its own, one after the other; its lines in the CSV replace those of the
-same workload and size. Leave the machine alone meanwhile: the load average is kept with every line.
+Each workload runs in its own process.
 """
 
 from __future__ import annotations
 
-import argparse
 import subprocess
 import sys
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import orjson
 
-from pubsub_cluster.benchmarks.record import Figure, write
+from pubsub_cluster.benchmarks import memory
+from pubsub_cluster.benchmarks.record import Figure, range_of
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
-CSV = "engine"
-MOST_SECONDS = 3_600
+TIMEOUT_S = 3_600
 FIGURE, UNIT = "memory of everything", "bytes/subscription"
-MEMORY_MODULE = "pubsub_cluster.benchmarks.memory"
 
 
 class Item(NamedTuple):
@@ -56,7 +58,7 @@ ITEMS = (
     ),
 )
 
-# What the engine is meant to reach, by workload, size and figure.
+# Performance goals, by workload, size and figure.
 TARGETS: dict[tuple[str, int, str], str] = {
     ("W0", 100_000, "kernel"): "<= 0.3",
     ("W0", 1_000_000, "kernel"): "<= 0.8",
@@ -90,9 +92,6 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
         target = TARGETS.get((*key, figure), "")
         found.append(Figure(figure, value, unit, target, spread, report["seed"], workload, subscriptions))
 
-    def between(low_high: Any, places: int = 3) -> str:
-        return f"{low_high[0]:.{places}g} to {low_high[1]:.{places}g}"
-
     add("kernel", report["us_per_event"], "us/event", report["us_per_event_spread"])
     add(
         "engine from columns", report["engine_us_per_event"], "us/event", report["engine_us_per_event_spread"]
@@ -111,7 +110,7 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
     )
     add("matches", report["matches"] / report["events"], "per event")
     add("floor", report["floor_us_per_event"], "us/event", report["floor_us_per_event_spread"])
-    add("multiple of the floor", report["floor_ratio"], "", between(report["floor_ratio_spread"]))
+    add("multiple of the floor", report["floor_ratio"], "", range_of(report["floor_ratio_spread"]))
     add("probed keys", report["work_per_event"]["probes"], "per event")
     add("candidates", report["work_per_event"]["candidates"], "per event")
     add("index", report["index_bytes_per_subscription"], "bytes/subscription")
@@ -119,7 +118,7 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
     if report["build_peak_ratio"] is not None:
         add("build, peak memory / result", report["build_peak_ratio"], "")
     for name, value in report["ratios"].items():
-        spread = between(report["ratio_spreads"][name])
+        spread = range_of(report["ratio_spreads"][name])
         title = (
             "time without prefetch / with" if name == "kernel, prefetch off" else f"time of {name} / kernel"
         )
@@ -129,7 +128,7 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
             f"time of {name} / kernel, at {part['subscriptions']:,}",
             part["ratio"],
             "",
-            between(part["spread"]),
+            range_of(part["spread"]),
         )
     if cluster := report.get("cluster"):
         add("cluster, columns", cluster["events_per_second"], "events/s", cluster["events_per_second_spread"])
@@ -139,7 +138,7 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
             "events/s",
             cluster["kernels_events_per_second_spread"],
         )
-        share = between(cluster["share_of_kernels_spread"])
+        share = range_of(cluster["share_of_kernels_spread"])
         add("cluster, share of two kernels' rate", cluster["share_of_kernels"], "", share)
         add("cluster, load", cluster["load_per_second"], "subscriptions/s")
         add(
@@ -149,7 +148,7 @@ def figures_of(report: dict[str, Any], key: tuple[str, int]) -> list[Figure]:
             cluster["single_events_per_second_spread"],
         )
         for name in ("p50", "p99"):
-            spread = between(cluster[f"single_{name}_us_spread"], 4)
+            spread = range_of(cluster[f"single_{name}_us_spread"])
             add(f"single events, {name} at 1,000/s", cluster[f"single_{name}_us"], "us", spread)
     if everything := report.get("memory") or report.get("cluster"):
         add(FIGURE, everything["bytes_per_subscription"], UNIT)
@@ -165,41 +164,53 @@ def run_item(item: Item, passes: int) -> dict[str, Any]:
         command += ["--rival", rival]
     if item.with_cluster:
         command += ["--cluster", "--shards", "1", "--replicas", "2"]  # two workers, each with whole batches
-    done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=MOST_SECONDS)
+    done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=TIMEOUT_S)
     report: dict[str, Any] = orjson.loads(done.stdout)
     if item.with_memory:
-        command = [sys.executable, "-m", MEMORY_MODULE, "--json", "--workload", item.workload]
-        command += ["--subscriptions", str(item.subscriptions)]
-        done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=MOST_SECONDS)
-        report["memory"] = orjson.loads(done.stdout)
+        report["memory"] = {"bytes_per_subscription": memory.bytes_per_subscription(*item[:2])}
     return report
 
 
-def main() -> int:
-    """Run what is asked for."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", action="append", help="Workload; repeatable.")
-    parser.add_argument("--size", type=int, action="append", help="Only these numbers of subscriptions.")
-    parser.add_argument("--passes", type=int, default=5)
-    parser.add_argument("--no-cluster", action="store_true")
-    arguments = parser.parse_args()
+class Report(NamedTuple):
+    """The output of ``pubsub-cluster bench --json`` for one item."""
+
+    item: Item
+    body: dict[str, Any]
+
+    def figures(self) -> list[Figure]:
+        """Return its figures."""
+        return figures_of(self.body, self.item[:2])
+
+
+@benchmark(
+    "engine",
+    option("--only", action="append", help="a workload; repeatable"),
+    option("--size", type=positive, action="append", help="only this number of subscriptions; repeatable"),
+    option("--no-cluster", action="store_true"),
+    option("--only-cluster", action="store_true", help="only the runs with a cluster, without baselines"),
+    passes=5,
+    keep=True,
+)
+def main(options: Options) -> Iterator[Report]:
+    """Run the selected items. A failed one records nothing, and the others still run."""
     failed = []
     for item in ITEMS:
-        if arguments.only and item.workload not in arguments.only:
+        if (options.only and item.workload not in options.only) or (
+            options.size and item.subscriptions not in options.size
+        ):
             continue
-        if arguments.size and item.subscriptions not in arguments.size:
-            continue
-        if arguments.no_cluster:
+        if options.only_cluster:
+            if not item.with_cluster:
+                continue
+            item = item._replace(rivals=())
+        if options.no_cluster:
             item = item._replace(with_cluster=False, with_memory=False)
-        sys.stderr.write(f"== {item.workload} {item.subscriptions:,}\n")
         try:
-            report = run_item(item, arguments.passes)
+            yield Report(item, run_item(item, options.passes))
         except subprocess.CalledProcessError as error:
-            failed.append(f"{item.workload} {item.subscriptions:,}: exit {error.returncode}")
-            continue
-        write(CSV, figures_of(report, (item.workload, item.subscriptions)), keep_others=True)
-    sys.stderr.write("".join(f"failed: {line}\n" for line in failed))
-    return 1 if failed else 0
+            failed.append(f"failed: {item.workload} {item.subscriptions:,}: exit {error.returncode}")
+    if failed:
+        raise SystemExit("\n".join(failed))
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from pubsub_cluster.benchmarks.record import read, rounded
+from pubsub_cluster.benchmarks.record import read, rounded, run_name
 
 Line = dict[str, str]
 NOT_MEASURED = "Not measured yet."
@@ -20,19 +20,25 @@ def markdown_table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     )
 
 
-def provenance(lines: Sequence[Line], csv: str, commands: Sequence[str]) -> str:
-    """Say when, where and how some results were measured."""
+def provenance(lines: Sequence[Line], csv: str, command: str) -> str:
+    """Describe when, where and how results were measured."""
     if not lines:
         return NOT_MEASURED
     dates = sorted(line["date"] for line in lines)
-    loads = sorted((f"{float(line['load']):.1f}" for line in lines), key=float)
     commits = ", ".join(sorted({line["commit"] for line in lines}))
     machines = " and ".join(sorted({f"{line['cpu']}, {line['cores']} cores" for line in lines}))
     return (
-        f"Measured {_span(dates)} at commit {commits} on {machines}, load average {_span(loads)}. "
+        f"Measured {_span(dates)} at commit {commits} on {machines}, {_load(lines)}. "
         f"All figures: [{csv}.csv](/benchmarks/results/{csv}.csv), "
-        f"from {' and '.join(f'`{command}`' for command in commands)}."
+        f"from `{command}`."
     )
+
+
+def _load(lines: Sequence[Line]) -> str:
+    if all(line.get("other_cpu") for line in lines):
+        return f"other processes using {max(float(line['other_cpu']) for line in lines):.0%} of one"
+    loads = sorted((f"{float(line['load']):.1f}" for line in lines), key=float)
+    return f"load average {_span(loads)}"
 
 
 def _span(ordered: Sequence[str]) -> str:
@@ -47,8 +53,8 @@ class Table:
     ----------
     csv : str
         File name under ``benchmarks/results/``, without its suffix.
-    commands : sequence of str
-        The commands that write it.
+    command : str
+        The command that writes it.
     labels : mapping
         The heading, with its unit, for each figure to show.
     run_per_row : bool
@@ -56,7 +62,7 @@ class Table:
     """
 
     csv: str
-    commands: Sequence[str]
+    command: str
     labels: Mapping[str, str]
     run_per_row: bool = False
 
@@ -74,12 +80,11 @@ class Table:
         grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
         if not self.run_per_row:
             grid = list(zip(*grid, strict=True))
-        return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.commands)}"
+        return f"{markdown_table(grid[0], grid[1:])}\n\n{provenance(lines, self.csv, self.command)}"
 
 
 def _run_name(line: Line) -> str:
-    size = line.get("subscriptions")
-    return ", ".join(filter(None, (line.get("workload"), size and f"{int(size):,}"))) or "measured"
+    return run_name(line["workload"], int(line["subscriptions"] or 0)) or "measured"
 
 
 def _cell(line: Line) -> str:

@@ -6,20 +6,28 @@ flight, and every event's match count is checked.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
+import os
 import random
 import socket
-import statistics
-import sys
-import time
 from collections import defaultdict
+from collections.abc import Iterator
+from functools import partial
 
 import numpy as np
 import orjson
-import psutil
 
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.cluster_level import index_for_timing
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.benchmarks.workloads.service import LEVELS, REGIONS, SERVICES, WORDS
 from pubsub_cluster.client.transport.credentials import login_for
 from pubsub_cluster.cluster import Cluster
@@ -31,7 +39,7 @@ CURVE_SUBSCRIPTIONS = 10_000
 
 
 class Variant:
-    """A cluster whose subscriptions are dealt out to `tenants`, and its client."""
+    """A cluster whose subscriptions are divided among `tenants`, and its client."""
 
     def __init__(
         self, stack: contextlib.ExitStack, tenants: list[str], count: int, transport: str = "local"
@@ -47,20 +55,9 @@ class Variant:
         draw = random.Random(1)
         self._events = [_event(draw) for _ in range(max(REQUESTS))]
         self._expected = {self._next_tenant(): self._subscribe(draw, count // len(tenants)) for _ in tenants}
-        self._processes = [
-            psutil.Process(one["pid"]) for one in (cluster.started, *cluster.started["workers"])
-        ]
+        self._pids = [os.getpid(), *(one["pid"] for one in (cluster.started, *cluster.started["workers"]))]
         self.run(max(REQUESTS))  # gives the tuner a sample
-        generation = owner.tune_now()["generation"]
-        deadline_s = time.monotonic() + TIMEOUT_S
-        while (
-            (now := owner.status())["generation"] == generation
-            or now["delta_rows"]
-            or now["tuner"]["building"]
-        ):
-            if time.monotonic() > deadline_s:
-                raise TimeoutError("the index was not built")
-            time.sleep(0.2)
+        index_for_timing(owner)
 
     def run(self, batch_size: int) -> tuple[float, float]:
         """Publish one round; return elapsed and CPU (client, coordinator, worker) microseconds per event."""
@@ -70,11 +67,11 @@ class Variant:
             first: payload_from_documents("json", documents[first : first + batch_size]) for first in firsts
         }
         answers = []
-        started_s, cpu_s = time.perf_counter(), self._cpu_s()
+        watch = Stopwatch(*self._pids)
         for number in range(REQUESTS[batch_size]):
             first = firsts[number % len(firsts)]
             answers.append((self._next_tenant(), first, self._client.publish(batches[first]).counts))
-        elapsed_s, cpu_s = time.perf_counter() - started_s, self._cpu_s() - cpu_s
+        elapsed_s, cpu_s = watch.wall_s(), watch.cpu_s()
         for tenant, first, counts in answers:
             if counts is None or not np.array_equal(
                 counts, self._expected[tenant][first : first + batch_size]
@@ -111,9 +108,6 @@ class Variant:
             for one in self._events
         ]
 
-    def _cpu_s(self) -> float:
-        return time.process_time() + sum(sum(process.cpu_times()[:2]) for process in self._processes)
-
 
 def _event(draw: random.Random) -> dict[str, str]:
     return {
@@ -130,25 +124,26 @@ def _free_endpoint() -> str:
         return f"tcp://127.0.0.1:{probe.getsockname()[1]}"
 
 
-def compare(variants: dict[str, Variant], rounds: int) -> None:
-    """Write each variant's median and range, for each batch size."""
-    for batch_size in REQUESTS:
-        times = [{name: variant.run(batch_size) for name, variant in variants.items()} for _ in range(rounds)]
-        for name in variants:
-            elapsed, cpu = (
-                f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
-                for values in zip(*(one[name] for one in times), strict=True)
-            )
-            sys.stdout.write(f"{name:<19} batches of {batch_size:>5,}: {elapsed} us per event, CPU {cpu}\n")
+def compare(results: Results, variants: dict[str, Variant], rounds: int) -> Results:
+    """Alternate the variants at each batch size."""
+    for size in REQUESTS:
+        for name, times in alternate(
+            {name: partial(one.run, size) for name, one in variants.items()}, rounds
+        ).items():
+            wall_us, cpu_us = zip(*times, strict=True)
+            results.add(f"{name}, batches of {size:,}, wall time", "us/event", *wall_us)
+            results.add(f"{name}, batches of {size:,}, CPU time", "us/event", *cpu_us)
+    return results
 
 
-def main() -> None:
+@benchmark(
+    "tenants",
+    option("--only", choices=("tenants", "curve")),
+    option("--tenants", type=positive, default=1_000, help="each has 100 subscriptions"),
+    rounds=5,
+)
+def main(options: Options) -> Iterator[Results]:
     """Run the comparisons."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", choices=("tenants", "curve"))
-    parser.add_argument("--tenants", type=int, default=1_000, help="each has 100 subscriptions")
-    parser.add_argument("--rounds", type=int, default=5)
-    options = parser.parse_args()
     if options.only != "curve":
         tenants = {
             f"{options.tenants:,} tenants": [f"t{number}" for number in range(options.tenants)],
@@ -157,15 +152,16 @@ def main() -> None:
         }
         with contextlib.ExitStack() as stack:
             count = 100 * options.tenants
-            compare({name: Variant(stack, names, count) for name, names in tenants.items()}, options.rounds)
+            variants = {name: Variant(stack, names, count) for name, names in tenants.items()}
+            yield compare(Results("tenants", count), variants, options.rounds)
     if options.only != "tenants":
         with contextlib.ExitStack() as stack:
             variants = {
                 f"TCP, {one}": Variant(stack, [DEFAULT_TENANT], CURVE_SUBSCRIPTIONS, one)
                 for one in ("open", "curve")
             }
-            compare(variants, options.rounds)
+            yield compare(Results("CURVE", CURVE_SUBSCRIPTIONS), variants, options.rounds)
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())

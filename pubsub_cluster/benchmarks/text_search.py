@@ -10,19 +10,23 @@ find the same patterns. pyahocorasick, ahocorasick-rs and hyperscan are each ski
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import importlib
-import statistics
-import sys
-import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.benchmarks.record import Figure, range_of, write
+from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    alternate,
+    benchmark,
+    option,
+)
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
@@ -163,55 +167,44 @@ SEARCHES: dict[str, Callable[[Problem], Pass]] = {
 }
 
 
-def compare(attribute: str, problem: Problem) -> Iterator[Figure]:
-    """Time all searches in turns; every pass must find the same needles in the same texts."""
+def compare(attribute: str, problem: Problem) -> Results:
+    """Alternate the searches; every pass must find the same needles in the same texts."""
+    results = Results(attribute, len(problem.needles))
     passes: dict[str, Pass] = {}
-    build_ms: dict[str, float] = {}
     for name, search in SEARCHES.items():
-        begin = time.process_time()
         with contextlib.suppress(ModuleNotFoundError):
-            passes[name] = search(problem)
-            build_ms[name] = 1e3 * (time.process_time() - begin)
-    expected, *_ = [sorted(run()) for run in passes.values()]  # also warms each search up
-    times: dict[str, list[float]] = {name: [] for name in passes}
-    for _turn in range(PASSES):
-        for name, run in passes.items():
-            begin = time.process_time()
-            found = run()
-            times[name].append(time.process_time() - begin)
-            assert sorted(found) == expected, f"{name} finds other needles in {attribute}"
+            passes[name], _, build_s = timed(partial(search, problem))
+            results.add(f"{name}, build", "ms", 1e3 * build_s)
+    expected = sorted(passes[OWN]())
+
+    def pass_s(name: str) -> float:
+        pairs, _, cpu_s = timed(passes[name])
+        assert sorted(pairs) == expected, f"{name} finds other needles in {attribute}"
+        return cpu_s
+
     size = sum(len(text.encode()) for text in problem.texts)
-    for name, taken in times.items():
-        for what, scale, unit in (("byte", 1e9 / size, "ns"), ("text", 1e6 / len(problem.texts), "µs")):
-            each = [scale * seconds for seconds in taken]
-            yield _figure(
-                attribute, problem, f"{name}, time a {what}", statistics.median(each), unit, range_of(each)
-            )
-        yield _figure(attribute, problem, f"{name}, build", build_ms[name], "ms")
+    for name, seconds in alternate(
+        {name: partial(pass_s, name) for name in passes}, PASSES, warm_up=1
+    ).items():
+        results.add(f"{name}, time per byte", "ns", *(1e9 * one / size for one in seconds))
+        results.add(f"{name}, time per text", "µs", *(1e6 * one / len(problem.texts) for one in seconds))
+    return results
 
 
-def _figure(
-    attribute: str, problem: Problem, figure: str, value: float, unit: str, spread: str = ""
-) -> Figure:
-    return Figure(figure, value, unit, "", spread, None, attribute, len(problem.needles))
-
-
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure; write ``benchmarks/results/text_search.csv``, where "subscriptions" are needles."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("rules", type=Path)
-    parser.add_argument("events", type=Path, help="folder of zip archives")
-    options = parser.parse_args(arguments)
+@benchmark(
+    "text_search",
+    option("rules", type=Path),
+    option("events", type=Path, help="folder of zip archives"),
+    keep=True,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each attribute; its size is the number of needles."""
     book = read_book([options.rules])
     texts = texts_of(book, options.events)
     problems = {attribute: problem_of(attribute, book, texts[attribute]) for attribute in ATTRIBUTES}
     own(problems[ATTRIBUTES[0]])()  # loads the kernels
-    figures = [figure for attribute in ATTRIBUTES for figure in compare(attribute, problems[attribute])]
-    path = write("text_search", figures)
-    sys.stdout.write(f"{path}\n{path.read_text()}")
-    return 0
+    for attribute, problem in problems.items():
+        yield compare(attribute, problem)
 
 
 if __name__ == "__main__":

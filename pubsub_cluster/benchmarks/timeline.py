@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.benchmarks.runner import Results
 from pubsub_cluster.client import Client
 
 INTERVAL_S = 1.0
@@ -58,6 +59,19 @@ class Phase:
         """Return a latency percentile of the batches due in each interval."""
         parts = np.split(self.latency_ms, self.due_s.searchsorted(self.column("at_s")))[1:-1]
         return np.array([np.percentile(part, percent) if len(part) else np.nan for part in parts])
+
+
+@dataclass
+class Timeline(Results):
+    """Results with the phases that they were measured in."""
+
+    phases: list[Phase] = field(default_factory=list)
+
+    def add_phase(self, phase: Phase) -> None:
+        """Add a phase to the plot, and its latencies to the figures."""
+        self.phases.append(phase)
+        for percent in (50, 99):
+            self.add(f"batch p{percent}, {phase.name}", "ms", float(np.percentile(phase.latency_ms, percent)))
 
 
 def reading(client: Client, begin_s: float = 0.0) -> dict[str, float]:

@@ -9,7 +9,9 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.benchmarks.timeline import Phase
+from pubsub_cluster.benchmarks.record import run_name
+from pubsub_cluster.benchmarks.runner import option
+from pubsub_cluster.benchmarks.timeline import Phase, Timeline
 
 PANELS: tuple[tuple[str, str, Callable[[Phase], F8]], ...] = (
     ("worker CPU,\nµs/event", "log", lambda phase: phase.worker_us()),
@@ -18,15 +20,17 @@ PANELS: tuple[tuple[str, str, Callable[[Phase], F8]], ...] = (
     ("thousand\nevents/s", "linear", lambda phase: phase.per_second("events") / 1e3),
     ("thousand\nchanges/s", "linear", lambda phase: phase.per_second("version") / 1e3),
 )
+PLOT = option("--plot", type=Path, help="draw the timeline into this file")
 REFERENCE_COLOURS = ("tab:green", "tab:red")
 
 
-def draw(phases: list[Phase], title: str, path: Path) -> None:
+def draw(timeline: Timeline, path: Path) -> None:
     """Write the plot, in the format that the path's suffix names."""
     import matplotlib
     from matplotlib.figure import Figure
     from matplotlib.ticker import LogLocator
 
+    phases = timeline.phases
     figure = Figure(figsize=(10, 8), layout="constrained")
     panels: Any = figure.subplots(len(PANELS), sharex=True)
     starts = np.cumsum([0.0, *(phase.readings[-1]["at_s"] for phase in phases)])
@@ -50,7 +54,7 @@ def draw(phases: list[Phase], title: str, path: Path) -> None:
     panels[-1].set_xlabel("seconds of publishing")
     lines = {label: line for line, label in zip(*panels[0].get_legend_handles_labels(), strict=True)}
     figure.legend(lines.values(), lines.keys(), loc="outside lower center", ncols=3, frameon=False)
-    figure.suptitle(title)
+    figure.suptitle(f"{run_name(timeline.workload, timeline.subscriptions)} subscriptions")
     with matplotlib.rc_context({"svg.hashsalt": "pubsub-cluster", "svg.fonttype": "none"}):
         figure.savefig(path, metadata={"Date": None})
 

@@ -4,18 +4,14 @@
 
 The workloads are STOCK and ranges of three widths on 1 to 6 attributes, at three sizes. The layout is tuned
 with freshly measured cost constants. Layout and trees read pre-encoded integers; the full engine on columns
-is also timed. Runs are interleaved and measured in CPU time. Every pass is checked against the layout, and
+is also timed. Runs alternate and are measured in CPU time. Every pass is checked against the layout, and
 the first events against brute force. A ratio above 1 means the tree is slower. A tree's size includes one
 row number per box.
 """
 
 from __future__ import annotations
 
-import argparse
-import statistics
-import sys
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
@@ -24,9 +20,16 @@ from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.benchmarks import checksums
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.levels import KernelRun, PayloadRun, load
-from pubsub_cluster.benchmarks.passes import Answer, Run
-from pubsub_cluster.benchmarks.record import Figure, range_of, write
+from pubsub_cluster.benchmarks.passes import Answer, Run, time_passes
+from pubsub_cluster.benchmarks.runner import (
+    Options,
+    Results,
+    benchmark,
+    option,
+    positive,
+)
 from pubsub_cluster.benchmarks.workload_report import SAMPLE_EVENTS, SAMPLE_FIRST, batches_of
 from pubsub_cluster.benchmarks.workloads import Workload
 from pubsub_cluster.benchmarks.workloads.htree import HTree
@@ -38,7 +41,7 @@ from pubsub_cluster.workers.calibration.measure import measure_steps
 SIZES = (10_000, 100_000, 1_000_000)
 ATTRIBUTES, WIDTHS = (1, 2, 3, 4, 6), (0.001, 0.01, 0.1)
 MATCHES_MAX = 3_000
-"""Of an event: with more, all that is measured is output."""
+"""Per event; with more, writing the output dominates."""
 EVENTS, FEW_EVENTS = 2_000, 200
 CHECKED = 5
 ROW_BYTES = 4
@@ -63,9 +66,7 @@ class TreeRun:
 
     def __init__(self, pack: Callable[[Any, Any], Any], rules: Rules, batches: list[Events]) -> None:
         lo, hi = boxes_of(rules)
-        begin = time.process_time()
         tree = pack(lo, hi)
-        self.build_s = time.process_time() - begin
         self.bytes = tree.bytes + ROW_BYTES * rules.size
         self._searcher = Searcher(tree)
         self._points = [np.ascontiguousarray(batch.value) for batch in batches]
@@ -89,7 +90,7 @@ def boxes_of(rules: Rules) -> tuple[I4, I4]:
 
 
 def workloads(size: int) -> Iterator[tuple[str, Workload, int]]:
-    """Give the workloads of one size: a name, what draws it, and the number of events."""
+    """Yield the workloads of one size: a name, the generator, and the number of events."""
     for attributes in ATTRIBUTES:
         for width in WIDTHS:
             matches = size * width**attributes
@@ -102,7 +103,7 @@ def workloads(size: int) -> Iterator[tuple[str, Workload, int]]:
 
 def compare(
     name: str, workload: Workload, event_count: int, passes: int, constants: CostConstants
-) -> list[Figure]:
+) -> Results:
     """Time layouts and the trees in turns."""
     rules, events = workload.rules(), workload.events(event_count)
     batches = batches_of(events)
@@ -113,58 +114,33 @@ def compare(
     runs: dict[str, Run] = {"layout": KernelRun(loaded, batches), "engine": engine, **trees}
     expected = runs["layout"].run()()
     checksums.confirm(expected, rules, events, CHECKED)
-    times: dict[str, list[float]] = {run: [] for run in runs}
-    for _ in range(passes):
-        for run, timed in runs.items():
-            begin = time.process_time()
-            answer = timed.run()
-            times[run].append(1e6 * (time.process_time() - begin) / event_count)
-            checksums.compare(run, answer(), expected)
-            del answer  # or the next run would be timed freeing it
-
-    def figure(what: str, value: float, unit: str, spread: str = "") -> Figure:
-        return Figure(what, value, unit, "", spread, 1, name, rules.size)
-
-    found = [
-        figure("matches", float(checksums.match_counts(expected).mean()), "per event"),
-        figure("layout, time", statistics.median(times["layout"]), "us/event", range_of(times["layout"])),
-        figure("engine, time", statistics.median(times["engine"]), "us/event", range_of(times["engine"])),
-        figure("layout, bytes", loaded.index_bytes / rules.size, "bytes/subscription"),
-    ]
-
-    def ratios_of(run: str) -> list[float]:
-        return [one / other for one, other in zip(times[run], times["layout"], strict=True)]
-
+    timings = time_passes(runs, dict.fromkeys(runs, expected), passes, Stopwatch.cpu_s)
+    results = Results(name, rules.size, 1)
+    results.add("matches", "per event", float(checksums.match_counts(expected).mean()))
+    for run in ("layout", "engine"):
+        results.add(f"{run}, time", "us/event", *timings[run].us_per_event)
+    results.add("layout, bytes", "bytes/subscription", loaded.index_bytes / rules.size)
     for tree, made in trees.items():
-        ratios = ratios_of(tree)
-        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-        found.append(figure(f"{tree}, time / layout's", statistics.median(ratios), "x", spread))
-        found.append(figure(f"{tree}, bytes", made.bytes / rules.size, "bytes/subscription"))
-    return found
+        results.add_ratio(
+            f"{tree}, time / layout's", timings[tree].us_per_event, timings["layout"].us_per_event
+        )
+        results.add(f"{tree}, bytes", "bytes/subscription", made.bytes / rules.size)
+    return results
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure; with ``--keep`` write ``benchmarks/results/trees.csv``."""
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument("--sizes", type=int, nargs="+", default=SIZES)
-    parser.add_argument("--only", nargs="+", help="workloads, such as STOCK or '6 x 0.1'")
-    parser.add_argument("--passes", type=int, default=9)
-    parser.add_argument("--keep", action="store_true", help="lines of other sizes stay as they are")
-    options = parser.parse_args(arguments)
+@benchmark(
+    "trees",
+    option("--sizes", type=positive, nargs="+", default=SIZES),
+    option("--only", nargs="+", help="workloads, such as STOCK or '6 x 0.1'"),
+    passes=9,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure the selected workloads at each size."""
     constants = CostConstants(**measure_steps())
     for size in options.sizes:
         for name, workload, event_count in workloads(size):
-            if options.only and name not in options.only:
-                continue
-            figures = compare(name, workload, event_count, options.passes, constants)
-            shown = (f"{one.figure} {one.value:.3g} {one.spread}".strip() for one in figures)
-            sys.stdout.write(f"{name}, {size:,}: " + "; ".join(shown) + "\n")
-            sys.stdout.flush()
-            if options.keep:
-                write("trees", figures, keep_others=True)
-    return 0
+            if not options.only or name in options.only:
+                yield compare(name, workload, event_count, options.passes, constants)
 
 
 if __name__ == "__main__":

@@ -2,13 +2,12 @@
 
 The workload is generated, loaded and indexed. The kernel's matches are checked against brute force on the
 first events, and against the recorded total if there is one. Product and baselines are then timed
-interleaved, and every pass is compared with the verified matches.
+in turn, and every pass is compared with the verified matches.
 """
 
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,16 +18,17 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.engines.memory_floor import Floor, lines_per_event, work_per_event
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
 from pubsub_cluster.benchmarks.levels import KernelRun, Loaded, PayloadRun, load
-from pubsub_cluster.benchmarks.passes import Run, Timing, interleaved, ratio
+from pubsub_cluster.benchmarks.passes import Run, Timing, ratio, time_passes
 from pubsub_cluster.benchmarks.rivals import BASELINES, BaselineRun, make_baseline
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 
 BATCH = 1_000
-SAMPLE_FIRST = 1 << 30  # the tuner's events are others than the timed ones
+SAMPLE_FIRST = 1 << 30  # the tuner samples other events than the timed ones
 SAMPLE_EVENTS = 2_048
 CHECK_SECONDS = 5.0
 CHECKED_MAX = 200
@@ -54,7 +54,7 @@ class Settings:
     subscriptions, events : int or None
     seed : int
     passes : int
-        Counted turns.
+        Timed passes.
     rivals : tuple of str
         Names in `BASELINES`.
     cluster : ClusterShape or None
@@ -76,7 +76,7 @@ def frozen_matches(workload: Workload, event_count: int) -> int | None:
 
 
 def frozen_key(workload: Workload, event_count: int) -> str:
-    """Return what names the first events of a workload."""
+    """Return the key of a workload's first events in `FROZEN`."""
     return f"{workload.name}/{workload.subscriptions}/{workload.seed}/{event_count}"
 
 
@@ -91,12 +91,12 @@ def checked_sums(workload: Workload, rules: Rules, events: Events, run: Run) -> 
     Raises
     ------
     WrongAnswer
-        Brute force or the frozen total says otherwise.
+        Brute force or the frozen total disagrees.
     """
     sums = run.run()()
-    begin = time.perf_counter()
+    watch = Stopwatch()
     checked = 0
-    while checked < min(CHECKED_MAX, events.size) and time.perf_counter() - begin < CHECK_SECONDS:
+    while checked < min(CHECKED_MAX, events.size) and watch.wall_s() < CHECK_SECONDS:
         checksums.confirm(sums, rules, events, checked + 1, checked)
         checked += 1
     total = int(checksums.match_counts(sums).sum())
@@ -117,7 +117,7 @@ def run_workload(
         In `WORKLOADS`.
     settings : Settings
     note : callable
-        Takes lines about progress.
+        Receives progress messages.
 
     Raises
     ------
@@ -132,9 +132,9 @@ def run_workload(
     note("loading and building")
     loaded = load(rules, sample)
     kernel = KernelRun(loaded, batches_of(events))
-    begin = time.perf_counter()
+    watch = Stopwatch()
     sums, checked = checked_sums(workload, rules, events, kernel)
-    note(f"{checked} events checked by brute force in {time.perf_counter() - begin:.1f} s")
+    note(f"{checked} events checked by brute force in {watch.wall_s():.1f} s")
     work = work_per_event(kernel.observe())
     lines = lines_per_event(work)
     runs: dict[str, Run] = {
@@ -149,7 +149,7 @@ def run_workload(
     expected[JSON] = sums[: JSON_BATCHES * BATCH]
     skipped = _add_baselines(runs, expected, (rules, sample, events, sums), settings, note)
     note("timing " + ", ".join(runs))
-    timings = interleaved(runs, expected, settings.passes)
+    timings = time_passes(runs, expected, settings.passes)
     report = _report(workload, loaded, timings, {"work": work, "lines": lines, "checked": checked})
     report["skipped"] = skipped
     report["frozen"] = frozen_matches(workload, events.size) is not None
@@ -223,7 +223,7 @@ def _smaller(
     ours = KernelRun(load(part, sample), batches_of(events))
     sums = ours.run()()
     truth = {KERNEL: sums, baseline: sums[: other.event_count]}
-    timings = interleaved({KERNEL: ours, baseline: other}, truth, min(settings.passes, 3))
+    timings = time_passes({KERNEL: ours, baseline: other}, truth, min(settings.passes, 3))
     found = ratio(timings[KERNEL], timings[baseline])
     return {
         baseline: {

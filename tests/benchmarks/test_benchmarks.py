@@ -1,4 +1,4 @@
-"""Benchmarks: workloads give the same bytes, rivals the right answers, wrong answers stop a run."""
+"""Workloads are deterministic, baselines answer correctly, and a wrong answer stops a run."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.cluster_level import atom
 from pubsub_cluster.benchmarks.engines import predicates
 from pubsub_cluster.benchmarks.engines.predicates import UnsupportedWorkload
-from pubsub_cluster.benchmarks.passes import interleaved
+from pubsub_cluster.benchmarks.passes import time_passes
 from pubsub_cluster.benchmarks.suite import ITEMS, TARGETS, figures_of
 from pubsub_cluster.benchmarks.workload_report import Settings, run_workload
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, draw
@@ -39,13 +39,13 @@ def small(name: str, subscriptions: int = 400) -> tuple[Any, Rules, Events]:
 
 
 def digest(*arrays: Any) -> str:
-    """A short name of some bytes."""
+    """Return a short hash of the arrays."""
     return hashlib.sha256(b"".join(np.ascontiguousarray(array).tobytes() for array in arrays)).hexdigest()[
         :12
     ]
 
 
-def test_words_are_the_same_everywhere() -> None:
+def test_random_words_match_recorded_digests() -> None:
     word = draw.words(1, 2, 3, 4, 5)
     assert digest(word) == WORDS
     assert np.array_equal(draw.words(1, 2, 5, 2, 5), word[2:])
@@ -64,7 +64,7 @@ BYTES = {
 
 
 @pytest.mark.parametrize("name", sorted(BYTES))
-def test_a_name_and_a_seed_give_the_same_bytes(name: str) -> None:
+def test_workload_name_and_seed_give_the_recorded_bytes(name: str) -> None:
     _, rules, events = small(name)
     assert (
         digest(rules.attribute, rules.lo, rules.hi, rules.literal, rules.member, events.value) == BYTES[name]
@@ -98,7 +98,7 @@ def test_brute_force_agrees_with_the_naive_matcher(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_rivals_answer_correctly(name: str) -> None:
+def test_baselines_agree_with_brute_force(name: str) -> None:
     workload, rules, events = small(name)
     events = events.slice(0, 25)
     for rival in rivals.BASELINES:
@@ -110,8 +110,8 @@ def test_rivals_answer_correctly(name: str) -> None:
         checksums.confirm(run.run()(), part, events, run.event_count)
 
 
-def test_a_range_of_one_value_is_not_lost_beside_the_equality() -> None:
-    """Two predicates may be the same point: rivals find both."""
+def test_single_value_range_and_equal_equality_are_both_indexed() -> None:
+    """Two predicates may be the same point: baselines find both."""
     rules = WORKLOADS["ADS"].make(subscriptions=400, seed=1).rules()
     doubled = rules._replace(
         attribute=np.append(rules.attribute, rules.attribute[rules.literal[0]]),
@@ -125,9 +125,9 @@ def test_a_range_of_one_value_is_not_lost_beside_the_equality() -> None:
     assert sorted([*points, *tests.other.tolist()]) == list(range(len(doubled.attribute)))
 
 
-@pytest.mark.timeout(600)  # compiles the rivals' kernels
+@pytest.mark.timeout(600)  # compiles the baselines' kernels
 @pytest.mark.usefixtures("small_heap")
-def test_a_run_reports_what_was_promised() -> None:
+def test_workload_report_has_the_documented_keys() -> None:
     report = run_workload("W0", Settings(2_000, 300, passes=1, rivals=("scan", "propagation+prefetch")))
     for key in ("us_per_event", "events_per_second", "matches", "bytes_per_subscription", "floor_ratio"):
         assert report[key] >= 0
@@ -136,23 +136,23 @@ def test_a_run_reports_what_was_promised() -> None:
 
 
 @pytest.mark.parametrize("wrong", [[1], [1, 4, 0], [1, 5], [2, 3], [1, 4, 4]])
-def test_a_wrong_subscription_stops_the_run(wrong: list[int]) -> None:
+def test_wrong_match_in_a_timed_pass_stops_the_run(wrong: list[int]) -> None:
     def answering(rows: list[int]) -> Any:
         return {"run": SimpleNamespace(run=lambda: lambda: checksums.of_lists([[], rows]))}
 
     expected = {"run": checksums.of_rows([0, 0, 2], np.array([1, 4]))}
-    assert interleaved(answering([4, 1]), expected, 1)["run"].matches == 2
+    assert time_passes(answering([4, 1]), expected, 1)["run"].matches == 2
     with pytest.raises(WrongAnswer, match=rf"event 1 .*\({len(wrong)} found, 2 expected"):
-        interleaved(answering(wrong), expected, 1)
+        time_passes(answering(wrong), expected, 1)
 
 
 @pytest.mark.usefixtures("small_heap")
-def test_a_run_reports_the_median_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_workload_report_gives_the_median_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     def fixed_times(*arguments: Any) -> Any:
-        timings = interleaved(*arguments)
+        timings = time_passes(*arguments)
         return {name: one._replace(us_per_event=(9.0, 1.0, 2.0)) for name, one in timings.items()}
 
-    monkeypatch.setattr("pubsub_cluster.benchmarks.workload_report.interleaved", fixed_times)
+    monkeypatch.setattr("pubsub_cluster.benchmarks.workload_report.time_passes", fixed_times)
     report = run_workload("SERVICE", Settings(2_000, 2_500, passes=1, rivals=()))
     found = {one.figure: (one.value, one.spread) for one in figures_of(report, ("SERVICE", 2_000))}
     assert report["matches"] > 0
@@ -160,27 +160,27 @@ def test_a_run_reports_the_median_pass(monkeypatch: pytest.MonkeyPatch) -> None:
     assert found["events from JSON"] == (500_000, "111,111 to 1,000,000")
 
 
-def test_retained_events_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retained_benchmark_rejects_wrong_matches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retained, "EVENTS", 2_000)
-    found = {figure.figure: figure.value for figure in retained.measure("SERVICE")}
-    assert 0 < found["matches of a subscription, mean, JSON"] < 1
+    found = {figure.figure: figure.value for figure in retained.measure("SERVICE").figures()}
+    assert 0 < found["matches of a subscription, mean"] < 1
     forms = retained.forms
     monkeypatch.setattr(retained, "forms", lambda *arguments: forms(*arguments)[::-1])
     with pytest.raises(WrongAnswer):
-        list(retained.measure("SERVICE"))
+        retained.measure("SERVICE")
 
 
-def test_the_list_names_all_workloads() -> None:
+def test_bench_lists_all_workloads_and_refuses_unknown_ones() -> None:
     found = json.loads(CliRunner().invoke(cli, ["bench", "--list", "--json"]).output)
     assert [entry["name"] for entry in found] == list(WORKLOADS)
     assert CliRunner().invoke(cli, ["bench", "W9"]).exit_code == 2
 
 
 @pytest.mark.usefixtures("small_heap")
-def test_builds_are_timed_and_checked(monkeypatch: pytest.MonkeyPatch) -> None:
-    """After changes of each size; and a layout that still has what is gone is not taken for right."""
+def test_builds_benchmark_times_builds_and_rejects_a_stale_layout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A layout that still holds removed subscriptions fails the check."""
     monkeypatch.setattr(builds, "CHANGES", (40,))
-    found = {figure.figure: figure for figure in builds.measure("W0", 3_000, 2)}
+    found = {figure.figure: figure for figure in builds.measure("W0", 3_000, 2).figures()}
     assert found["build after 40 were replaced, whole"].value > 0.0
     rules = WORKLOADS["W0"].make(subscriptions=100, seed=1).rules()
     changing = builds.Changing(rules, 60, 1)
@@ -196,7 +196,7 @@ def test_builds_are_timed_and_checked(monkeypatch: pytest.MonkeyPatch) -> None:
         builds.check(changing, rules, layout, events)
 
 
-def test_a_drift_replaces_the_oldest_by_the_new_workload() -> None:
+def test_drift_workload_replaces_old_subscriptions_with_the_new_distribution() -> None:
     workload = DRIFTS["DRIFT-SCHEMA"](30_000, 1)
     assert DRIFTS["DRIFT-SCHEMA"](2_880_000).inserted(16 * 3_600) == 16 * 3_600 * 48  # RR-23: 50 at 3 million
     attribute, constant = workload.predicates(0, 30_000)

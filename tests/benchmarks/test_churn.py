@@ -1,4 +1,4 @@
-"""The churn benchmark: its figures have the targets that are named, and a wrong answer stops it."""
+"""The churn and restart benchmarks check their answers and report every figure that has a target."""
 
 from __future__ import annotations
 
@@ -10,21 +10,16 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from pubsub_cluster.benchmarks import checksums, restart
+from pubsub_cluster.benchmarks import checksums, churn, restart
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.churn import BATCH, TARGETS, Publisher, figures_of
-from pubsub_cluster.benchmarks.pauses import HAPPENINGS, SHAPES, Pauses
+from pubsub_cluster.benchmarks.churn import BATCH, Publisher
+from pubsub_cluster.benchmarks.runner import Results
 
 BASE_SIZE = 10
-FOUND = (
-    *("durable_s", "ready_s", "inserted", "removed", "us_per_change", "quiet_per_second", "busy_per_second"),
-    *("share", "worker_ratio", "seed"),
-)
-AT_HALF_LOAD = ("batch, longest", "single subscribe, p50", "single subscribe, p99")
 
 
 def publisher() -> Publisher:
-    """Return one whose first event matches the base's handles 3 and 4, and one more at most."""
+    """Return a publisher whose first event matches the base handles 3 and 4, and at most one other."""
     cluster = SimpleNamespace(pids=lambda: {"workers": [os.getpid()]})
     base, most = np.zeros(BATCH, np.int64), np.zeros(BATCH, np.int64)
     base[0], most[0] = checksums.of_lists([[2, 3]])[0], 1
@@ -37,7 +32,7 @@ def matches(*handles: int) -> Any:
     return SimpleNamespace(handles=np.array(handles, np.uint64), counts=counts)
 
 
-def test_answers_are_checked_event_by_event() -> None:
+def test_churn_publisher_rejects_missing_and_impossible_matches() -> None:
     for right in ((3, 4), (3, 4, 11)):
         publisher().check(0, matches(*right))
     for wrong in ((3,), (3, 5), (3, 11), (3, 4, 5), (3, 4, 11, 12)):
@@ -45,32 +40,36 @@ def test_answers_are_checked_event_by_event() -> None:
             publisher().check(0, matches(*wrong))
 
 
-def test_every_target_has_its_figure() -> None:
-    half_load = dict.fromkeys(AT_HALF_LOAD, 1)
-    seen = dict.fromkeys(HAPPENINGS, Pauses(np.ones(1, np.int64), 0.004))
-    speeds = dict(zip(SHAPES, (8.0, 9.0, 6.0), strict=True))
-    half = {"beside_changes": half_load, "alone": half_load, "pauses": (seen, speeds)}
-    found: dict[str, Any] = {**dict.fromkeys(FOUND, 1), "spread": {"share": "1 to 2"}, **half}
-    figures = figures_of(found, "W0", 1_000_000)
-    assert {figure.figure: figure.target for figure in figures if figure.target} == TARGETS
-    assert {figure.figure for figure in figures if figure.spread} == {"events beside changes, share of quiet"}
-    assert [figure.value for figure in figures if figure.figure == "full speed, 2 x 1 / 1 x 2"] == [0.75]
-    assert not any(figure.target for figure in figures_of(found, "W0", 100_000))
+@pytest.mark.cluster
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_churn_reports_a_figure_for_every_target(monkeypatch):
+    monkeypatch.setattr(churn, "ROUNDS", 2)
+    results = Results("W0", 5_000, 1, churn.TARGETS)
+    churn.measure(results, rate=2_000, seconds=0.5)
+    figures = {figure.figure: figure for figure in results.figures()}
+    assert {name: figure.target for name, figure in figures.items() if figure.target} == churn.TARGETS
+    assert figures["events beside changes, share of quiet"].spread
+    assert figures["full speed, 2 x 1 / 1 x 2"].value > 0
 
 
-def test_restarts_are_reported_as_median_and_range() -> None:
-    seconds = {"loaded": [4.0], "killed": [3.0, 6.0], "stopped": [2.0, 1.0]}
-    figures = restart.figures_of(seconds, "W0", 1_000_000, 1)
-    assert [(figure.value, figure.spread) for figure in figures] == [
-        (4.0, ""),
-        (4.5, "3 to 6"),
-        (1.5, "1 to 2"),
+@pytest.mark.cluster
+@pytest.mark.timeout(600)  # may compile the kernels
+def test_restarts_are_reported_as_median_and_range(monkeypatch, capsys):
+    seconds, first_answer = iter([4.0, 3.0, 2.0, 6.0, 1.0]), restart.first_answer
+    monkeypatch.setattr(
+        restart, "first_answer", lambda *arguments: first_answer(*arguments) and next(seconds)
+    )
+    assert restart.main(["--subscriptions=500", "--rounds=2"]) == 0
+    lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
+    assert [line.partition("first answer, ")[2] for line in lines[2:]] == [
+        "killed right after the load 4 s",
+        "killed at rest 4.5 s (3 to 6)",
+        "stopped at rest 1.5 s (1 to 2)",
     ]
-    assert {figure.target for figure in figures} == {"<= 5"}
-    assert not any(figure.target for figure in restart.figures_of(seconds, "W0", 100_000, 1))
 
 
-def test_a_first_answer_is_compared() -> None:
+def test_restart_rejects_a_wrong_first_answer() -> None:
     """A stand-in for a cluster that answers with the handles 1 and 2."""
     reply = SimpleNamespace(offsets=[0, 2], handles=np.array([1, 2]))
     client = SimpleNamespace(publish=lambda _: reply)

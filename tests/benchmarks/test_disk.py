@@ -1,4 +1,4 @@
-"""The control of durable changes: pages are written and timed, and nothing stays behind."""
+"""The disk probe, which is the control for durable changes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pubsub_cluster.benchmarks.disk import watching
 SEEN_S_MAX = 20.0
 
 
-def test_pages_are_timed_until_the_end(tmp_path: Path) -> None:
+def test_disk_probe_times_syncs_and_leaves_no_process_or_file(tmp_path: Path) -> None:
     before = multiprocessing.active_children()
     with watching(str(tmp_path), 500.0) as page:
         took_s: list[float] = []

@@ -1,19 +1,23 @@
-"""The figures of fan-out, from times and costs that are known; nothing is measured here."""
+"""The fan-out benchmark's figures, from known times."""
 
-from __future__ import annotations
+from pubsub_cluster.benchmarks.fan_out import NO_LISTENER, Round, summarise
+from pubsub_cluster.benchmarks.runner import Results
 
-from pubsub_cluster.benchmarks.fan_out import NOBODY, figures_of
 
-
-def test_the_senders_part_is_what_goes_beyond_matching() -> None:
-    times = {"auto": [2.0, 4.0, 3.0], "pubsub": [6.0], "unicast": [30.0]}
-    costs = {"auto": [1.5], "pubsub": [2.0], "unicast": [20.5], NOBODY: [0.5]}
-    pairs = [([4.0], [5.0]), ([4.0], [2.0]), ([4.0], [6.0])]
-    figures = figures_of(times, costs, pairs, 1_000, 2)
-    found = {figure.figure.removeprefix("2 processes: "): figure for figure in figures}
-    assert found["one event to the last receiver, ring, median"].value == 3.0
-    assert found["sender's CPU, ring by unicast"].value == 1.0 / 20.0
-    assert found["coordinator's CPU, ring by unicast, matching included"].value == 1.5 / 20.5
-    assert found["sender's CPU, pubsub by unicast"].value == 1.5 / 20.0
-    stopped = found["p99 of the others beside a receiver that is stopped, median of pairs of rounds"]
-    assert (stopped.value, stopped.spread) == (1.25, "0.5 to 1.5")
+def test_sender_cpu_excludes_the_cost_of_matching():
+    rounds = {
+        "auto": [Round([2.0, 4.0, 3.0], 1.5)],
+        "pubsub": [Round([6.0], 2.0)],
+        "unicast": [Round([30.0], 20.5)],
+        NO_LISTENER: [Round([1.0], 0.5)],
+        "alone": [Round([4.0], 0)] * 3,
+        "beside": [Round([last_ms], 0) for last_ms in (5.0, 2.0, 6.0)],
+    }
+    summarise(results := Results(), "2 processes", rounds)
+    figures = {figure.figure.removeprefix("2 processes: "): figure for figure in results.figures()}
+    assert figures["one event to the last receiver, ring, median"].value == 3.0
+    assert figures["sender's CPU, ring / unicast"].value == 1.0 / 20.0
+    assert figures["coordinator's CPU, ring / unicast"].value == 1.5 / 20.5
+    assert figures["sender's CPU, pubsub / unicast"].value == 1.5 / 20.0
+    suspended = figures["p99 beside a suspended listener / alone"]
+    assert (suspended.value, suspended.spread) == (1.25, "0.5 to 1.5")

@@ -23,7 +23,7 @@ def reply(handles: list[int], version: int = 0) -> Any:
 
 
 @pytest.mark.parametrize(("version", "right"), [(14, [3]), (15, [3, 15]), (22, [3, 15]), (23, [15])])
-def test_only_the_matches_of_a_version_pass(version: int, right: list[int]) -> None:
+def test_reply_is_accepted_only_with_the_matches_of_its_version(version: int, right: list[int]) -> None:
     def verify(handles: list[int]) -> None:
         traffic = Traffic(is_skewed=False)
         traffic._keep(0, reply(handles, version))

@@ -19,6 +19,7 @@ from pubsub_cluster.benchmarks.peers.driver import batches_of
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, System, configure
+from pubsub_cluster.benchmarks.tables import Table
 
 DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 
@@ -28,13 +29,15 @@ def compare(*systems: System) -> Samples:
     return Comparison(workload, 3_000, Settings(rounds=2, loads=1, warm_up_s=0)).run(systems)
 
 
-def test_a_baseline_runs_the_other_checkout(tmp_path):
+def test_baseline_system_runs_the_other_checkout(tmp_path):
     (tmp_path / "pubsub_cluster").mkdir()
     (tmp_path / "pubsub_cluster" / "__init__.py").write_text("raise SystemExit(42)")
     baseline = configure(CLUSTER, "NESTED").of_checkout(tmp_path)
     assert baseline.is_cluster
     assert subprocess.call(baseline.command, cwd=tmp_path.parent, stdin=subprocess.DEVNULL) == 42
-    *_, ratio = report.figures_of("NESTED", 1, {(CLUSTER, "batch"): [3.0], (baseline.name, "batch"): [2.0]})
+    *_, ratio = report.results_of(
+        "NESTED", 1, {(CLUSTER, "batch"): [3.0], (baseline.name, "batch"): [2.0]}
+    ).figures()
     assert (ratio.figure, ratio.value) == ("cluster / baseline cluster, batch", 1.5)
 
 
@@ -61,13 +64,13 @@ def test_patterns_are_nested_and_unsupported_rules_left_out() -> None:
     assert rules.pattern(rules.QUAMINA_OPERATORS, rule) is None
 
 
-def test_the_oracle_keeps_elements_apart() -> None:
+def test_oracle_matches_conditions_within_one_array_element() -> None:
     oracle = Oracle([[("d.t", "element", {"k": "a", "v": value})] for value in "xy"])
     assert oracle.match(orjson.dumps({"d": {"t": [{"k": "a", "v": "x"}, {"k": "b", "v": "y"}]}})) == [0]
 
 
 @pytest.mark.parametrize("wrong", [[], [1], [2, 3], [1, 1, 4], [1, 4, 7]])
-def test_ids_are_compared(wrong: list[int]) -> None:
+def test_check_rejects_wrong_ids_and_ignores_unsupported_rules(wrong: list[int]) -> None:
     check("peer", {0: [1, 4]}, {0: [1, 4, 7], 1: [2]}, unsupported={7})
     with pytest.raises(WrongAnswer, match="peer: event 0"):
         check("peer", {0: wrong}, {0: [1, 4, 7]}, unsupported={7})
@@ -94,7 +97,7 @@ def test_batches_fit_the_default_limit(size: int, counts: list[int]) -> None:
     assert [len(batch.splitlines()) for batch in batches_of([b"x" * size] * 1_100)] == counts
 
 
-def test_a_driver_that_ends_is_reported() -> None:
+def test_driver_that_exits_raises_driver_error() -> None:
     with pytest.raises(DriverError, match="peer driver ended during 'new'"):
         compare(System("peer", (sys.executable, "-c", "")))
 
@@ -111,11 +114,11 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
         (QUAMINA, "load abandoned after"): [30],
     }
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    record.write(report.CSV, report.figures_of("W0", 100_000, samples))
+    record.write(report.CSV, report.results_of("W0", 100_000, samples).figures())
     lines = record.read(report.CSV)
     for text in ("| **2** / 18 |", "| 5,000 / **8,000** |", "quamina loaded only 1,234 rules in 30 s"):
         assert text in report.headline(lines)
     assert "| cluster, one event per call, µs |" in report.headline(lines)
     assert "| 7 | 1,100 |" in report.headline(lines)
-    for text in ("| 2 (1 to 9) |", "| 10 (2 to 20) |", "loaded only 1,234 rules"):
-        assert text in report.details(lines)
+    columns = {"engine, batch": "time", "event-ruler / engine, batch": "speed-up"}
+    assert "| 2 (1 to 9) | 10 (2 to 20) |" in Table(report.CSV, "make peers", columns, run_per_row=True)()

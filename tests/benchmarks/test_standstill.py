@@ -1,4 +1,4 @@
-"""The control of pauses: what a stopped processor looks like, and that nobody stays behind."""
+"""The stall monitor, which is the control for latency benchmarks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ STOPPED_S = 0.06
 SEEN_S_MAX = 60.0
 
 
-def test_who_could_not_wake_is_seen_once_and_all_leave() -> None:
+def test_stall_monitor_reports_a_suspended_probe_and_leaves_no_process() -> None:
     before = multiprocessing.active_children()
     with watching() as machine:
         machine.longest_s()
@@ -25,6 +25,6 @@ def test_who_could_not_wake_is_seen_once_and_all_leave() -> None:
         time.sleep(STOPPED_S)
         os.kill(stopped, signal.SIGCONT)
         deadline = time.monotonic() + SEEN_S_MAX
-        while machine.longest_s() <= STOPPED_S / 2:  # it tells when it has run again
+        while machine.longest_s() <= STOPPED_S / 2:  # reported once the probe has run again
             assert time.monotonic() < deadline
     assert multiprocessing.active_children() == before

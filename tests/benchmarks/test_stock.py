@@ -1,4 +1,4 @@
-"""STOCK: the tables of RIABOV section 5, within four standard errors; any size, any slice, the same bytes."""
+"""STOCK follows the tables of RIABOV section 5 within four standard errors, and is deterministic."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_receivers_have_the_shares_of_their_blocks_and_ranks() -> None:
 
 
 @pytest.mark.parametrize("receivers", [1, 2, 3, 7, 30, 31, 1_000, 12_345])
-def test_any_number_of_receivers(receivers: int) -> None:
+def test_stock_supports_any_number_of_receivers(receivers: int) -> None:
     made = Stock(subscriptions=5_000, receivers=receivers)
     found = made.rectangles()
     assert int(found.receiver.min()) == 0 and int(found.receiver.max()) < receivers
@@ -48,7 +48,7 @@ def test_any_number_of_receivers(receivers: int) -> None:
 
 
 def test_subscriptions_have_the_distributions_of_the_table() -> None:
-    """RIABOV-25; two-sided intervals are what is left: 0.65 of quotes, 0.45 of volumes."""
+    """RIABOV-25; two-sided intervals are the remainder: 0.65 of quotes, 0.45 of volumes."""
     found = Stock(subscriptions=MANY, fraction_bits=12).rectangles()
     kind = (found.lo[:, 0] + found.hi[:, 0]) / 2
     for number, share in enumerate((0.4, 0.4, 0.2)):
@@ -103,7 +103,7 @@ def raw_moment(mean: float, s: float, power: int) -> float:
 
 
 @pytest.mark.parametrize("bits", [4, 10])
-def test_rules_are_the_rectangles(bits: int) -> None:
+def test_rules_match_the_same_events_as_the_rectangles(bits: int) -> None:
     """Open below, closed above, on whatever points the events lie."""
     made = Stock(subscriptions=700, fraction_bits=bits, narrowing=1.0 if bits == 4 else 3.0)
     rules, events, found = made.rules(), made.events(300), made.rectangles()
@@ -117,8 +117,8 @@ def test_rules_are_the_rectangles(bits: int) -> None:
     assert np.abs(points - made.points(300))[:, 1:].max() <= 2.0 ** -(bits + 1)
 
 
-def test_slices_and_bytes() -> None:
-    """The same everywhere, whatever the slice; more subscriptions do not change the first ones."""
+def test_slices_equal_the_whole_and_match_recorded_digests() -> None:
+    """Slices are deterministic, and more subscriptions do not change the first ones."""
     made = Stock(subscriptions=500)
     whole, part = made.rectangles(), Stock(subscriptions=1_000_000).rectangles(123, 456)
     for one, other in zip(whole, part, strict=True):

@@ -24,17 +24,17 @@ def test_each_table_appears_once() -> None:
 def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     run = dict(workload="W0", subscriptions="1000", date="2026-01-01", cpu="X", cores="2", load="1")
     lines = [
-        dict(run, figure="rate", value="1500", spread="best pass; 1.2e+03 to 1.5e+03", commit="abc"),
+        dict(run, figure="rate", value="1500", spread="1.2e+03 to 1.5e+03", commit="abc"),
         dict(run, figure="other", value="1", spread="", commit="def"),
     ]
     monkeypatch.setattr(tables, "read", lambda _: lines)
-    text = tables.Table("some", ["make it"], {"rate": "events/s"})()
-    assert text.startswith(
-        "|  | W0, 1,000 |\n| --- | --- |\n| events/s | 1,500 (best pass; 1,200 to 1,500) |\n\n"
-    )
-    assert "at commit abc on X, 2 cores" in text
+    text = tables.Table("some", "make it", {"rate": "events/s"})()
+    assert text.startswith("|  | W0, 1,000 |\n| --- | --- |\n| events/s | 1,500 (1,200 to 1,500) |\n\n")
+    assert "at commit abc on X, 2 cores, load average 1.0." in text
+    lines[0]["other_cpu"] = "0.021"
+    assert "other processes using 2% of one." in tables.Table("some", "make it", {"rate": "events/s"})()
     with pytest.raises(LookupError, match="renamed"):
-        tables.Table("some", ["make it"], {"renamed": "events/s"})()
+        tables.Table("some", "make it", {"renamed": "events/s"})()
 
 
 def test_the_python_reference_is_current() -> None:

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from pubsub_cluster.benchmarks.figures import PAGES
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))
@@ -39,3 +40,9 @@ def test_figures_name_a_clean_commit(name: str) -> None:
 def test_the_commits_are_in_the_history(name: str, history: list[str]) -> None:
     missing = {commit for commit in commits(name) if not any(one.startswith(commit) for one in history)}
     assert not missing
+
+
+def test_every_results_file_and_image_is_used_by_a_page() -> None:
+    text = "".join(page.read_text() for page in PAGES)
+    files = [*RESULTS.glob("*.csv"), *(ROOT / "docs" / "images").iterdir()]
+    assert [file.name for file in files if f"/{file.name})" not in text] == []

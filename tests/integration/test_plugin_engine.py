@@ -96,6 +96,6 @@ def _kill_each_worker(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 def test_systems_benchmark_measures_each_engine() -> None:
-    figures = systems.measure(["layout", "quarantining", "naive"], 200, 1)
+    figures = systems.measure(["layout", "quarantining", "naive"], 200, 1).figures()
     assert [one.figure for one in figures] == ["layout", "quarantining", "naive"]
     assert all(one.value > 0 for one in figures)

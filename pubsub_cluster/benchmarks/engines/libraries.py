@@ -2,9 +2,9 @@
 
 - DuckDB: the events joined with the disjoint intervals of the distinct predicates, those with the postings,
   and ``GROUP BY event, subscription HAVING count(*) = size``: what the papers call matching in a DBMS.
-- rule-engine: the Python rule library with the most users that takes a rule per subscription; it has no
-  index and tries rule after rule.
-- mokaccino: a percolator in Rust, few users, but the one Python package that indexes queries.
+- rule-engine: a popular Python rule library, given one rule per subscription. It has no
+  index and tries every rule.
+- mokaccino: a little-used percolator in Rust, and the only Python package that indexes queries.
 
 All are optional; a missing package raises `UnsupportedWorkload`.
 """

@@ -17,12 +17,12 @@ from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES, PLACES, 
 from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.matching.layout_index import Observation
 
-LINES_AHEAD = 256  # one event's lines are asked for together, at most so many
+LINES_AHEAD = 256  # the most lines of one event that are prefetched together
 
 
 @kernel
 def read_lines(memory: Any, lines: Any, per_event: Any) -> Any:
-    """Read `lines` (positions of 8-byte words), `per_event` at a time: asked for together, then read."""
+    """Read `lines` (positions of 8-byte words), `per_event` at a time: prefetch them, then read them."""
     total = 0
     for first in range(0, lines.shape[0] - per_event + 1, per_event):
         for at in range(first, first + per_event):
@@ -44,7 +44,7 @@ def work_per_event(observed: Observation) -> dict[str, float]:
 
 
 def lines_per_event(work: dict[str, float]) -> float:
-    """Return the cache lines of rule 5."""
+    """Return the cache lines that the floor reads per event."""
     return 2 * work["probes"] + work["slot_clusters"] + work["candidates"] / 16
 
 
@@ -57,7 +57,7 @@ class Floor:
     lines : float
         Per event.
     event_count : int
-        How many events' worth a pass reads.
+        Events per pass.
     """
 
     def __init__(self, index_bytes: int, lines: float, event_count: int) -> None:
@@ -74,6 +74,6 @@ class Floor:
         self._expected = total
 
     def run(self) -> Answer:
-        """Read everything; the zeros it returns are what `interleaved` expects."""
+        """Read all lines, and return zeros as the checksums."""
         assert read_lines(self._memory, self._lines, self._per_event) == self._expected
         return lambda: self._counts

@@ -38,7 +38,7 @@ class Tests(NamedTuple):
     point_predicate : int32[]
         Predicate ``= value``, or -1.
     other : int32[]
-        The predicates that are no points, grouped by attribute.
+        The predicates other than points, grouped by attribute.
     other_start : int64[A+1]
     """
 
@@ -93,7 +93,7 @@ def tests_of(rules: Rules) -> Tests:
 
 @leaf
 def passes(predicate: Any, value: Any, tests: Any) -> Any:
-    """Say whether a present value passes a predicate."""
+    """Return whether a present value passes a predicate."""
     if value < tests.lo[predicate] or value > tests.hi[predicate]:
         return False
     first, stop = tests.member_start[predicate], tests.member_start[predicate + 1]

@@ -60,7 +60,7 @@ def literal_columns(rules: Rules) -> Any:
 
 @kernel
 def scan_flags(value: Any, tests: Any, columns: Any, scratch: Any, sums: Any) -> None:
-    """Sum the marks of the matches; literals are numbers of flags."""
+    """Sum the marks of the matches; literals index the flags."""
     flag, holding = scratch
     for event in range(value.shape[0]):
         found = test_predicates(value[event], tests, flag, holding)
@@ -83,7 +83,7 @@ def scan_flags(value: Any, tests: Any, columns: Any, scratch: Any, sums: Any) ->
 
 @kernel
 def scan_inline(value: Any, tests: Any, columns: Any, inline: Any, sums: Any) -> None:
-    """Sum the marks of the matches; literals are tested where they stand."""
+    """Sum the marks of the matches; literals are tested inline."""
     attributes, los, his = inline
     for event in range(value.shape[0]):
         row = value[event]

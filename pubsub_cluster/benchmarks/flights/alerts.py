@@ -44,7 +44,7 @@ class Alert(NamedTuple):
     sentence: str
 
     def item(self) -> dict[str, Any]:
-        """Return what `Client.subscribe_many` takes."""
+        """Return the alert as an item for `Client.subscribe_many`."""
         return {"id": self.id, "expr": self.expr, "owner": self.owner}
 
 
@@ -78,7 +78,7 @@ class _Draws:
         return found
 
     def other_text(self, name: str) -> list[Any]:
-        """Texts of further flights, drawn apart; None where missing."""
+        """Texts of further flights, drawn independently; None where missing."""
         other: list[Any] = (
             self._flights.texts[name].take(self._rng.integers(0, len(self._flights), self._count)).tolist()
         )
@@ -90,7 +90,7 @@ class _Draws:
         return thrown
 
     def late(self, minutes_min: int) -> list[int]:
-        """Delays at departure of flights that left at least so late, in steps of five minutes."""
+        """Departure delays at or above a minimum, in steps of five minutes."""
         return self.among("dep_delay", lambda known: known >= minutes_min, 5)
 
 
@@ -251,14 +251,14 @@ def _by_word(d: _Draws) -> Iterator[list[Part]]:
 
 
 def _word(name: str, pick: int) -> str:
-    """Return a telling word of an airport's name."""
+    """Return a distinctive word of an airport's name."""
     words = [word.strip(".,()") for word in name.replace("-", " ").replace("/", " ").split()]
     telling = [word for word in words if len(word) >= WORD_LENGTH_MIN and word.lower() not in COMMON_WORDS]
     choice = telling or words
     return choice[pick % len(choice)]
 
 
-# Share of each kind, and who subscribes to it.
+# Each kind's share of the alerts, and its subscribers.
 KINDS: tuple[tuple[float, str, Callable[[_Draws], Iterator[list[Part]]]], ...] = (
     (0.22, "station", _by_route),
     (0.16, "commuter", _by_hours),
@@ -278,7 +278,7 @@ def draw_alerts(flights: Flights, count: int, seed: int) -> list[Alert]:
     Parameters
     ----------
     flights : Flights
-        Whose distributions are used; at least one flight.
+        The source of the distributions; at least one flight.
     count : int
         Number of alerts.
     seed : int

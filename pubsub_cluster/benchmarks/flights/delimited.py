@@ -1,12 +1,13 @@
 """Read a large, plain CSV file into coded columns with NumPy alone.
 
-Idea: find every separator at once, so that field (row, column) is a start and an end in one byte buffer.
+All separators are found at once, so that field (row, column) is a start and an end in one byte buffer.
 The fields of a column are packed into integers (or fixed-width byte strings when they are long), made
 distinct, and only the distinct ones are decoded by Python. A column of 336,776 rows with 500 distinct
 values costs a sort of machine words and 500 calls of `int`.
 
-Rules: the file has a header and no quoted fields (else the csv module takes over); ``NA`` and the empty
-field are missing.
+The file has a header and no quoted fields (else the csv module takes over); ``NA`` and the empty
+field are missing. `readers` yields events rather than coded columns, and is fast only with pyarrow,
+which the demo does not need. With the csv module alone, reading the flights takes three times as long.
 """
 
 from __future__ import annotations

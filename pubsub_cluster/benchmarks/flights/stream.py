@@ -26,10 +26,10 @@ EVENTS_PER_BATCH = 2_000
 BATCHES_IN_FLIGHT = 4
 GENERATIONS_WANTED = 3
 PARTS = GENERATIONS_WANTED + 1
-"""The last part asks for no generation: it shows the stream after the swaps."""
+"""The last part requests no rebuild; it measures the stream after the swaps."""
 KEPT_BACK_BATCHES = 12
 SLOW_S = 0.25
-"""How long a batch that was kept back waits for the generation before it goes out without it."""
+"""The longest that a throttled batch waits for the new generation."""
 GENERATION_WAIT_S_MAX = 90.0
 ASK_AGAIN_S = 2.0
 POLL_S = 0.05
@@ -61,12 +61,12 @@ class StreamRecord:
     handles: list[NDArray[np.uint64]] = field(default_factory=list)
 
     def add(self, matches: Matches, now_s: float) -> None:
-        """Take one batch's answer.
+        """Record one batch's reply.
 
         Raises
         ------
         ClusterError
-            An event was refused: every flight is a good event, so this is a fault of ours.
+            An event was refused, which is a bug: every flight is valid.
         """
         if matches.refused or matches.offsets is None or matches.handles is None:
             first = next(iter(matches.refused.items()), None)
@@ -95,7 +95,7 @@ class StreamRecord:
 
     @property
     def events_per_second(self) -> float:
-        """Events by publishing time."""
+        """Events per second of publishing time."""
         return self.event_count / self.seconds if self.seconds > 0 else 0.0
 
     @property
@@ -154,7 +154,7 @@ def publish_flights(
         Two connections: one for the stream, one for the tuner.
     flights : Flights
     on_batch : callable
-        Hears of the record after each answer.
+        Called with the record after each reply.
     """
     record = StreamRecord(first_generation=int(control.status()["generation"]))
     clock = _Clock()
@@ -200,12 +200,12 @@ def _has_come(control: Client, generation: int, clock: _Clock) -> bool:
 
 
 def await_generation(control: Client, generation: int) -> None:
-    """Wait until `generation` is current, asking for it as often as it takes.
+    """Wait until `generation` is current, repeating the request as needed.
 
     Raises
     ------
     ClusterError
-        It did not come within `GENERATION_WAIT_S_MAX`.
+        It was not built within `GENERATION_WAIT_S_MAX`.
     """
     until = time.monotonic() + GENERATION_WAIT_S_MAX
     ask_at = 0.0

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import sys
-import time
 from collections import defaultdict
 from collections.abc import Container, Sequence
 from random import Random
@@ -14,17 +12,21 @@ from typing import NamedTuple
 import orjson
 
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.peers.contender import Answers, Contender
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
 from pubsub_cluster.benchmarks.peers.workloads import Workload
+from pubsub_cluster.benchmarks.runner import (
+    note,
+)
 
 SEED = 1
 CHANGES = 100
 CHECKED = 30
 SINGLES, CLUSTER_SINGLES = 2_000, 200
 FIRST_EVENTS = 1_000
-JVM_WARM_UP_FACTOR = 4  # its compiler is still at work when the other systems are warm
+JVM_WARM_UP_FACTOR = 4  # its compiler is still running when the other systems are warm
 ORJSON = "orjson.loads"
 Samples = dict[tuple[str, str], list[float]]
 """By system and quantity, one value per round or per load."""
@@ -69,7 +71,7 @@ class Comparison:
                 factor = JVM_WARM_UP_FACTOR if one.system.name.startswith(RULER) else 1
                 one.warm_up(warm_events, factor * self._settings.warm_up_s)
             for command in self._round_size:
-                sys.stderr.write(f"  timing {command}\n")
+                note(f"  timing {command}")
                 self._round(command, contenders)  # not counted: the first use of a path compiles it
                 for one in contenders:
                     one.process.wait_until_idle()
@@ -86,7 +88,7 @@ class Comparison:
         name, rules, samples = system.name, self._oracle.rules, self._samples
         contender = None
         for _ in range(self._settings.loads if name in (ENGINE, BASELINES[ENGINE], RULER) else 1):
-            sys.stderr.write(f"  loading {name}\n")
+            note(f"  loading {name}")
             if contender is not None:
                 contender.process.close()
             contender = Contender(system)
@@ -135,7 +137,7 @@ class Comparison:
 def _parse_us(events: list[bytes]) -> float:
     # Copies, because orjson.dumps leaves unused capacity between its results, which slows reading them.
     lines = b"\n".join(events).split(b"\n")
-    begin_s = time.thread_time()
+    watch = Stopwatch()
     for line in lines:
         orjson.loads(line)
-    return 1e6 * (time.thread_time() - begin_s) / len(lines)
+    return 1e6 * watch.cpu_s() / len(lines)

@@ -35,8 +35,8 @@ class Contender:
     def warm_up(self, events: list[bytes], seconds: float) -> None:
         """Match the same events for some CPU seconds, then wait for the background work this causes."""
         self._put_events(events)
-        deadline = self.process.cpu_s() + seconds
-        while self.process.cpu_s() < deadline:
+        watch = self.process.stopwatch()
+        while watch.cpu_s() < seconds:
             self.process.call("batch", seconds)
             self.process.call("write")
             self.process.call("read")

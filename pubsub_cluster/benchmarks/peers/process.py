@@ -16,21 +16,18 @@ fallbacks      (cluster only) count the events decoded in Python
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import subprocess
 import tempfile
-import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import psutil
 
+from pubsub_cluster.benchmarks import clock
+
 UNLIMITED_S = 86_400.0
 EXIT_WAIT_S = 60.0
-ACCOUNTING_WAIT_S = 0.003  # another process's CPU clock is exact only once its threads have blocked
-IDLE_WINDOW_S, IDLE_SHARE, IDLE_WAIT_S = 0.2, 0.05, 120.0
-_LIBC = ctypes.CDLL(None)
 
 
 class DriverError(RuntimeError):
@@ -42,16 +39,6 @@ class Cost(NamedTuple):
 
     done: int
     cpu_s: float
-
-
-def _cpu_s(process: psutil.Process) -> float:
-    """Return the CPU time of all threads and of finished children; /proc alone counts in steps of 10 ms."""
-    clock = ctypes.c_int()
-    with contextlib.suppress(psutil.NoSuchProcess, OSError):
-        if _LIBC.clock_getcpuclockid(process.pid, ctypes.byref(clock)) == 0:
-            times = process.cpu_times()
-            return float(time.clock_gettime(clock.value) + times.children_user + times.children_system)
-    return 0.0
 
 
 class DriverProcess:
@@ -91,39 +78,28 @@ class DriverProcess:
 
     def timed(self, command: str, budget_s: float = UNLIMITED_S) -> Cost:
         """Run a command and return what it cost."""
-        before_s = self.cpu_s()
-        done = self.call(command, budget_s)
-        return Cost(done, self.cpu_s() - before_s)
+        watch = self.stopwatch()
+        return Cost(self.call(command, budget_s), watch.cpu_s())
+
+    def stopwatch(self) -> clock.Stopwatch:
+        """Start measuring the driver and its descendants."""
+        return clock.Stopwatch(self._process.pid, tree=True)
 
     def answers(self) -> list[list[str]]:
         """Return the ids that each event of the last command matched."""
         self.call("write")
         return [line.split() for line in (self._folder / "answers").read_text().splitlines()]
 
-    def cpu_s(self) -> float:
-        """Return the CPU time of the driver and all its descendants so far."""
-        time.sleep(ACCOUNTING_WAIT_S)
-        return sum(map(_cpu_s, self._family()))
-
     def wait_until_idle(self) -> None:
         """Let background work end: a JIT compiler, a garbage collector or an index build."""
-        deadline = time.monotonic() + IDLE_WAIT_S
-        while time.monotonic() < deadline:
-            before_s = self.cpu_s()
-            time.sleep(IDLE_WINDOW_S)
-            if self.cpu_s() - before_s < IDLE_SHARE * IDLE_WINDOW_S:
-                return
+        clock.wait_until_idle(self._process.pid)
 
     def memory_bytes(self) -> int:
         """Return resident memory after a garbage collection: the driver's RSS plus its descendants' PSS."""
         self.call("collect")
-        driver, *descendants = self._family()
+        driver, *descendants = map(psutil.Process, clock.tree_of(self._process.pid))
         total: int = driver.memory_info().rss
         for process in descendants:
             with contextlib.suppress(psutil.NoSuchProcess):
                 total += process.memory_full_info().pss
         return total
-
-    def _family(self) -> list[psutil.Process]:
-        driver = psutil.Process(self._process.pid)
-        return [driver, *driver.children(recursive=True)]

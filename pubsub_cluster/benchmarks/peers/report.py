@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import statistics
-from collections.abc import Iterator
-
 from pubsub_cluster.benchmarks.peers.comparison import ORJSON, SEED, Samples
-from pubsub_cluster.benchmarks.peers.systems import BASELINES, CLUSTER, ENGINE, QUAMINA, RULER, SYSTEMS
+from pubsub_cluster.benchmarks.peers.systems import BASELINES, CLUSTER, ENGINE, QUAMINA, RULER
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
-from pubsub_cluster.benchmarks.record import Figure, range_of, rounded
+from pubsub_cluster.benchmarks.record import rounded
+from pubsub_cluster.benchmarks.runner import (
+    Results,
+)
 from pubsub_cluster.benchmarks.tables import markdown_table
 
 CSV = "peers"
@@ -31,32 +31,28 @@ COLUMNS = {
     "memory": "memory, MiB",
     "matches": "matches/event",
 }
-RATIOS = {
-    (ENGINE, ORJSON, "batch"): "batched time",
-    (RULER, ENGINE, "batch"): "batched time",
-    (CLUSTER, ENGINE, "batch"): "batched time",
-    (ENGINE, RULER, "single"): "time of one event per call",
-    (ENGINE, RULER, "load"): "load rate",
-    (ENGINE, RULER, "change"): "time of subscribe then match",
-}
-BASELINE_RATIOS = [(*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS]
+RATIOS = [
+    (ENGINE, ORJSON, "batch"),
+    (RULER, ENGINE, "batch"),
+    (CLUSTER, ENGINE, "batch"),
+    *((ENGINE, RULER, quantity) for quantity in ("single", "load", "change")),
+    *((*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS),
+]
 Line = dict[str, str]
 Run = dict[str, Line]
 """The CSV lines of one workload and size, by figure."""
 
 
-def figures_of(workload: str, size: int, samples: Samples) -> Iterator[Figure]:
-    """Yield medians with ranges. A ratio is taken within each round before its median is."""
-
-    def figure(name: str, values: list[float], unit: str) -> Figure:
-        return Figure(name, statistics.median(values), unit, "", range_of(values), SEED, workload, size)
-
+def results_of(workload: str, size: int, samples: Samples) -> Results:
+    """Return the samples, and the ratios between systems that both have a quantity."""
+    results = Results(workload, size, SEED)
     for (system, quantity), values in samples.items():
-        yield figure(f"{system}, {quantity}", values, UNITS.get(quantity, ""))
-    for top, bottom, quantity in (*RATIOS, *BASELINE_RATIOS):
-        pairs = zip(samples.get((top, quantity), ()), samples.get((bottom, quantity), ()), strict=False)
-        if ratios := [a / b for a, b in pairs]:
-            yield figure(f"{top} / {bottom}, {quantity}", ratios, "")
+        results.add(f"{system}, {quantity}", UNITS.get(quantity, ""), *values)
+    for top, bottom, quantity in RATIOS:
+        tops, bottoms = samples.get((top, quantity), []), samples.get((bottom, quantity), [])
+        if count := min(len(tops), len(bottoms)):  # some systems are loaded more often than others
+            results.add_ratio(f"{top} / {bottom}, {quantity}", tops[:count], bottoms[:count])
+    return results
 
 
 def headline(lines: list[Line]) -> str:
@@ -87,33 +83,11 @@ def headline(lines: list[Line]) -> str:
     return f"{table}\n\n{' '.join(['Medians of CPU time; the better of each pair is bold.', *notes])}"
 
 
-def details(lines: list[Line]) -> str:
-    """Return every figure with its range, then the ratios."""
-    rows, ratio_rows = [], []
-    for workload, size, run in _runs(lines):
-        for system in (*SYSTEMS, ORJSON):
-            cells = [_cell(run.get(f"{system}, {quantity}")) for quantity in COLUMNS]
-            cells.append(_note(run, system, size))
-            if any(cells):
-                rows.append([workload, f"{size:,}", system, *cells])
-        ratios = [_cell(run.get(f"{top} / {bottom}, {quantity}")) for top, bottom, quantity in RATIOS]
-        ratio_rows.append([workload, f"{size:,}", *ratios])
-    ratio_heads = [f"{title}, {top} / {bottom}" for (top, bottom, _), title in RATIOS.items()]
-    table = markdown_table(["workload", "rules", "system", *COLUMNS.values(), "note"], rows)
-    return f"{table}\n\n{markdown_table(['workload', 'rules', *ratio_heads], ratio_rows)}"
-
-
 def _runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
     runs: dict[str, dict[int, Run]] = {workload: {} for workload in WORKLOADS}
     for line in lines:
         runs[line["workload"]].setdefault(int(line["subscriptions"]), {})[line["figure"]] = line
     return [(workload, size, run) for workload, sizes in runs.items() for size, run in sizes.items()]
-
-
-def _cell(line: Line | None) -> str:
-    if line is None:
-        return ""
-    return rounded(float(line["value"])) + (f" ({line['spread']})" if line["spread"] else "")
 
 
 def _median(run: Run, system: str, quantity: str) -> str:
@@ -133,7 +107,5 @@ def _pair(run: Run, quantity: str) -> str:
 def _note(run: Run, system: str, size: int) -> str:
     loaded = _median(run, system, "rules loaded")
     if abandoned := run.get(f"{system}, load abandoned after"):
-        return f"loaded only {loaded} rules in {_cell(abandoned)} s"
-    if fallbacks := run.get(f"{system}, fallback events"):
-        return f"{_cell(fallbacks)} events on the Python fallback"
+        return f"loaded only {loaded} rules in {rounded(float(abandoned['value']))} s"
     return "" if loaded in ("-", rounded(size)) else f"ran the {loaded} rules it can express"

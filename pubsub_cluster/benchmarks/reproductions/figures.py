@@ -23,7 +23,7 @@ FIGURES: dict[str, Experiment] = {
 
 
 def reproduce(name: str, scale: Scale, folder: Path, note: Note) -> tuple[list[Verdict], tuple[Path, ...]]:
-    """Run an experiment and write it down; return its verdicts and the files."""
+    """Run an experiment and write its files; return its verdicts and their paths."""
     experiment = FIGURES[name]
     outcome = experiment.run(scale, note)
     lines = [dict(line) for line in outcome.lines]

@@ -23,7 +23,7 @@ class Claim(NamedTuple):
         Section or figure.
     says : str
     holds_when : str
-        What decides it.
+        The pass criterion.
     caveat : str
         Limits of the verdict that a reader must know.
     """
@@ -65,7 +65,7 @@ class Outcome(NamedTuple):
     Attributes
     ----------
     lines : sequence of mapping
-        Of the CSV; all have the same keys.
+        The CSV rows; all have the same keys.
     verdicts : sequence of Verdict
     draw : callable
         ``draw(path)`` draws a PNG.
@@ -84,7 +84,7 @@ class Experiment(NamedTuple):
     run : callable
         ``run(scale, note)``.
     claims : mapping of str to Claim
-        Of its paper.
+        The claims of its paper.
     about : str
         One line.
     timed_verdicts : callable, optional
@@ -168,7 +168,7 @@ def canvas(rows: int, columns: int, title: str) -> tuple[Any, Any, Any]:
 
 
 def save(pyplot: Any, figure: Any, path: Path) -> None:
-    """Write a figure and let go of it."""
+    """Save and close a figure."""
     figure.tight_layout()
     figure.savefig(path, metadata={"Software": None})
     pyplot.close(figure)

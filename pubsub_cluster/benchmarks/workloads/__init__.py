@@ -26,7 +26,7 @@ class Workload(Protocol):
 
     @property
     def seed(self) -> int:
-        """What everything is drawn from."""
+        """The random seed."""
 
     def rules(self) -> Rules:
         """Draw the subscriptions."""
@@ -43,7 +43,7 @@ class Entry(NamedTuple):
     make : callable
         ``make(subscriptions=, seed=)``.
     subscriptions : int
-        The usual number.
+        The default number.
     events : int
         Events per timed pass.
     about : str

@@ -109,14 +109,14 @@ class Adversarial:
 
     @staticmethod
     def _values(word: U8) -> I4:
-        """Return 1 in nine of ten places, else 2 to 35."""
+        """Return 1 with probability 0.9, else 2 to 35."""
         return np.where(
             draw.below(word, 10) > 0, np.int32(1), draw.below(word << np.uint64(8), 34) + np.int32(2)
         )
 
 
 def _apart(attribute: I4, count: int) -> I4:
-    """Make the attributes of a row distinct by moving repeats on."""
+    """Make the attributes of a row distinct by shifting repeats."""
     for column in range(1, attribute.shape[1]):
         for _ in range(column):
             same = (attribute[:, :column] == attribute[:, column : column + 1]).any(axis=1)

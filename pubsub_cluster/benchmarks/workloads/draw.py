@@ -64,7 +64,7 @@ def below(word: U8, bound: int | npt.NDArray[np.int64]) -> npt.NDArray[np.int32]
 def distinct(word: U8, count: int) -> npt.NDArray[np.int32]:
     """Return `count` distinct column numbers per row, in random order: those of the smallest words."""
     columns = word.shape[1]
-    # The column number takes the low bits: words are distinct, and smallest ones mean the same everywhere.
+    # The low bits hold the column number, so that ties break the same way everywhere.
     mask = np.uint64(COLUMNS_MAX - 1)
     key = (word & ~mask) | np.arange(columns, dtype=np.uint64)
     if count < columns:

@@ -33,13 +33,13 @@ class Drift:
     ----------
     name : str
     subscriptions : int
-        Alive at any time.
+        Live at any time.
     seed : int
     fixed : int
         Attributes of every subscription.
     drawn_from : int
         Attributes that a subscription's are drawn from, the fixed ones among them; the new workload's are
-        those behind, where there are any left.
+        the next ones, if any are left.
     new_values : int
         Of the first attribute, in the new workload.
     """
@@ -81,7 +81,7 @@ class Drift:
         return attribute, constant
 
     def rules(self, inserted: int) -> Rules:
-        """Return those that are alive after so many insertions, oldest first."""
+        """Return the live subscriptions after a number of insertions, oldest first."""
         attribute, constant = (
             part.reshape(-1) for part in self.predicates(inserted, inserted + self.subscriptions)
         )

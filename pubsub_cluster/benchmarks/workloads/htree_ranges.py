@@ -32,7 +32,7 @@ UNCLIPPED_CODES = 2 * RESOLUTION
 
 
 def even_share(value: float) -> float:
-    """Return F of the even distribution."""
+    """Return F of the uniform distribution."""
     return min(max(value, 0.0), 1.0)
 
 
@@ -75,11 +75,11 @@ class RangeWorkload:
     width : float
         w, of a domain of 1.
     zipf : float
-        a: attribute number i is chosen with weight (i + 1)^-a; 0: evenly.
+        a: attribute number i is chosen with weight (i + 1)^-a; 0: uniformly.
     values : {"uniform", "normal", "pareto", "pareto, unclipped"}
         Of centres.
     is_random_width : bool
-        Both ends are drawn evenly; `width` and `values` say nothing then.
+        Both ends are uniform; `width` and `values` are then ignored.
     seed : int
     """
 

@@ -32,11 +32,11 @@ class LeSubscribe:
     string_values, number_values : int
         Sizes of their domains.
     predicate_probability : float
-        That a subscription speaks of an attribute. One that would speak of none speaks of one.
+        The probability that a subscription constrains an attribute. Each constrains at least one.
     equality_probability : float
-        That a predicate on a number is an equality; else it is ``<`` or ``>``.
+        The probability that a numeric predicate is an equality; else it is ``<`` or ``>``.
     event_probability : float
-        That an event has an attribute.
+        The probability that an event has an attribute.
     """
 
     subscriptions: int = 100_000

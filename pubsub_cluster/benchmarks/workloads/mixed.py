@@ -3,7 +3,7 @@
 After the workload that PS-Tree (PVLDB 2018) takes from BE-Tree: 122 attributes, popularity Zipf with s = 1,
 domains log-uniform between 10 and 10,000, 4 to 12 predicates (8 on average), of which 60 % are equality, 25 %
 a range of 5 % of the domain, 15 % a set of 2 to 20 values. Ours: sets come from a pool of `SET_POOL` per
-attribute, as targeting lists do; an event has 20 attributes by the same popularity; since next to nothing
+attribute, as targeting lists do; an event has 20 attributes by the same popularity; since almost nothing
 matches by chance, one event in `PLANTED_EVERY` also takes the values that some subscription asks for.
 """
 
@@ -48,9 +48,9 @@ class Ads:
         return np.array([round(10 * 10 ** (step / 100)) for step in share.tolist()], np.int64)
 
     def popular(self, stream: int, first: int, rows: int, draws: int, most: int) -> I4:
-        """Return up to `most` distinct attributes per row by popularity, in order drawn; -1 where fewer came.
+        """Return up to `most` distinct attributes per row by popularity, in order drawn; padded with -1.
 
-        Drawing with repeats and passing over repeats is drawing without repeats.
+        Skipping repeats is equivalent to drawing without replacement.
         """
         weight = 1.0 / np.arange(1, self.attributes + 1)
         cumulative = np.floor(np.cumsum(weight) / weight.sum() * 2.0**32).astype(np.uint64)

@@ -71,7 +71,7 @@ class Rules(NamedTuple):
     literal : int32[]
         Predicate numbers (positive), ascending within a conjunction and without repeats.
     clauses_each : int
-        Conjunctions per subscription, one after the other; 1 but where a workload says otherwise.
+        Conjunctions per subscription, stored consecutively; usually 1.
     """
 
     domains: tuple[Domain, ...]
@@ -183,7 +183,7 @@ class Events(NamedTuple):
         return self._replace(value=self.value[first:stop])
 
     def raw(self) -> RawBatch:
-        """Return them as a decoded batch."""
+        """Return the events as a decoded batch."""
         attributes: dict[str, AttributeEntries] = {}
         for number, domain in enumerate(self.domains):
             column = self.value[:, number]
@@ -204,7 +204,7 @@ class Events(NamedTuple):
         return RawBatch(self.size, attributes, {})
 
     def columns(self) -> dict[str, Any]:
-        """Return them as a client publishes columns: integers, floats or texts, masked where missing."""
+        """Return the events as columns to publish: integers, floats or texts, masked where missing."""
         columns: dict[str, Any] = {}
         for number, domain in enumerate(self.domains):
             column = self.value[:, number]
@@ -220,7 +220,7 @@ class Events(NamedTuple):
         return columns
 
     def dictionaries(self) -> list[dict[str, int | float | str]]:
-        """Return them as dictionaries, attributes in order."""
+        """Return the events as dictionaries, attributes in order."""
         return [
             {
                 domain.name: domain.value(value)
@@ -232,7 +232,7 @@ class Events(NamedTuple):
 
 
 def _text_slices(texts: tuple[str, ...], value: I8) -> tuple[I8, I8, npt.NDArray[np.uint8]]:
-    """Return start, end and bytes of values laid one after the other, as a publisher's column has them."""
+    """Return start, end and bytes of values stored consecutively, as a publisher's column has them."""
     encoded = [text.encode() for text in texts]
     size = np.array([len(text) for text in encoded], np.int64)[value]
     end = np.cumsum(size)
@@ -256,7 +256,7 @@ def matching(rules: Rules, row: I4) -> I8:
 
 
 def predicates_holding(rules: Rules, row: I4) -> npt.NDArray[np.bool_]:
-    """Say which predicates hold for one event."""
+    """Return which predicates hold for one event."""
     value = row[rules.attribute]
     holds: npt.NDArray[np.bool_] = (value != MISSING) & (value >= rules.lo) & (value <= rules.hi)
     sizes = np.diff(rules.member_start)

@@ -2,7 +2,7 @@
 
 A subscription is a rectangle over (bst, name, quote, volume), open below and closed above, of a receiver at a
 node of a network of three blocks. An event is a point, drawn from a mixture of 1, 4 or 9 normals. The tables
-of the paper are `SIDES`, `BLOCK_SHARE`, `NAME_CENTRE` and `MIXTURES`. What it leaves open, and what we take:
+of the paper are `SIDES`, `BLOCK_SHARE`, `NAME_CENTRE` and `MIXTURES`. Our choices where it is silent:
 
 - B, S and T are the numbers 0, 1, 2 for the geometry, texts for the product. A publication's first
   dimension, N(1, 1), is the nearest of the three.
@@ -95,7 +95,7 @@ MIXTURES = {
         _VOLUME,
     ),
 }
-"""By the number of modes: the dimensions, each drawn for itself."""
+"""By the number of modes: the dimensions, drawn independently."""
 
 
 class Rectangles(NamedTuple):
@@ -105,7 +105,7 @@ class Rectangles(NamedTuple):
     ----------
     lo, hi : float64[n, 4]
     receiver : int32[n]
-        Whose they are.
+        The owner of each rectangle.
     block : int32[n]
         Block of the network that the receiver is in.
     """
@@ -128,9 +128,9 @@ class Stock:
     receivers : int
         Numbered from 0; block after block, stub after stub.
     modes : {1, 4, 9}
-        Of the publications.
+        The modes of the event distribution.
     narrowing : float
-        What lengths of intervals are divided by; more than 1 needs more bits.
+        The divisor of interval lengths; more than 1 needs more bits.
     fraction_bits : int
         At most 16.
     """
@@ -292,7 +292,7 @@ def _zipf(count: int) -> tuple[float, ...]:
 
 
 def _pick(share: tuple[float, ...], word: F8) -> npt.NDArray[np.int64]:
-    """Return a place of each uniform word in the cumulated shares."""
+    """Return the position of each uniform word in the cumulative shares."""
     cumulated = np.cumsum(share) / sum(share)
     return np.searchsorted(cumulated[:-1], word, side="right")
 

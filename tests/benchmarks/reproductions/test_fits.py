@@ -1,4 +1,4 @@
-"""Lines and powers through points."""
+"""Linear and power-law fits."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope, straight_line
 
 
-def test_lines_and_slopes() -> None:
+def test_fits_recover_known_slopes_and_exponents() -> None:
     assert log_slope([1, 10, 100], [3, 300, 30_000]) == pytest.approx(2)
     assert math.isnan(log_slope([1], [3]))
     assert straight_line([1, 2, 3], [5, 7, 9]) == pytest.approx((2, 3, 1))

@@ -1,4 +1,4 @@
-"""HTREE's experiments at tiny sizes: every claim is decided once, those without a clock rightly."""
+"""HTREE's experiments at tiny sizes: every claim is decided once, and the untimed ones hold."""
 
 from __future__ import annotations
 
@@ -40,10 +40,10 @@ from pubsub_cluster.cli.main import cli
 
 TINY = Load(3, 6, 1)
 COUNTED = (1, 2, 3, 4, 5, 6, 8, 9, 35, 36, 37, 38, 39, 40)
-"""Claims that no clock decides, and that hold at any size."""
+"""Untimed claims that hold at any size."""
 
 
-def test_the_even_draw_is_that_of_ht_n() -> None:
+def test_uniform_range_workload_equals_ht_n() -> None:
     mine, theirs = RangeWorkload(40), HTree(subscriptions=40)
     ranges, rules = mine.ranges(), theirs.rules()
     literals = np.sort(ranges.attribute.astype(np.int64) << 32 | ranges.lo)
@@ -53,7 +53,7 @@ def test_the_even_draw_is_that_of_ht_n() -> None:
 
 
 @pytest.mark.parametrize("values", ["normal", "pareto"])
-def test_centres_are_as_said(values: str) -> None:
+def test_range_centres_follow_their_distribution(values: str) -> None:
     """Shares of centres below some values, within four standard errors; all ranges within the domain."""
     ranges = RangeWorkload(2_000, width=0.02, values=values).ranges()
     centre = (ranges.lo.astype(np.int64) + ranges.hi) / 2 / RESOLUTION
@@ -63,8 +63,8 @@ def test_centres_are_as_said(values: str) -> None:
     assert ranges.lo.min() >= 0 and ranges.hi.max() < RESOLUTION and (ranges.lo <= ranges.hi).all()
 
 
-def test_attributes_by_zipf() -> None:
-    """Distinct within a subscription, and the first are the most popular; even choice has k/m of each."""
+def test_attributes_are_distinct_and_follow_zipf_popularity() -> None:
+    """Distinct within a subscription, and the first are the most popular; a uniform choice gives each k/m."""
     workload = RangeWorkload(2_000, zipf=1.0)
     attribute = workload.ranges().attribute.reshape(-1, 20)
     assert (np.diff(attribute, axis=1) > 0).all()
@@ -73,8 +73,8 @@ def test_attributes_by_zipf() -> None:
     assert abs(RangeWorkload(2_000).popularity() - 0.4).max() < 0.05
 
 
-def test_matchers_that_disagree_are_noticed() -> None:
-    """Rows of one that stand for other subscriptions; and both wrong, beside brute force."""
+def test_matchers_that_disagree_fail_the_check() -> None:
+    """One matcher maps rows to the wrong subscriptions; then both disagree with brute force."""
     workload = RangeWorkload(50)
     ranges, values = workload.ranges(), workload.events(4, 1)
     good = built(SimpleCore(), ranges)
@@ -86,7 +86,7 @@ def test_matchers_that_disagree_are_noticed() -> None:
         timed({"Simple": bad}, values, TINY, ranges)
 
 
-def test_small_sizes_decide_nothing_about_large_ones() -> None:
+def test_claims_about_large_sizes_stay_undecided_at_small_ones() -> None:
     small = at_size("HTREE-11", 10, 20, True, "7", "because")
     assert (small.verdict, small.ours) == ("not decided", "7; at 10") and "20 subscriptions" in small.why
     assert at_size("HTREE-11", 20, 20, True, "7", "because")[1:] == ("holds", "7", "")
@@ -133,7 +133,7 @@ def test_every_claim_is_decided_once(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert len(lines.read_text().splitlines()) > 3
 
 
-def test_the_list_names_every_figure() -> None:
+def test_reproduce_list_names_every_htree_figure() -> None:
     names = {f"htree-{figure}" for figure in range(4, 16)} | {"htree-t3"}
     assert names <= set(experiments.EXPERIMENTS)
 

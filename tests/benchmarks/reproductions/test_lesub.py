@@ -44,7 +44,7 @@ EXACT = {
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_each_claim_is_decided(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_lesub_claim_gets_one_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(times, "SIZES", {"small": (100, 300)})
     monkeypatch.setattr(times, "EXACT_SIZE", 60)
     monkeypatch.setattr(ratios, "SIZE", {"small": 400})

@@ -1,4 +1,4 @@
-"""The papers' experiments: what messages cost, who gets them, and that every claim is decided."""
+"""RIABOV's experiments: message costs, interested receivers and verdicts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def small_world() -> delivery.World:
 
 
 def some_sets(count: int = 6) -> Any:
-    """Sets of receivers: nobody, one, some, all."""
+    """Sets of receivers: none, one, some and all."""
     random = np.random.default_rng(4)
     found = random.random((count, network.RECEIVERS)) < np.linspace(0, 0.1, count)[:, None]
     found[-1] = True
@@ -49,8 +49,8 @@ def some_sets(count: int = 6) -> Any:
     return found
 
 
-def test_the_network_is_that_of_the_paper(small_world: delivery.World) -> None:
-    """RIABOV-24: 600 stub nodes, 15 transit nodes; a stub has one way out."""
+def test_network_has_the_papers_topology(small_world: delivery.World) -> None:
+    """RIABOV-24: 600 stub nodes, 15 transit nodes; a stub has one uplink."""
     graph = small_world.network.graph
     assert sorted(graph) == list(range(615)) and networkx.is_connected(graph)
     for stub in range(30):
@@ -62,7 +62,7 @@ def test_the_network_is_that_of_the_paper(small_world: delivery.World) -> None:
 
 
 @pytest.mark.parametrize("source", [0, 311])
-def test_costs_are_sums_of_edges(small_world: delivery.World, source: int) -> None:
+def test_message_costs_equal_networkx_edge_sums(small_world: delivery.World, source: int) -> None:
     """Against networkx: shortest paths, the union of the tree's paths, the minimum spanning tree."""
     made, wanted = small_world.network, some_sets()
     paths = networkx.single_source_dijkstra_path(made.graph, source, weight="cost")
@@ -95,7 +95,7 @@ def test_costs_are_sums_of_edges(small_world: delivery.World, source: int) -> No
     assert paths and np.all(multicast <= unicast) and np.all(overlay <= unicast)
 
 
-def test_who_is_interested(small_world: delivery.World) -> None:
+def test_interested_receivers_equal_direct_comparison(small_world: delivery.World) -> None:
     """By the S-tree and by comparison: open below, closed above."""
     boxes = small_world.rectangles
     for point, found in zip(small_world.points, small_world.interested, strict=True):
@@ -108,8 +108,10 @@ def test_who_is_interested(small_world: delivery.World) -> None:
     data=st.data(),
     percent=st.integers(0, 100),
 )
-def test_the_distribution_method(unicast: list[int], data: st.DataObject, percent: int) -> None:
-    """RIABOV-12, branch by branch, beside its words."""
+def test_distribution_method_takes_each_branch_of_the_papers_rule(
+    unicast: list[int], data: st.DataObject, percent: int
+) -> None:
+    """RIABOV-12: each branch of the paper's rule."""
     count = len(unicast)
     group = data.draw(st.lists(st.integers(0, 50), min_size=count, max_size=count))
     size = data.draw(st.lists(st.integers(0, 9), min_size=count, max_size=count))
@@ -127,8 +129,8 @@ def test_the_distribution_method(unicast: list[int], data: st.DataObject, percen
     assert paid.tolist() == expected
 
 
-def test_interested_sets_are_counted(small_world: delivery.World) -> None:
-    """RIABOV-17: beside all places between all ends, tried one by one."""
+def test_interested_set_count_equals_brute_force(small_world: delivery.World) -> None:
+    """RIABOV-17: compared with trying every point between the rectangles' ends."""
     boxes = small_world.rectangles
     for count in (1, 3, 5):
         lo, hi = boxes.lo[:count], boxes.hi[:count]
@@ -141,12 +143,14 @@ def test_interested_sets_are_counted(small_world: delivery.World) -> None:
         assert delivery.distinct_interests(small_world, count) == len(sets - {()})
 
 
-def test_a_verdict_says_why_only_where_it_fails() -> None:
+def test_verdict_has_an_explanation_only_if_it_fails() -> None:
     assert decided("x", True, "1", "because").why == "" and decided("x", True, "1").verdict == "holds"
     assert decided("x", False, "1", "because")[1:] == ("fails", "1", "Conjecture: because.")
 
 
-def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reproduce_decides_every_claim_and_writes_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """All experiments on a small scale, through the command."""
     monkeypatch.setattr(figure4, "COUNT", {"small": 4_000})
     monkeypatch.setattr(trees, "SIZES", {"small": (500, 1_000, 2_000)})
@@ -176,7 +180,7 @@ def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: py
         assert len(lines.read_text().splitlines()) > 10
 
 
-def test_the_list_names_all_and_others_are_refused() -> None:
+def test_reproduce_lists_all_figures_and_refuses_unknown_ones() -> None:
     found = CliRunner().invoke(cli, ["reproduce", "--list"])
     assert found.exit_code == 0 and all(name in found.output for name in figures.FIGURES)
     assert CliRunner().invoke(cli, ["reproduce", "riabov-7"]).exit_code == 2

@@ -1,4 +1,4 @@
-"""The experiments of RR-4089, in small: every claim is decided once, and those that need no clock hold."""
+"""RR-4089's experiments at small sizes: every claim is decided once, and the untimed ones hold."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ from pubsub_cluster.benchmarks.workloads.papers import w2
 from pubsub_cluster.cli.main import cli
 
 ELSEWHERE = ["RR-54"]
-"""Decided where the trees that it speaks of are."""
+"""Decided by the LESUB tree experiments."""
 
 
-def test_a_part_of_a_workload_is_its_rules() -> None:
+def test_workload_slice_equals_the_same_rows_of_its_rules() -> None:
     """The same subscriptions as the workload's other form, operators included."""
     made = w2(40)
     rules, found = made.rules(), loads.part_of(made, 10, 40)
@@ -53,8 +53,8 @@ def test_a_part_of_a_workload_is_its_rules() -> None:
         assert brute_force(one, rows)[0].tolist() == np.flatnonzero(expected).tolist()
 
 
-def test_windows_change_everybody_once() -> None:
-    """After the last window those who are alive are the last ones, in both strategies."""
+def test_drift_simulation_replaces_every_subscription_once() -> None:
+    """After the last window, both strategies hold exactly the newest subscriptions."""
     made = drift_schema(300)
     cores = drift.start(made)
     for before, after in ((0, 40), (40, 41), (41, 300), (300, 450)):
@@ -64,14 +64,16 @@ def test_windows_change_everybody_once() -> None:
             assert sorted(alive[alive >= 0].tolist()) == list(range(after, after + 300))
 
 
-def test_example() -> None:
+def test_example_3_1_gives_the_reports_counts() -> None:
     """The report's other event, with all three attributes."""
     assert example.cost(example.C1, "ABC")[:2] == (3, pytest.approx(70_000))
     assert example.cost(example.C2, "ABC")[:2] == (5, pytest.approx(40_300))
 
 
 @pytest.mark.slow
-def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reproduce_decides_every_claim_and_writes_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """All experiments on a small scale, through the command."""
     small = {"small": 6_000}
     sweep.measured.cache_clear()

@@ -1,4 +1,4 @@
-"""TOPSS's workloads and experiments: what is drawn, and that every claim is decided."""
+"""TOPSS's workloads and experiments: the generated data and the verdicts."""
 
 from __future__ import annotations
 
@@ -34,8 +34,10 @@ HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
 
 
 @pytest.mark.parametrize("workload", [T4, T_SMALL, T_MEDIUM, T_BIG, T_MIX], ids=lambda one: one.name)
-def test_workloads(workload: Topss, monkeypatch: pytest.MonkeyPatch) -> None:
-    """n_P from 1 to its most, one predicate per attribute, the paper's operators, values within bounds."""
+def test_workloads_stay_within_the_papers_parameters(
+    workload: Topss, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """n_P from 1 to its maximum, one predicate per attribute, the paper's operators, values within bounds."""
     drawn = workload.conjunctions(500)
     sizes = np.diff(drawn.stops)
     assert sizes.min() == 1 and sizes.max() == workload.most
@@ -56,7 +58,7 @@ def test_workloads(workload: Topss, monkeypatch: pytest.MonkeyPatch) -> None:
     assert distinct.attribute[0] == drawn.attribute[0]
 
 
-def test_wrong_answers_are_seen() -> None:
+def test_wrong_answers_fail_the_check() -> None:
     catalogue, values = T4.conjunctions(20), T4.events(5)
     right = np.zeros(2, np.int64), np.array([3, 4])
     with pytest.raises(AssertionError, match="do not agree"):
@@ -68,7 +70,9 @@ def test_wrong_answers_are_seen() -> None:
 
 
 @pytest.mark.slow
-def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reproduce_decides_every_claim_and_writes_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """All experiments on a small scale, through the command."""
     for module in (subscriptions, memory, matching, loading):
         monkeypatch.setattr(module, "SIZES", {"small": (100, 1_000)})
@@ -107,8 +111,10 @@ def test_every_claim_is_decided_and_written_down(tmp_path: Path, monkeypatch: py
         assert len(lines.read_text().splitlines()) > 6
 
 
-def test_the_papers_sizes_decide(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What only the scale `paper` decides: on the paper's own figures it holds, on flat ones it fails."""
+def test_paper_scale_claims_hold_on_the_papers_figures_and_fail_on_flat_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Claims that need the scale `paper` hold on the paper's own figures and fail on flat ones."""
     from pubsub_cluster.benchmarks.reproductions.topss import cores, matching_verdicts
 
     monkeypatch.setattr(matching_verdicts, "HAS_DUCKDB", True)

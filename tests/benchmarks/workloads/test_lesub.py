@@ -8,7 +8,7 @@ from pubsub_cluster.algorithms.conjunctions import Comparison
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 
-def test_probabilities() -> None:
+def test_generated_frequencies_match_the_configured_probabilities() -> None:
     made = LeSubscribe(20_000)
     catalogue, events = made.conjunctions(), made.events(5_000)
     sizes = np.diff(catalogue.stops)
@@ -21,7 +21,7 @@ def test_probabilities() -> None:
     assert abs(np.mean(~np.isnan(events)) - 0.8) < 0.02
 
 
-def test_a_slice_is_the_same() -> None:
+def test_event_slice_equals_the_same_rows_of_the_whole() -> None:
     made = LeSubscribe(500, seed=7)
     assert np.array_equal(made.events(40)[10:30], made.events(20, 10), equal_nan=True)
     fewer, more = LeSubscribe(200, seed=7).conjunctions(), made.conjunctions()

@@ -64,7 +64,7 @@ class Run(NamedTuple):
     ----------
     lines : list of dict
     partial_share : float
-        Of the subscriptions, those with a satisfied constraint; NaN without Tama.
+        The share of subscriptions with a satisfied constraint; NaN without Tama.
     """
 
     lines: list[dict[str, Any]]
@@ -185,7 +185,7 @@ def timed_rca(lines: Lines) -> list[Verdict]:
 
 
 def _lookup_text(tree: dict[str, Any]) -> str:
-    """Say how much of an H-Tree's time no filtering can save."""
+    """Describe the part of an H-Tree's time that filtering cannot save."""
     return (
         f"to look up {tree['buckets looked at']:.0f} buckets takes {tree['us to look buckets up']:.0f} of "
         f"{tree['us per event']:.0f} us"

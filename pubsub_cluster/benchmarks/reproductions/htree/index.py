@@ -157,7 +157,7 @@ def _copies_apart(cells: int) -> list[int]:
 
 
 def _filtering(size: int) -> tuple[list[dict[str, Any]], list[Verdict]]:
-    """HTREE-06 and -08: what levels leave."""
+    """HTREE-06 and -08: the candidates left after each level."""
     lines = []
     full = RangeWorkload(size, 1, 1)
     ranges, values = full.ranges(), full.events(EVENTS)
@@ -216,7 +216,7 @@ def _tradeoff() -> Verdict:
 
 
 def copies_of(ranges: Ranges, plan: Plan) -> list[int]:
-    """Return how many buckets each row would stand in; nothing is stored."""
+    """Return the number of buckets of each row, without storing it."""
     index, levels = index_of(plan)[:], len(plan.axes)
     work = np.zeros(levels, np.int64), np.zeros(levels, np.int64)
     bucket = np.empty(1, np.int64)
@@ -262,7 +262,7 @@ def _order(size: int) -> Verdict:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Look at the index from all sides."""
+    """Run all checks of the index."""
     lines, filtering = _filtering(SIZE[scale])
     note("candidates by level")
     verdicts = [*_example(), *_cells(), *filtering, _tradeoff(), _wide(), _order(SIZE[scale])]

@@ -1,15 +1,14 @@
 """Build, time and cross-check the HTREE matchers on one workload.
 
-Passes are interleaved and the median is used. Deviations are taken across the per-event medians. At large
+Passes alternate and the median is used. Deviations are taken across the per-event medians. At large
 sizes, Simple and Tama get only a prefix of H-Tree's events (the paper uses 10,000). All matchers must agree
 on that prefix, and with brute force on one event.
 """
 
 from __future__ import annotations
 
-import statistics
-import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -22,7 +21,9 @@ from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.algorithms.htree.tradeoff import expected_share
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
+from pubsub_cluster.benchmarks.runner import alternate, median_cpu_s
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION
 from pubsub_cluster.benchmarks.workloads.htree_ranges import RangeWorkload
 
@@ -38,7 +39,7 @@ class Subject(NamedTuple):
     ----------
     core : RangeCore
     order : int64[n]
-        Which subscription each row is.
+        The subscription of each row.
     build_s : float
     """
 
@@ -57,7 +58,7 @@ class Timing(NamedTuple):
     sd_us : float
         Over events.
     first_us : float
-        Mean of events that match, until the first match is found.
+        The mean time to the first match, over events that match.
     matches : float
         Per event.
     """
@@ -94,14 +95,14 @@ def plan_of(workload: RangeWorkload, ranges: Ranges, cells: int = CELLS, levels:
 
 
 def built(core: RangeCore, ranges: Ranges) -> Subject:
-    """Build, and say how long that took."""
-    begin = time.thread_time()
+    """Build a matcher and time the build."""
+    watch = Stopwatch()
     order = core.build(ranges)
-    return Subject(core, order, time.thread_time() - begin)
+    return Subject(core, order, watch.cpu_s())
 
 
 def all_built(ranges: Ranges, plan: Plan) -> dict[str, Subject]:
-    """Build all three."""
+    """Build the three matchers."""
     return {
         "Simple": built(SimpleCore(), ranges),
         "Tama": built(TamaCore((0.0, float(RESOLUTION))), ranges),
@@ -123,7 +124,7 @@ def timed(
     ranges: Ranges | None = None,
     spread: bool = False,
 ) -> dict[str, Timing]:
-    """Time matchers in turns.
+    """Time matchers in alternating passes.
 
     Parameters
     ----------
@@ -134,30 +135,30 @@ def timed(
     ranges : Ranges, optional
         To compare one event with brute force.
     spread : bool
-        Event by event too: deviations, and times to the first match.
+        Also time each event, for deviations and times to the first match.
     """
     share = {name: values[: load.slow_events if name in SLOW else load.events] for name in subjects}
     for name, one in subjects.items():  # compiles
         one.core.match(share[name][:1])
-    times: dict[str, list[float]] = {name: [] for name in subjects}
-    each: dict[str, list[Any]] = {name: [] for name in subjects}
+    seconds, rows = median_cpu_s(
+        {name: partial(one.core.match, share[name]) for name, one in subjects.items()}, load.passes
+    )
     found: dict[str, tuple[I8, I8]] = {}
-    for _ in range(load.passes):
-        for name, one in subjects.items():
-            begin = time.thread_time()
-            rows = one.core.match(share[name])
-            times[name].append((time.thread_time() - begin) / len(share[name]))
-            event, row = rows.pairs()
-            found[name] = event, one.order[row]
-            if spread:
-                each[name].append(event_times(one.core, share[name], np.unique(event)))
+    for name, one in subjects.items():
+        event, row = rows[name].pairs()
+        found[name] = event, one.order[row]
+    by_event = {
+        name: partial(event_times, one.core, share[name], np.unique(found[name][0]))
+        for name, one in subjects.items()
+    }
+    each = alternate(by_event, load.passes if spread else 0)
     check_equal(found, min(len(one) for one in share.values()), ranges, values)
     timings = {}
     for name in subjects:
         typical = np.median(each[name], axis=0) if spread else np.zeros((2, 1))
         hits = np.unique(found[name][0])
         timings[name] = Timing(
-            1e6 * statistics.median(times[name]),
+            1e6 * seconds[name] / len(share[name]),
             1e6 * float(typical[0].std()),
             1e6 * float(typical[1][hits].mean()) if spread and len(hits) else 0.0,
             len(found[name][0]) / len(share[name]),
@@ -170,9 +171,9 @@ def event_times(core: RangeCore, values: Any, hits: I8) -> Any:
     found = np.zeros((2, len(values)))
     for kind, (most, events) in enumerate(((ALL, range(len(values))), (1, hits.tolist()))):
         for event in events:
-            begin = time.thread_time()
+            watch = Stopwatch()
             core.match(values[event : event + 1], most)
-            found[kind, event] = time.thread_time() - begin
+            found[kind, event] = watch.cpu_s()
     return found
 
 
@@ -195,7 +196,7 @@ def expected_left(popularity: Sequence[float], cells: int) -> float:
 
 
 def counted(subject: Subject, values: Any) -> tuple[float, float]:
-    """Return buckets looked at and subscriptions compared per event, over these events."""
+    """Return buckets visited and subscriptions compared per event, over these events."""
     assert isinstance(subject.core, HTreeCore)
     subject.core.match(values)
     buckets, compared = subject.core.seen.mean(axis=0).tolist()
@@ -210,20 +211,16 @@ def tama_seen(subject: Subject, values: Any) -> Any:
 
 
 def lookup_us(plan: Plan, ranges: Ranges, values: Any) -> float:
-    """Return the time per event that the way to the buckets takes alone: of a tree with next to no rows."""
+    """Return the time per event of the bucket lookup alone, on a nearly empty tree."""
     core = HTreeCore(plan)
     core.build(ranges.first(min(ranges.rows, FEW_ROWS)))
-    core.lists.heads[:] = core.lists.heads.copy()  # else all that is zero would be one page in the cache
-    times = []
-    for _ in range(3):
-        begin = time.thread_time()
-        core.match(values)
-        times.append((time.thread_time() - begin) / len(values))
-    return 1e6 * statistics.median(times)
+    core.lists.heads[:] = core.lists.heads.copy()  # otherwise all zero pages would share one physical page
+    seconds, _ = median_cpu_s({"lookup": lambda: core.match(values)}, 3)
+    return 1e6 * seconds["lookup"] / len(values)
 
 
 def line_of(workload: RangeWorkload, name: str, timing: Timing | None = None, **more: Any) -> dict[str, Any]:
-    """Return a line of a CSV: the workload, the matcher, its times, and what else there is."""
+    """Return a CSV row: the workload, the matcher, its times and any further columns."""
     return {
         "matcher": name,
         "subscriptions": workload.subscriptions,
@@ -246,7 +243,7 @@ def of(lines: Sequence[dict[str, Any]], name: str) -> list[dict[str, Any]]:
 def at_size(
     claim: str, size: int, needed: int, holds: bool, ours: str, why: str = "", *, measured: str = ""
 ) -> Verdict:
-    """Return a verdict on a claim about a number of subscriptions, which a smaller one does not decide."""
+    """Return a verdict that is decided only at the claim's number of subscriptions."""
     if size < needed:
         reason = f"the claim is about {needed:,} subscriptions, which the scale `paper` has"
         return Verdict(claim, "not decided", f"{ours}; at {size:,}", reason)

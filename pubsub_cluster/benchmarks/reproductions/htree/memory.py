@@ -23,7 +23,7 @@ from pubsub_cluster.benchmarks.workloads.htree_ranges import RangeWorkload
 
 RANGE_BYTES, NUMBER_BYTES, COUNT_BYTES, HEAD_BYTES = 16, 4, 2, 8
 TAMA_PLACES = 9
-"""Of a range of width 0.1 at level 13, "at least"."""
+"""A lower bound, for a range of width 0.1 at level 13."""
 SAMPLE: dict[Scale, int] = {"small": 20_000, "paper": 100_000}
 SIZES = tuple(range(1_000_000, 6_000_000, 1_000_000))
 NAMES = ("Simple", "Tama", "H-Tree", "H-Tree with heads")
@@ -38,7 +38,7 @@ def subscription_bytes(constraints: int, tama_places: float = TAMA_PLACES) -> di
 
 
 def measured(size: int, constraints: int) -> dict[str, float]:
-    """Return places per range in Tama and the bytes per subscription of our arrays, heads apart."""
+    """Return Tama's entries per range, and our arrays' bytes per subscription without bucket heads."""
     ranges = doubles(RangeWorkload(size, constrained=constraints).ranges())
     tama, tree, simple = TamaCore(DOMAIN), HTreeCore(Plan(axes(range(LEVELS)), CELLS)), SimpleCore()
     for core in (tama, tree, simple):

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import statistics
-import time
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
@@ -47,6 +45,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.htree import RESOLUTION
 from pubsub_cluster.benchmarks.workloads.htree_ranges import (
     PARETO_ALPHA,
@@ -102,7 +101,7 @@ def _trees(size: int) -> dict[str, dict[str, Subject]]:
 def _distributions(size: int, load: Load) -> list[dict[str, Any]]:
     trees = _trees(size)
     rounds: dict[tuple[str, str], list[Timing]] = {}
-    # Without planted events but the first: all trees see the same events.
+    # Only the first event is planted, so that all trees see the same events.
     events = RangeWorkload(size, width=NARROW).events(load.events, load.events)
     for _ in range(ROUNDS):
         for values, mine in trees.items():
@@ -149,17 +148,13 @@ def expected_work(workload: RangeWorkload, is_converted: bool, events: Any) -> t
 def _conversion_us(subject: Subject, events: Any) -> float:
     """Return the time per event to find positions, of which conversion is a part."""
     assert isinstance(subject.core, HTreeCore)
-    times = []
-    for _ in range(5):
-        begin = time.thread_time()
-        subject.core.positions(events)
-        times.append(time.thread_time() - begin)
-    return 1e6 * statistics.median(times) / len(events)
+    seconds, _ = median_cpu_s({"positions": partial(subject.core.positions, events)}, 5)
+    return 1e6 * seconds["positions"] / len(events)
 
 
 @cache
 def ks_statistic(distribution: str) -> float:
-    """Return sqrt(n) times the greatest distance of F(X)'s distribution from the even one, X not clipped."""
+    """Return sqrt(n) times the greatest distance of F(X) from the uniform distribution, X not clipped."""
     random = np.random.default_rng(15)
     if distribution == "normal":
         drawn = random.normal(0.5, math.sqrt(0.02), KS_SAMPLE)
@@ -274,7 +269,7 @@ def run_widths(scale: Scale, note: Note) -> Outcome:
 
 
 def _wrong(subject: Subject, values: Any, matches: float) -> float:
-    """Return which share of Tama's candidates do not match."""
+    """Return the share of Tama's candidates that do not match."""
     wrong = float(tama_seen(subject, values)[:, 2].mean())
     return wrong / (wrong + matches) if wrong else 0.0
 

@@ -167,7 +167,7 @@ def _draw_sizes(lines: list[dict[str, Any]], path: Path) -> None:
 def _grid(
     workload: RangeWorkload, settings: list[tuple[int, int]], load: Load, note: Note
 ) -> list[dict[str, Any]]:
-    """Time H-Trees of several (cells, levels) on one workload, each in turns with Tama."""
+    """Time H-Trees of several (cells, levels) on one workload, each alternating with Tama."""
     ranges = workload.ranges()
     values = workload.events(load.events, PLANTED_EVERY)
     last = plan_of(workload, ranges, *settings[-1])

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import statistics
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -21,6 +20,7 @@ from pubsub_cluster.algorithms.htree.plan import Plan
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.algorithms.htree.tama import TamaCore
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     CELLS,
     LEVELS,
@@ -69,7 +69,7 @@ def doubles(ranges: Ranges) -> Ranges:
 
 
 def _cores() -> dict[str, Core]:
-    """Return empty ones."""
+    """Return empty matchers."""
     plan = Plan(axes(range(LEVELS)), CELLS, ANY_COPIES)
     return {"Simple": SimpleCore(), "Tama": TamaCore(DOMAIN), "H-Tree": HTreeCore(plan)}
 
@@ -88,20 +88,20 @@ def insertion_us(core: Core, lots: list[Ranges]) -> float:
     """Return the time per subscription to fill an empty core."""
     core.build(lots[0].first(0))
     if not isinstance(core, SimpleCore):
-        core.lists.heads[:] = 0  # in memory from now on, as those of a matcher that has been in use
-    begin = time.thread_time()
+        core.lists.heads[:] = 0  # touches the pages, as in a matcher that has been in use
+    watch = Stopwatch()
     for lot in lots:
         core.insert(lot)
-    return 1e6 * (time.thread_time() - begin) / sum(lot.rows for lot in lots)
+    return 1e6 * watch.cpu_s() / sum(lot.rows for lot in lots)
 
 
 def _cells_us(core: HTreeCore) -> float:
     """Return the time per subscription to compute its cells, without storing anything."""
     bucket = np.zeros(core.store.rows, np.int64)
     work = np.zeros(LEVELS, np.int64), np.zeros(LEVELS, np.int64)
-    begin = time.thread_time()
+    watch = Stopwatch()
     h_tree_kernels.first_buckets(core.store.columns[:], core.index[:], work, bucket)
-    return 1e6 * (time.thread_time() - begin) / len(bucket)
+    return 1e6 * watch.cpu_s() / len(bucket)
 
 
 def _inserted(workload: RangeWorkload, name: str, core: Core, lots: list[Ranges], run: Any) -> dict[str, Any]:
@@ -116,7 +116,7 @@ def _inserted(workload: RangeWorkload, name: str, core: Core, lots: list[Ranges]
 
 
 def _insertions(workload: RangeWorkload) -> Lines:
-    """Return a line per matcher and run, interleaved, without the first run, which compiles."""
+    """Return a line per matcher and alternating round, without the first round, which compiles."""
     lots = _lots(doubles(workload.ranges()))
     lines = [
         _inserted(workload, name, core, lots, run)
@@ -172,7 +172,7 @@ def _draw_insertion(lines: list[dict[str, Any]], title: str, path: Path) -> None
 
 
 def run_random_widths(scale: Scale, note: Note) -> Outcome:
-    """Figure 13: subscriptions whose ranges have both ends drawn."""
+    """Figure 13: subscriptions whose ranges have two random ends."""
     small = RangeWorkload(INSERTED[scale] // 10, is_random_width=True)
     lines = [line | {"subscriptions compared": "", REPEATS: ""} for line in _insertions(small)]
     note(f"figure 13: {small.subscriptions:,} insertions, {RUNS} runs")
@@ -255,7 +255,7 @@ def timed_deletion(lines: Lines) -> list[Verdict]:
 
 
 def _bucket_sizes(core: HTreeCore, gone: Any) -> float:
-    """Return the mean length of the lists in which rows stand, before they are deleted."""
+    """Return the mean length of the lists that hold the rows, before their deletion."""
     rows = np.sort(gone.reshape(-1))
     bucket = np.empty(len(rows), np.int64)
     levels = len(core.plan.axes)
@@ -267,15 +267,15 @@ def _bucket_sizes(core: HTreeCore, gone: Any) -> float:
 def _deletion_line(
     workload: RangeWorkload, name: str, core: HTreeCore | TamaCore, gone: Any, levels: Any
 ) -> dict[str, Any]:
-    """Delete sets of rows; the median counts. Another row goes first, which compiles."""
+    """Delete sets of rows and report the median, after a warm-up deletion."""
     others = np.setdiff1d(np.arange(core.store.rows), gone)[:1]
     core.delete(others)
     core.compared = 0
     took = []
     for rows in gone:
-        begin = time.thread_time()
+        watch = Stopwatch()
         core.delete(rows)
-        took.append(1e6 * (time.thread_time() - begin) / len(rows))
+        took.append(1e6 * watch.cpu_s() / len(rows))
     compared = core.compared / gone.size
     return line_of(
         workload,

@@ -1,10 +1,10 @@
-"""Interleaved timing of LESUB's counting algorithms and a naive baseline."""
+"""Timing of LESUB's counting algorithms and a naive baseline."""
 
 from __future__ import annotations
 
 import statistics
-import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 
 import numpy as np
@@ -16,6 +16,8 @@ from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
 from pubsub_cluster.algorithms.rows import matched_rows
 from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.benchmarks.runner import alternate
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 
@@ -72,21 +74,22 @@ def built(names: tuple[str, ...], catalogue: Conjunctions) -> dict[str, Counted]
 
 
 def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> list[dict[str, Any]]:
-    """Match events with each matcher in turns; return a line per matcher with its median pass and its work.
+    """Alternate the matchers; return a line for each, with its median time and its operation counts.
 
     Answers are compared in every pass.
     """
-    times: dict[str, list[float]] = {name: [] for name in cores}
-    for _ in range(PASSES):
-        answers = set()
-        for name, core in cores.items():
-            core.counters[:] = 0
-            begin = time.process_time()
-            row, owner = core.match(events)
-            times[name].append(time.process_time() - begin)
-            order = np.lexsort((owner, row))
-            answers.add((row[order].tobytes(), owner[order].tobytes()))
-        assert len(answers) == 1, "two matchers disagree"
+    answers, match_counts = set(), {}
+
+    def pass_s(name: str) -> float:
+        cores[name].counters[:] = 0
+        (row, owner), _, cpu_s = timed(lambda: cores[name].match(events))
+        order = np.lexsort((owner, row))
+        answers.add((row[order].tobytes(), owner[order].tobytes()))
+        match_counts[name] = len(row)
+        return cpu_s
+
+    times = alternate({name: partial(pass_s, name) for name in cores}, PASSES)
+    assert len(answers) == 1, "two matchers disagree"
     return [
         {
             "subscriptions": made.subscriptions,
@@ -94,7 +97,7 @@ def measured(made: LeSubscribe, cores: Mapping[str, Counted], events: F8) -> lis
             "equality probability": made.equality_probability,
             "values of strings": made.string_values,
             "us per event": 1e6 * statistics.median(times[name]) / len(events),
-            "matches per event": len(row) / len(events),
+            "matches per event": match_counts[name] / len(events),
             **{
                 f"{what} per event": float(core.counters[at]) / len(events)
                 for at, what in enumerate(("probes", "additions", "comparisons", "look-ups", "checks"))

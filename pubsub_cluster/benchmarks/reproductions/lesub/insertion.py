@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import statistics
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at
 from pubsub_cluster.algorithms.lesub.equality_preferred import EqualityPreferred
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
     Note,
@@ -25,6 +25,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import alternate
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (3_000, 30_000), "paper": (10_000, 100_000, 1_000_000)}
@@ -37,17 +38,17 @@ CORES: dict[str, type[FairPredicate | EqualityPreferred | Quarantining]] = {
 
 
 def one_by_one(catalogue: Conjunctions) -> list[Conjunctions]:
-    """Return each conjunction alone."""
+    """Split a catalogue into single conjunctions."""
     at = np.arange(len(catalogue.owner))
     return [conjunctions_at(catalogue, at == one) for one in at]
 
 
 def insertion_times(core: Core, more: list[Conjunctions]) -> float:
     """Return the mean time of an insertion (s); the subscriptions are removed again."""
-    begin = time.thread_time()
+    watch = Stopwatch()
     for one in more:
         core.insert(one)
-    took = time.thread_time() - begin
+    took = watch.cpu_s()
     for one in more:
         core.delete(int(one.owner[0]))
     return took / len(more)
@@ -68,7 +69,7 @@ def contents(core: FairPredicate) -> tuple[dict[Any, Any], dict[int, Any]]:
 
 
 def is_incremental(size: int) -> tuple[bool, bool]:
-    """Whether insertion and removal leave all as it was, and whether an insertion touches its own alone."""
+    """Whether removal undoes an insertion, and whether an insertion changes only its own entries."""
     made = LeSubscribe(size)
     everything = made.conjunctions()
     core = FairPredicate()
@@ -86,7 +87,7 @@ def is_incremental(size: int) -> tuple[bool, bool]:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Insert into each matcher in turns."""
+    """Time insertions into each matcher in turn."""
     lines: list[dict[str, Any]] = []
     for size in SIZES[scale]:
         everything = LeSubscribe(size + INSERTED).conjunctions()
@@ -97,10 +98,9 @@ def run(scale: Scale, note: Note) -> Outcome:
             core.build(conjunctions_at(everything, np.arange(size + INSERTED) < size))
             before[name] = core.bytes
             insertion_times(core, more[:2])
-        times: dict[str, list[float]] = {name: [] for name in CORES}
-        for _ in range(ROUNDS):
-            for name, core in cores.items():
-                times[name].append(insertion_times(core, more))
+        times = alternate(
+            {name: partial(insertion_times, core, more) for name, core in cores.items()}, ROUNDS
+        )
         lines += [
             {
                 "subscriptions": size,

@@ -35,14 +35,14 @@ WORK = ("probes", "additions", "look-ups", "checks")
 
 
 def lines_of(kind: str, made: LeSubscribe, at: float, names: tuple[str, ...]) -> list[dict[str, Any]]:
-    """Measure one load; return lines that say of which figure they are and where on its axis."""
+    """Measure one workload; return lines labelled with their figure and x value."""
     events = made.events(EVENTS)
     found = measured(made, built(names, made.conjunctions()), events)
     return [{"figure": kind, "at": at, **line} for line in found]
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Measure the three loads."""
+    """Measure the three workloads."""
     lines: list[dict[str, Any]] = []
     for ratio in RATIOS:
         made = LeSubscribe(SIZE[scale], strings=0, numbers=10, equality_probability=1 - ratio)
@@ -59,7 +59,7 @@ def run(scale: Scale, note: Note) -> Outcome:
         lines += lines_of("domain", made, values, (PREFERRED, QUARANTINING))
     note("equalities that select little")
     for size in EQUAL_SIZES[scale]:
-        # So many values that there is next to no output.
+        # Enough values that almost nothing matches.
         made = LeSubscribe(size, strings=10, numbers=0, string_values=10_000)
         lines += lines_of("equality only", made, size, (PREFERRED, QUARANTINING))
     note("equality only")
@@ -124,7 +124,7 @@ def _equality_only(lines: list[dict[str, Any]]) -> Verdict:
     probed = _of(lines, "equality only", QUARANTINING, "look-ups per event")
     times = _of(lines, "equality only", QUARANTINING, "us per event")
     first = int(np.argmax(probed >= 0.95 * probed[-1]))
-    # Per factor of ten, where sizes lie closer.
+    # Normalised to a factor of ten, for sizes that are closer.
     tens = np.log10(sizes[1:] / sizes[:-1])
     growth = ((times[1:] / times[:-1]) ** (1 / tens))[first:]
     matches = _of(lines, "equality only", QUARANTINING, "matches per event")[-1]

@@ -120,7 +120,7 @@ def a_rule(random: np.random.Generator) -> tuple[str, dict[str, Any]]:
 
 
 def an_event(random: np.random.Generator) -> dict[str, Any]:
-    """Return an event that is valid now and then."""
+    """Return a random event, which is sometimes valid."""
     event: dict[str, Any] = dict(EVENT) if random.random() < 0.5 else {}
     event["event_type"] = random.permutation(TYPES)[: int(random.integers(1, 3))].tolist()
     for name in random.permutation(NAMES)[: int(random.integers(4))].tolist():
@@ -134,13 +134,13 @@ class Sequences:
     Attributes
     ----------
     done : Counter
-        By rule and what became of it.
+        Counts by rule and outcome.
     lost : int
         Valid events that an extension made invalid.
     gained : int
         Events that an extension made valid.
     wrongly_taken : int
-        Mandatory or present attributes by which a type was extended all the same.
+        Extensions that were accepted although the attribute was mandatory or already present.
     """
 
     def __init__(self) -> None:
@@ -148,7 +148,7 @@ class Sequences:
         self.lost = self.gained = self.wrongly_taken = self.repeated_domains = 0
 
     def run(self, seed: int) -> None:
-        """Apply one sequence, and look at the same events after each rule."""
+        """Apply one sequence, validating the same events after each rule."""
         random = np.random.default_rng(seed)
         schema, events = FURNITURE, [an_event(random) for _ in range(EVENTS_PER_SEQUENCE)] + [EVENT]
         valid = [refusal(schema, event) is None for event in events]
@@ -207,7 +207,7 @@ def language_verdict() -> Verdict:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Judge the example, apply the rules, match."""
+    """Validate the example, apply the extension rules and match."""
     sequences = Sequences()
     for seed in range(SEQUENCES[scale]):
         sequences.run(seed)

@@ -6,9 +6,7 @@ here over ZeroMQ. Our copy of the paper lacks the sizes, so we chose `SIZES`.
 
 from __future__ import annotations
 
-import multiprocessing
 import statistics
-import time
 from collections.abc import Callable
 from functools import partial
 from multiprocessing.connection import Connection
@@ -24,6 +22,8 @@ from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.gough import Gough
 from pubsub_cluster.algorithms.lesub.hanson import Hanson
 from pubsub_cluster.algorithms.lesub.neon import Neon
+from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.lesub.cores import CORES, built, measured
 from pubsub_cluster.benchmarks.reproductions.lesub.work import Work
@@ -37,6 +37,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree
 
@@ -72,9 +73,9 @@ def w0(count: int) -> tuple[Conjunctions, Any]:
 
 
 def all_agree() -> list[str]:
-    """Return which matchers differ from brute force, on LESUB, T4 and W0 in small (LESUB-01)."""
+    """Return which matchers differ from brute force, on small LESUB, T4 and W0 (LESUB-01)."""
     lesub = LeSubscribe(EXACT_SIZE, strings=2, numbers=3, string_values=4, number_values=8)
-    # Few, since most leave out seven of ten attributes, and Gough's tree has each of them under every value.
+    # Kept small: most omit seven of ten attributes, so Gough's tree repeats them under every value.
     t4 = LeSubscribe(
         T4_SIZE, strings=0, numbers=10, number_values=10, predicate_probability=0.3, event_probability=1.0
     )
@@ -94,65 +95,53 @@ def all_agree() -> list[str]:
     return wrong
 
 
-def serve(pipe: Connection, size: int) -> None:
-    """The second process: match what comes, send back who matches and how long that took."""
+def serve(size: int, pipe: Connection) -> None:
+    """The second process: match each request, and reply with the matches and the matching time."""
     made = LeSubscribe(size)
     core = built(("quarantining",), made.conjunctions())["quarantining"]
     context = zmq.Context()
     socket = context.socket(zmq.REP)
     pipe.send(socket.bind_to_random_port("tcp://127.0.0.1"))
     while message := socket.recv():
-        begin = time.perf_counter()
+        watch = Stopwatch()
         events = np.frombuffer(message).reshape(-1, made.attributes)
         row, owner = core.match(events)
-        took = time.perf_counter() - begin
+        took = watch.wall_s()
         parts = np.array([took]), np.bincount(row, minlength=len(events)), owner
         socket.send_multipart([part.tobytes() for part in parts])
     context.destroy(linger=0)
 
 
 def communication(size: int) -> tuple[float, float]:
-    """Return what sending takes for an event (s), and its matches, between two processes."""
-    mine, theirs = multiprocessing.get_context("spawn").Pipe()
-    process = multiprocessing.get_context("spawn").Process(target=serve, args=(theirs, size), daemon=True)
-    process.start()
-    context = zmq.Context()
-    try:
-        socket = context.socket(zmq.REQ)
+    """Return the seconds per event to send it and its matches between two processes, and their number."""
+    with child_process(serve, size) as server, zmq.Context() as context, context.socket(zmq.REQ) as socket:
+        socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.RCVTIMEO, int(1_000 * ANSWER_S))
-        assert mine.poll(ANSWER_S), "the second process did not start"
-        socket.connect(f"tcp://127.0.0.1:{mine.recv()}")
+        socket.connect(f"tcp://127.0.0.1:{server.receive()}")
         events, taken = LeSubscribe(size).events(EVENTS), []
         for _ in range(9):
-            begin = time.perf_counter()
+            watch = Stopwatch()
             socket.send(events.tobytes())
             answer = socket.recv_multipart()
             owners = np.frombuffer(answer[2], np.int64).tolist()  # the receiver reads its list
-            taken.append(time.perf_counter() - begin - float(np.frombuffer(answer[0])[0]))
+            taken.append(watch.wall_s() - float(np.frombuffer(answer[0])[0]))
         socket.send(b"")
         return statistics.median(taken) / EVENTS, len(owners) / EVENTS
-    finally:
-        context.destroy(linger=0)
-        process.join(ANSWER_S)
-        process.kill()
 
 
 def phases(core: FairPredicate, events: Any) -> tuple[float, float]:
-    """Return the time of the search for satisfied predicates, and of all (s), median of a few."""
-    search, whole = [], []
-    for _ in range(5):
-        begin = time.perf_counter()
+    """Return the seconds of the search for satisfied predicates, and of the whole match."""
+
+    def search() -> None:
         for event in events:
             core.store.predicates.satisfied(event)
-        search.append(time.perf_counter() - begin)
-        begin = time.perf_counter()
-        core.match(events)
-        whole.append(time.perf_counter() - begin)
-    return statistics.median(search), statistics.median(whole)
+
+    seconds, _ = median_cpu_s({"search": search, "whole": lambda: core.match(events)}, 5)
+    return seconds["search"], seconds["whole"]
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Measure each size; decide what the paper says of work and times."""
+    """Measure each size, and test the paper's claims about operations and times."""
     lines: list[dict[str, Any]] = []
     for size in SIZES[scale]:
         made = LeSubscribe(size)

@@ -6,6 +6,7 @@ Sizes are ours: those of `trees_paths`, at which the tree has a million nodes.
 from __future__ import annotations
 
 import statistics
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,17 +32,18 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import alternate
 
 SIZES = (125, 250, 500, 1_000)
 EVENTS, INSERTED, ROUNDS = 300, 50, 5
-GOUGH_INSERTED, GOUGH_ROUNDS = 1, 3
+GOUGH_INSERTED = 1  # its insertions are slow
 EVALUATIONS = [CHECKS, PROBES, LOOKUPS]
 """A look-up of a cluster counts as an evaluation of its equalities."""
 Line = dict[str, Any]
 
 
 def insertions(catalogue: Conjunctions, more: list[Conjunctions]) -> dict[str, float]:
-    """Return the least mean time (s) of an insertion, in turns."""
+    """Return the median seconds per insertion."""
     cores: dict[str, Core] = {
         "fair predicate": FairPredicate(),
         "equality preferred": EqualityPreferred(),
@@ -51,13 +53,10 @@ def insertions(catalogue: Conjunctions, more: list[Conjunctions]) -> dict[str, f
         core.build(catalogue)
     insertion_times(cores["fair predicate"], more[:2])
     insertion_times(cores["equality preferred"], more[:2])
-    times: dict[str, list[float]] = {name: [] for name in cores}
-    for round_number in range(ROUNDS):
-        for name, core in cores.items():
-            if name != "gough":
-                times[name].append(insertion_times(core, more))
-            elif round_number < GOUGH_ROUNDS:
-                times[name].append(insertion_times(core, more[:GOUGH_INSERTED]))
+    inserted = dict.fromkeys(cores, more) | {"gough": more[:GOUGH_INSERTED]}
+    times = alternate(
+        {name: partial(insertion_times, core, inserted[name]) for name, core in cores.items()}, ROUNDS
+    )
     return {name: statistics.median(mine) for name, mine in times.items()}
 
 
@@ -97,7 +96,7 @@ def measure(size: int) -> list[Line]:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Measure, decide, draw."""
+    """Run the experiment."""
     lines: list[Line] = []
     for size in SIZES:
         note(f"bytes, evaluations and insertions: {size} subscriptions")

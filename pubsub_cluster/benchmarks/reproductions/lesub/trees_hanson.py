@@ -7,7 +7,6 @@ of which differ.
 from __future__ import annotations
 
 import statistics
-import time
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +15,7 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions, Core
 from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at
 from pubsub_cluster.algorithms.lesub.hanson import Hanson
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.lesub.trees_measures import match_times
 from pubsub_cluster.benchmarks.reproductions.outcome import (
@@ -41,7 +41,7 @@ Line = dict[str, Any]
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Match, insert, decide, draw."""
+    """Run the experiment."""
     lines: list[Line] = []
     for size in SIZES[scale]:
         note(f"Hanson's trees: {size} subscriptions")
@@ -125,9 +125,9 @@ def insertions(size: int) -> Line:
     found = []
     for at in range(BATCHES):
         more = conjunctions_at(everything, (everything.owner - size) // BATCH == at)
-        begin = time.process_time()
+        watch = Stopwatch()
         core.insert(more)
-        found.append(1e6 * (time.process_time() - begin) / BATCH)
+        found.append(1e6 * watch.cpu_s() / BATCH)
     values = np.random.default_rng(15).uniform(0, 1, (EVENTS, 1))
     event, _ = core.match(values)
     lo, hi = everything.constant.reshape(-1, 2).T

@@ -1,10 +1,9 @@
-"""Helpers for the LESUB tree experiments: interleaved timing, slopes and direct evaluation."""
+"""Helpers for the LESUB tree experiments: timing, slopes and direct evaluation."""
 
 from __future__ import annotations
 
-import statistics
-import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -12,6 +11,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.algorithms.conjunctions import WITH_ATTRIBUTE, Comparison, Conjunctions, Core
 from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 
 COMPARES: dict[Comparison, Callable[..., Any]] = {
     Comparison.LT: np.less,
@@ -22,18 +22,7 @@ COMPARES: dict[Comparison, Callable[..., Any]] = {
     Comparison.GT: np.greater,
 }
 CHECKED = 20
-"""Events that are evaluated plainly."""
-
-
-def interleaved(calls: Mapping[str, Callable[[], Any]], passes: int) -> dict[str, list[float]]:
-    """Call each in turn, `passes` times over; return the seconds of each call."""
-    found: dict[str, list[float]] = {name: [] for name in calls}
-    for _ in range(passes):
-        for name, call in calls.items():
-            begin = time.process_time()
-            call()
-            found[name].append(time.process_time() - begin)
-    return found
+"""Events that are checked by direct evaluation."""
 
 
 def match_times(
@@ -41,24 +30,20 @@ def match_times(
 ) -> tuple[dict[str, float], float]:
     """Match in turn; return the median time per event in us of each, and the matches per event.
 
-    In each pass all answers must be the same, and on the first events that of a plain evaluation.
+    All matchers must agree, and on the first events equal a plain evaluation.
     """
-    sums = {}
-
-    def match(name: str) -> Callable[[], None]:
-        def call() -> None:
-            event, owner = cores[name].match(values)
-            sums[name] = len(event), int((event * 1_000_003 + owner).sum())
-
-        return call
-
     expected = plain_matches(catalogue, values[:CHECKED])
     for name in cores:
         event, owner = cores[name].match(values[:CHECKED])
         assert set(zip(event.tolist(), owner.tolist(), strict=True)) == expected, f"{name} has other matches"
-    times = interleaved({name: match(name) for name in cores}, passes)
+    seconds, answers = median_cpu_s(
+        {name: partial(core.match, values) for name, core in cores.items()}, passes
+    )
+    sums = {
+        name: (len(event), int((event * 1_000_003 + owner).sum())) for name, (event, owner) in answers.items()
+    }
     assert len(set(sums.values())) == 1, f"matches differ: {sums}"
-    median = {name: 1e6 * statistics.median(times[name]) / len(values) for name in cores}
+    median = {name: 1e6 * one / len(values) for name, one in seconds.items()}
     return median, next(iter(sums.values()))[0] / len(values)
 
 
@@ -79,7 +64,7 @@ def truths(catalogue: Conjunctions, row: F8) -> npt.NDArray[np.bool_]:
 def plain_matches(catalogue: Conjunctions, values: F8, is_mine: Any = True) -> set[tuple[int, int]]:
     """Return (event, owner) of all matches; each conjunction has a predicate.
 
-    `is_mine`, bool[events, conjunctions], says which conjunctions are asked at all.
+    `is_mine`, bool[events, conjunctions], selects the conjunctions to test.
     """
     starts, found = catalogue.stops[:-1], set()
     asked = np.broadcast_to(is_mine, (len(values), len(starts)))
@@ -90,7 +75,7 @@ def plain_matches(catalogue: Conjunctions, values: F8, is_mine: Any = True) -> s
 
 
 def label_sizes(axis: Any, sizes: Sequence[float]) -> None:
-    """Label a logarithmic axis of sizes with these alone."""
+    """Label a logarithmic axis with exactly these sizes."""
     axis.set_xscale("log")
     axis.set_xticks(list(sizes), [f"{size:,.0f}" for size in sizes])
     axis.tick_params(axis="x", which="minor", labelbottom=False)

@@ -6,7 +6,6 @@ third subscription, and every third event, is of a second type.
 
 from __future__ import annotations
 
-import statistics
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +13,9 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import WITH_ATTRIBUTE, Comparison, Conjunctions
 from pubsub_cluster.algorithms.lesub.neon import Neon
-from pubsub_cluster.benchmarks.reproductions.lesub.trees_measures import interleaved, plain_matches
+from pubsub_cluster.benchmarks.reproductions.lesub.trees_measures import plain_matches
 from pubsub_cluster.benchmarks.reproductions.outcome import Note, Outcome, Scale, canvas, decided, save
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 SIZES = (1_000, 10_000, 100_000)
@@ -42,7 +42,7 @@ def measure(size: int) -> Line:
     kind = (np.arange(size) % 3 == 0).astype(np.int32)
     kinds = (np.arange(EVENTS) % 3 == 0).astype(np.int32)
     core.build(catalogue, kind)
-    times = interleaved({"match": lambda: core.match(values, kinds)}, PASSES)
+    seconds, _ = median_cpu_s({"match": lambda: core.match(values, kinds)}, PASSES)
     event, owner = core.match(values, kinds)
     found = {pair for pair in zip(event.tolist(), owner.tolist(), strict=True) if pair[0] < CHECKED}
     is_mine = kinds[:CHECKED, None] == kind
@@ -66,12 +66,12 @@ def measure(size: int) -> Line:
         "predicates that hold per event": float(held.mean()),
         "matches per event": len(event) / EVENTS,
         "equal to a plain evaluation": is_right,
-        "us per event": 1e6 * statistics.median(times["match"]) / EVENTS,
+        "us per event": 1e6 * seconds["match"] / EVENTS,
     }
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Measure, decide, draw."""
+    """Run the experiment."""
     lines = []
     for size in SIZES:
         note(f"NEON's tables: {size} subscriptions")

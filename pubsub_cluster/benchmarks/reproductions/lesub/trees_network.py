@@ -7,7 +7,6 @@ it, so a tree of a dozen gives a lower bound.
 from __future__ import annotations
 
 import statistics
-import time
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at
 from pubsub_cluster.algorithms.lesub.gough import Gough
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.lesub.insertion import insertion_times, one_by_one
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
@@ -39,16 +39,16 @@ Line = dict[str, Any]
 
 
 def largest_gough(everything: Conjunctions) -> tuple[Gough, int, list[Line]]:
-    """Build Gough and Smith's tree of more and more subscriptions until it is refused."""
+    """Build Gough and Smith's tree at growing sizes, until it exceeds its limit."""
     core, largest, lines = Gough(), 0, []
     for size in GOUGH_SIZES:
-        begin = time.process_time()
+        watch = Stopwatch()
         try:
             core.build(conjunctions_at(everything, everything.owner < size))
         except CallerError:
             break
         largest = size
-        lines.append(line("gough", size, core.bytes, 1e6 * (time.process_time() - begin)))
+        lines.append(line("gough", size, core.bytes, 1e6 * watch.cpu_s()))
     return core, largest, lines
 
 
@@ -58,7 +58,7 @@ def line(matcher: str, size: int, stored: int, insert_us: float) -> Line:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Measure, decide, draw."""
+    """Run the experiment."""
     everything = T4.conjunctions(SIZE + INSERTED)
     catalogue = conjunctions_at(everything, everything.owner < SIZE)
     more = one_by_one(conjunctions_at(everything, everything.owner >= SIZE))
@@ -92,7 +92,7 @@ def timed_verdicts(lines: Lines) -> list[Verdict]:
 
 def decide(lines: list[Line], largest: int) -> list[Verdict]:
     """Decide RR-54."""
-    by_name = {one["matcher"]: one for one in lines}  # of Gough and Smith's trees, the largest
+    by_name = {one["matcher"]: one for one in lines}  # the largest of Gough and Smith's trees
     gough, aguilera, counting = (by_name[name] for name in ("gough", "aguilera", "counting"))
     is_larger = counting["bytes"] < min(gough["bytes"], aguilera["bytes"])
     is_slower = counting["us per insertion"] < min(gough["us per insertion"], aguilera["us per insertion"])

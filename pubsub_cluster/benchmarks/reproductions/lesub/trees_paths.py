@@ -7,8 +7,6 @@ with four attributes, mostly constrained, it has a million nodes at a thousand s
 from __future__ import annotations
 
 import itertools
-import statistics
-import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -23,9 +21,9 @@ from pubsub_cluster.algorithms.lesub.equality_clusters import conjunctions_at
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.gough import Gough
 from pubsub_cluster.algorithms.lesub.tree_kernels import descend
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.lesub.trees_measures import (
-    interleaved,
     label_sizes,
     match_times,
 )
@@ -39,6 +37,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
 
 GROWTH_SIZES = (125, 250, 500, 1_000)
@@ -51,7 +50,7 @@ EQUALITY_SIZES: dict[Scale, tuple[int, ...]] = {
 SHARE_SIZE, EQUALITY_PROBABILITIES = 10_000, (1.0, 0.8, 0.6, 0.4, 0.2, 0.0)
 EVENTS, MANY_EVENTS, PASSES = 2_000, 300, 7
 REPEATED = 20
-"""Events whose paths stay in the caches when they come again and again."""
+"""Events that are repeated, so that their paths stay in the cache."""
 Line = dict[str, Any]
 MEASURES = (
     "nodes",
@@ -88,7 +87,7 @@ def line(about: str, matcher: str, workload: LeSubscribe, **measured: Any) -> Li
 
 
 def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, values: Any) -> Line:
-    """Insert once, follow paths alone, and return what the tree has and did."""
+    """Time the descent alone; return the tree's size and operation counts."""
     tree = core.tree
     arrays = tree.other, tree.stops, tree.bound, tree.child
     leaf, work = np.empty(len(values), np.int32), np.zeros((len(values), 2), np.int64)
@@ -97,10 +96,8 @@ def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, v
         "again": lambda: descend(again, tree.levels, arrays, leaf[: len(again)], work[: len(again)]),
         "alone": lambda: descend(values, tree.levels, arrays, leaf, work),
     }
-    median = {
-        name: 1e6 * statistics.median(found) / len(values)
-        for name, found in interleaved(calls, PASSES).items()
-    }
+    seconds, _ = median_cpu_s(calls, PASSES)
+    median = {name: 1e6 * one / len(values) for name, one in seconds.items()}
     return line(
         about,
         "gough",
@@ -120,7 +117,7 @@ def gough_line(about: str, workload: LeSubscribe, core: Gough, build_s: float, v
 
 
 def aguilera_line(about: str, workload: LeSubscribe, core: Aguilera, build_s: float) -> Line:
-    """Return what the tree has, and did for the last batch."""
+    """Return the tree's size, and its operation counts for the last batch."""
     visited, paths, dead = core.work.mean(axis=0).tolist()
     return line(
         about,
@@ -138,11 +135,11 @@ def aguilera_line(about: str, workload: LeSubscribe, core: Aguilera, build_s: fl
 
 
 def built(core: Core, workload: LeSubscribe) -> float:
-    """Build; return the seconds that it took."""
+    """Build a matcher; return the CPU seconds."""
     catalogue = workload.conjunctions()
-    begin = time.process_time()
+    watch = Stopwatch()
     core.build(catalogue)
-    return time.process_time() - begin
+    return watch.cpu_s()
 
 
 def growth(about: str, workload: LeSubscribe) -> list[Line]:
@@ -159,18 +156,18 @@ def growth(about: str, workload: LeSubscribe) -> list[Line]:
     ]
     for one in lines:
         one |= {"us per event": times[one["matcher"]], "matches per event": matches}
-    # One more than there are, which a larger catalogue of the same seed begins with.
+    # The next subscription of a larger catalogue with the same seed.
     count = workload.subscriptions
     everything = replace(workload, subscriptions=count + 1).conjunctions()
     more = conjunctions_at(everything, everything.owner == count)
-    begin = time.process_time()
+    watch = Stopwatch()
     gough.insert(more)
-    lines[0]["insert s"] = time.process_time() - begin
+    lines[0]["insert s"] = watch.cpu_s()
     return lines
 
 
 def one_subscription() -> Line:
-    """Time fair predicate where there is next to nothing to do."""
+    """Time fair predicate on a workload with almost no work."""
     workload, core = growing_load(1), FairPredicate()
     built(core, workload)
     times, _ = match_times({"fair predicate": core}, workload.conjunctions(), workload.events(EVENTS), PASSES)
@@ -178,7 +175,7 @@ def one_subscription() -> Line:
 
 
 def equality_only(size: int) -> Line:
-    """Visit Aguilera et al.'s tree over equalities on ten attributes."""
+    """Count the visited nodes of Aguilera et al.'s tree, with equalities on ten attributes."""
     workload, core = LeSubscribe(size, equality_probability=1.0), Aguilera()
     build_s = built(core, workload)
     values = workload.events(MANY_EVENTS)
@@ -188,7 +185,7 @@ def equality_only(size: int) -> Line:
 
 
 def with_share(probability: float) -> Line:
-    """Visit Aguilera et al.'s tree over a share of other comparisons."""
+    """Count the visited nodes of Aguilera et al.'s tree, with a share of other comparisons."""
     workload, core = LeSubscribe(SHARE_SIZE, equality_probability=probability), Aguilera()
     build_s = built(core, workload)
     times, matches = match_times({"aguilera": core}, workload.conjunctions(), workload.events(MANY_EVENTS), 3)
@@ -197,7 +194,7 @@ def with_share(probability: float) -> Line:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Grow all trees, decide, draw."""
+    """Run the experiment."""
     built(Gough(), LeSubscribe(20, strings=1, numbers=1))  # compiles
     lines = [one_subscription()]
     for size in GROWTH_SIZES:
@@ -225,7 +222,7 @@ def timed_verdicts(lines: Lines) -> list[Verdict]:
 
 
 def column(lines: Sequence[Line], about: str, matcher: str, name: str) -> list[float]:
-    """Return what lines of one part and matcher say, in order."""
+    """Return a column for one part and matcher, in order."""
     return [float(one[name]) for one in lines if one["part"] == about and one["matcher"] == matcher]
 
 

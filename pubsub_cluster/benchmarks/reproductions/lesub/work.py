@@ -27,7 +27,7 @@ class Work:
         self.others = self.sizes - equalities
 
     def expected(self) -> dict[str, int]:
-        """Count, event by event, what each algorithm has to do."""
+        """Count each algorithm's expected operations, event by event."""
         found = dict.fromkeys(("hits", "other hits", "candidates", "other predicates"), 0)
         at = self.catalogue
         for event in self.events:
@@ -43,7 +43,7 @@ class Work:
         return found
 
     def contained(self) -> int:
-        """Count the schemas of equalities that each event has all of."""
+        """Count the equality schemas whose attributes are all present in each event."""
         used = np.zeros((len(self.sizes), self.events.shape[1]), np.bool_)
         conjunction = np.repeat(np.arange(len(self.sizes)), self.sizes)
         used[conjunction[~self.is_other], self.catalogue.attribute[~self.is_other]] = True
@@ -51,7 +51,7 @@ class Work:
         return int(sum((~schemas | ~np.isnan(event)).all(axis=1).sum() for event in self.events))
 
     def verdicts(self, share_of_counting: float) -> list[Verdict]:
-        """Decide what is a matter of counting."""
+        """Decide the claims about operation counts."""
         count, events, expected = len(self.sizes), len(self.events), self.expected()
         naive, fair, preferred, quarantined = (self.done[name] for name in CORES)
         index = self.cores["fair-predicate"].store.predicates
@@ -100,7 +100,7 @@ class Work:
 
 
 def _probes_most(index: Any, events: Any) -> float:
-    """Return how many constants searches may look at: log2(n) + 1 for each attribute and comparison."""
+    """Return how many constants searches may compare: log2(n) + 1 for each attribute and comparison."""
     slots = index.arrays[0][:, 1].reshape(-1, 6)
     each = np.where(slots > 0, np.log2(np.maximum(slots, 1)) + 1, 0.0).sum(axis=1)
     return float(sum(each[~np.isnan(event)].sum() for event in events))
@@ -111,11 +111,11 @@ def _deduction(index: Any, events: Any) -> Verdict:
     used = slice(0, index.bound)
     slot = index.attribute[used].astype(np.int64) * 6 + index.comparison[used]
     order = np.lexsort((index.constant[used], slot))
-    is_so = True
+    is_contiguous = True
     for event in events:
         holds = np.zeros(index.bound, np.bool_)
         holds[index.satisfied(event)] = True
         turns = np.bincount(slot[order][1:], (np.diff(holds[order]) != 0) & (np.diff(slot[order]) == 0))
         is_range = np.isin(np.arange(len(turns)) % 6, (0, 1, 4, 5))
-        is_so &= bool((turns[is_range] <= 1).all())
-    return decided("LESUB-05", is_so, f"{len(events)} events, {index.count:,} distinct predicates")
+        is_contiguous &= bool((turns[is_range] <= 1).all())
+    return decided("LESUB-05", is_contiguous, f"{len(events)} events, {index.count:,} distinct predicates")

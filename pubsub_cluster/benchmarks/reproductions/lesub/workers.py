@@ -39,7 +39,7 @@ SAMPLE, EVENTS = 100, 100
 TYPES_SIZE = 2_000
 
 
-def dealt(load: npt.NDArray[Any], workers: int) -> npt.NDArray[np.int64]:
+def assign_workers(load: npt.NDArray[Any], workers: int) -> npt.NDArray[np.int64]:
     """Return the worker of each cluster: the heaviest first, to the least loaded worker."""
     worker, has = np.zeros(len(load), np.int64), np.zeros(workers)
     for cluster in np.argsort(-load, kind="stable").tolist():
@@ -49,7 +49,7 @@ def dealt(load: npt.NDArray[Any], workers: int) -> npt.NDArray[np.int64]:
 
 
 def sums_of(catalogue: Conjunctions, events: F8) -> tuple[npt.NDArray[np.int16], int]:
-    """A worker of fair predicate: the satisfied predicates that it has of each subscription, and its work."""
+    """Run a fair predicate worker; return its hits per subscription and its operation count."""
     core = FairPredicate()
     core.build(catalogue)
     index, sums = core.store.predicates, np.zeros((len(events), len(catalogue.owner)), np.int16)
@@ -60,7 +60,7 @@ def sums_of(catalogue: Conjunctions, events: F8) -> tuple[npt.NDArray[np.int16],
 
 
 def matches_of(catalogue: Conjunctions, events: F8) -> tuple[tuple[I8, I8], int]:
-    """A worker of quarantining: who matches among its subscriptions, and its work."""
+    """Run a quarantining worker; return its matches and its operation count."""
     core = Quarantining()
     core.build(catalogue)
     found = core.match(events)
@@ -68,7 +68,7 @@ def matches_of(catalogue: Conjunctions, events: F8) -> tuple[tuple[I8, I8], int]
 
 
 def by_predicates(catalogue: Conjunctions, events: F8, workers: int) -> list[Conjunctions]:
-    """Deal the clusters of predicates by attribute and comparison."""
+    """Distribute the clusters of predicates by attribute and comparison."""
     slot = catalogue.attribute.astype(np.int64) * len(Comparison) + catalogue.comparison
     load = np.zeros(int(slot.max()) + 1)
     for event in events:
@@ -77,12 +77,12 @@ def by_predicates(catalogue: Conjunctions, events: F8, workers: int) -> list[Con
         holds |= (catalogue.comparison == Comparison.LT) & (value < catalogue.constant)
         holds |= (catalogue.comparison == Comparison.GT) & (value > catalogue.constant)
         load += np.bincount(slot, holds, minlength=len(load))
-    worker = dealt(load, workers)[slot]
+    worker = assign_workers(load, workers)[slot]
     return [predicates_at(catalogue, worker == one) for one in range(workers)]
 
 
 def by_clusters(catalogue: Conjunctions, events: F8, workers: int) -> list[Conjunctions]:
-    """Deal the equality clusters, and the subscriptions without equality one by one."""
+    """Distribute the equality clusters, and the subscriptions without equality one by one."""
     conjunction = np.repeat(np.arange(len(catalogue.owner)), np.diff(catalogue.stops))
     is_equal = catalogue.comparison == Comparison.EQ
     schema = np.bincount(conjunction, is_equal * 2.0**catalogue.attribute, len(catalogue.owner))
@@ -98,12 +98,12 @@ def by_clusters(catalogue: Conjunctions, events: F8, workers: int) -> list[Conju
         there = np.sum(2.0 ** np.flatnonzero(~np.isnan(event)))
         contained = (schema.astype(np.int64) & ~int(there)) == 0
         load[np.unique(cluster[contained & (schema > 0)])] += 1
-    worker = dealt(load, workers)[cluster]
+    worker = assign_workers(load, workers)[cluster]
     return [conjunctions_at(catalogue, worker == one) for one in range(workers)]
 
 
 def in_parallel(scale: Scale, note: Note) -> list[dict[str, Any]]:
-    """Match with 1 to 4 workers both ways; return a line each."""
+    """Match with 1 to 4 workers and both algorithms; return a line for each."""
     made = LeSubscribe(SIZE[scale])
     catalogue, sample, events = made.conjunctions(), made.events(SAMPLE), made.events(EVENTS, SAMPLE)
     whole = FairPredicate()
@@ -177,7 +177,7 @@ def types_agree() -> bool:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Deal, match, compare."""
+    """Run the experiment."""
     lines = in_parallel(scale, note)
     verdicts = [
         _parallel(lines),

@@ -22,7 +22,6 @@ multicast is also reported. See `figure6` for other interpretations.
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 
@@ -31,6 +30,7 @@ import numpy as np
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher
 from pubsub_cluster.algorithms.riabov.s_tree import pack
 from pubsub_cluster.base.arrays import F8, I8, U8
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.outcome import Note, Scale
 from pubsub_cluster.benchmarks.reproductions.riabov.network import RECEIVERS, Bools, Network
 from pubsub_cluster.benchmarks.workloads.stock import ATTRIBUTES, MIXTURES, Stock
@@ -55,7 +55,7 @@ GROUP_COUNTS = (11, 61)
 THRESHOLDS = np.arange(101) / 100
 SEEDS: dict[Scale, int] = {"small": 10, "paper": 20}
 SEEDS_TRIED = 5
-"""Of the grids that are not `CELLS`."""
+"""Used for the grids other than `CELLS`."""
 EVENTS: dict[Scale, int] = {"small": 400, "paper": 2_000}
 Reading = Literal["total", "mean"]
 READINGS: tuple[Reading, ...] = ("total", "mean")
@@ -83,9 +83,9 @@ class Groups(NamedTuple):
         `CATCH_ALL` for those of S_0.
     members : bool[n, receivers]
     seconds : float
-        Of forming them.
+        The time to form the groups.
     passes : int
-        Of Forgy k-means.
+        The passes of Forgy k-means.
     is_stable : bool
         Whether the last pass moved nothing.
     """
@@ -107,7 +107,7 @@ class Delivery(NamedTuple):
     missed : int
         Pairs of an event and an interested subscriber outside its group.
     seconds : float
-        Of forming the groups.
+        The time to form the groups.
     passes : int
     is_stable : bool
     """
@@ -128,7 +128,7 @@ class World:
     modes : int
     event_count : int
     network : Network, optional
-        That of the same seed, if it is there.
+        An existing network with the same seed, to reuse.
     """
 
     def __init__(self, seed: int, modes: int, event_count: int, network: Network | None = None) -> None:
@@ -144,7 +144,7 @@ class World:
         self._sample = self.stock.numbers(self.stock.events(SAMPLE, 1 << 30))
 
     def interests_in(self, points: F8) -> Bools:
-        """Return who is interested in publications, by an S-tree: bool[events, receivers]."""
+        """Return each event's interested receivers, by an S-tree: bool[events, receivers]."""
         lo, hi = self.rectangles.lo.T, self.rectangles.hi.T
         tree = pack(np.nextafter(lo, np.inf), hi)  # open below
         stops, places, _ = Searcher(tree).places(np.ascontiguousarray(points))
@@ -179,7 +179,7 @@ class World:
         return Interests(names, np.concatenate([block.cells for block in blocks]))
 
     def kept(self, grid: Grid) -> tuple[Any, U8, tuple[str, ...]]:
-        """Return the T cells of the greatest p(g) * #l(g), their members, and whom the bits stand for."""
+        """Return the T cells of the greatest p(g) * #l(g), their members, and each bit's owner."""
         interests = self.interests(grid)
         weight = np.bincount(self.cells_of(self._sample, grid), minlength=grid.cell_count).astype(float)
         options = GroupOptions(max(GROUP_COUNTS), KEPT_CELLS, hyper_cells=False)
@@ -188,12 +188,12 @@ class World:
 
     def groups(self, kept: Any, bits: U8, owners: Any, method: str, reading: Reading, count: int) -> Groups:
         """Form groups of kept cells."""
-        begin = time.process_time()
+        watch = Stopwatch()
         if method == "forgy":
             formed = forgy(kept.weight, bits, count, reading, *FORGY[reading])
         else:
             formed = form(method, kept.weight, bits, count, reading)
-        seconds = time.process_time() - begin
+        seconds = watch.cpu_s()
         of_cell = np.where(kept.of_cell >= 0, formed.group[kept.of_cell], CATCH_ALL)
         packed = group_members(bits, formed.group).astype("<u8").view(np.uint8)
         is_in = np.unpackbits(packed, axis=1, bitorder="little")[:, : len(owners)].astype(np.bool_)
@@ -202,7 +202,7 @@ class World:
         return Groups(of_cell, members, seconds, formed.passes, formed.is_stable)
 
     def costs(self, framework: str, wanted: Bools) -> F8:
-        """Return what multicast to a set of receivers costs for each event: bool[events, receivers]."""
+        """Return each event's cost of multicast to its receivers, bool[events, receivers]."""
         if framework == "application":
             return self.network.overlay(self.publisher, wanted)
         cost = np.zeros(len(wanted))
@@ -212,13 +212,13 @@ class World:
         return cost
 
     def unicast_costs(self) -> F8:
-        """Return what unicast to those who are interested costs for each event."""
+        """Return each event's cost of unicast to the interested receivers."""
         distance = np.stack([self.network.paths(int(node)).distance[:RECEIVERS] for node in self.publisher])
         cost: F8 = (self.interested * distance).sum(axis=1)
         return cost
 
     def group_costs(self, framework: str, groups: Groups, group: Any) -> F8:
-        """Return what multicast to its group costs for each event; 0 in S_0."""
+        """Return each event's cost of multicast to its group; 0 in S_0."""
         pairs, which = np.unique(np.stack((self.publisher, group)), axis=1, return_inverse=True)
         real = np.flatnonzero(pairs[1] != CATCH_ALL)
         cost = np.zeros(pairs.shape[1])
@@ -233,13 +233,13 @@ class World:
 
 
 def distribution_costs(unicast: F8, group_cost: F8, interested: I8, size: I8, threshold: float) -> F8:
-    """Return what each event costs by the distribution method (RIABOV section 4).
+    """Return each event's cost under the distribution method (RIABOV section 4).
 
     Parameters
     ----------
     unicast, group_cost : float64[events]
     interested : int64[events]
-        Who is interested.
+        The number of interested receivers.
     size : int64[events]
         Members of the event's group; 0 in S_0.
     threshold : float
@@ -275,7 +275,7 @@ def deliveries(
 
 
 def _members_of(groups: Groups, group: Any) -> Bools:
-    """Return who gets each event if its group is sent to; everybody for S_0, where it is unicast."""
+    """Return the members of each event's group; all receivers for S_0, which uses unicast."""
     found: Bools = groups.members[group].copy()
     found[group == CATCH_ALL] = True
     return found
@@ -306,7 +306,7 @@ def router_entries(world: World, publishers: int, groups: Groups) -> int:
 def distinct_interests(world: World, count: int) -> int:
     """Return how many sets of interested rectangles the first `count` rectangles have, over the whole space.
 
-    All of them are met on the grid of the rectangles' ends and the places between these.
+    Each occurs on the grid of the rectangles' ends and the points between them.
     """
     lo, hi = world.rectangles.lo[:count], world.rectangles.hi[:count]
     alike = np.zeros((1, count), np.bool_) | True

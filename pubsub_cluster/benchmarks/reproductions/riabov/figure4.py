@@ -36,7 +36,7 @@ BINS = 60
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Draw subscriptions and publications; test them."""
+    """Draw subscriptions and events, and test their distributions."""
     made = Stock(subscriptions=COUNT[scale], fraction_bits=12)
     found = made.rectangles()
     note(f"{COUNT[scale]:,} subscriptions and publications")

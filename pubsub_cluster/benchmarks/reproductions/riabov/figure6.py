@@ -55,7 +55,7 @@ Means = dict[Case, Any]
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Deliver, average over the seeds, decide."""
+    """Simulate delivery, average over the seeds and decide the claims."""
     found = run_all(scale, note)
     means = {case: np.mean([one.improvement for one in made], axis=0) for case, made in found.items()}
     deviations = {case: np.std([one.improvement for one in made], axis=0) for case, made in found.items()}
@@ -108,7 +108,7 @@ def _members(found: dict[Case, list[Delivery]], scale: Scale) -> Verdict:
 
 
 def _rule() -> Verdict:
-    """Look at each branch of the rule on events made for it."""
+    """Test each branch of the rule on events constructed for it."""
     unicast, group = np.full(5, 7.0), np.full(5, 3.0)
     interested, size = np.array([0, 2, 1, 2, 3]), np.array([9, 0, 10, 10, 10])
     paid = distribution_costs(unicast, group, interested, size, 0.2).tolist()
@@ -175,9 +175,9 @@ def _gain(found: dict[Case, list[Delivery]], means: Means) -> Verdict:
 def _scale_of(world: World, means: Means) -> Verdict:
     unicast = world.unicast_costs()
     ideal = world.costs("network", world.interested)
-    nobody = np.zeros(len(unicast), np.int64)
+    no_members = np.zeros(len(unicast), np.int64)
     interested = world.interested.sum(axis=1, dtype=np.int64)
-    alone = distribution_costs(unicast, ideal, interested, nobody, 0.0).sum()
+    alone = distribution_costs(unicast, ideal, interested, no_members, 0.0).sum()
     exact = distribution_costs(unicast, ideal, interested, interested, 1.0).sum()
     scale = (unicast.sum() - ideal.sum()) / 100
     zero, whole = (unicast.sum() - alone) / scale, (unicast.sum() - exact) / scale

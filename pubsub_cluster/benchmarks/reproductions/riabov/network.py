@@ -42,7 +42,7 @@ class Domain(NamedTuple):
     Attributes
     ----------
     width : float
-        Of the plane.
+        The side of the plane.
     edges : float
         Probability of each edge.
     """
@@ -99,7 +99,7 @@ class Network:
                 self._connect(_transit(block, number), gateway, self._distance(TRANSIT.width))
 
     def _domain(self, count: int, domain: Domain) -> list[tuple[int, int, float]]:
-        """Draw the edges of a domain of so many nodes: both ends and the cost."""
+        """Draw the edges of one domain: both ends and the cost."""
         place = self._random.uniform(0.0, domain.width, (count, 2))
         while True:
             drawn = networkx.gnp_random_graph(count, domain.edges, int(self._random.integers(1 << 31)))
@@ -128,11 +128,11 @@ class Network:
 
     @cached_property
     def distances(self) -> F8:
-        """What it costs from each receiver to each: float64[receivers, receivers]."""
+        """The cost between each pair of receivers: float64[receivers, receivers]."""
         return np.stack([self.paths(node).distance[:RECEIVERS] for node in range(RECEIVERS)])
 
     def unicast(self, source: int, wanted: Bools) -> F8:
-        """Return what it costs to send to sets of receivers one by one.
+        """Return the cost of unicast to each set of receivers.
 
         Parameters
         ----------
@@ -143,7 +143,7 @@ class Network:
         return found
 
     def multicast(self, source: int, wanted: Bools) -> F8:
-        """Return the same by network-supported multicast."""
+        """Return the cost of network-supported multicast to each set of receivers."""
         return self._tree(source, wanted)[0]
 
     def router_entries(self, source: int, wanted: Bools) -> I8:
@@ -162,7 +162,7 @@ class Network:
         return cost, is_reached.sum(axis=0, dtype=np.int64)
 
     def overlay(self, source: I8, wanted: Bools) -> F8:
-        """Return the same by application-level multicast, each set with a source of its own: int64[k]."""
+        """Return the cost of application-level multicast, with a source per set: int64[k]."""
         between = self.distances
         is_left = wanted.copy()
         nearest = np.where(is_left, between[source], np.inf)

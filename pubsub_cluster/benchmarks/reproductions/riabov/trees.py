@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import statistics
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,6 +20,7 @@ from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.algorithms.riabov import hilbert_r_tree, s_tree
 from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Searcher, Tree, bounded
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
@@ -33,6 +32,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.stock import Stock
 from pubsub_cluster.language.expression import And, Atom, Operator, Or
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
@@ -101,7 +101,7 @@ def is_exact(tree: Tree, lo: Any, hi: Any, points: Any) -> bool:
 
 
 def greatest_depth(tree: Tree) -> int:
-    """Return how many nodes a way from the root to a leaf node has at most."""
+    """Return the number of nodes on the longest path from the root to a leaf."""
     depth = np.ones(len(tree.first_child), np.int64)
     for node in np.flatnonzero(tree.is_leaf == 0).tolist():  # parents come first
         first = int(tree.first_child[node])
@@ -111,17 +111,14 @@ def greatest_depth(tree: Tree) -> int:
 
 def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str, Any]:
     """Pack and query; return a line of the CSV."""
-    begin = time.thread_time()
+    watch = Stopwatch()
     tree = PACKERS[name](lo, hi)
-    build_s = time.thread_time() - begin
+    build_s = watch.cpu_s()
     searcher = Searcher(tree)
     points = np.ascontiguousarray(points)
     searcher.places(points[:1])
-    times = []
-    for _ in range(PASSES):
-        begin = time.thread_time()
-        stops, _, visited = searcher.places(points)
-        times.append((time.thread_time() - begin) / len(points))
+    seconds, answers = median_cpu_s({name: lambda: searcher.places(points)}, PASSES)
+    stops, _, visited = answers[name]
     return {
         "matcher": name,
         "workload": workload,
@@ -132,7 +129,7 @@ def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str
         "nodes visited per event": float(visited.mean()),
         "share of nodes visited": float(visited.mean()) / len(tree.first_child),
         "greatest depth": greatest_depth(tree),
-        "us per event": 1e6 * statistics.median(times),
+        "us per event": 1e6 * seconds[name] / len(points),
         "build s": build_s,
         "bytes per rectangle": tree.bytes / lo.shape[1],
         "equals brute force": is_exact(tree, lo, hi, points),
@@ -140,7 +137,7 @@ def queries(name: str, workload: str, lo: Any, hi: Any, points: Any) -> dict[str
 
 
 def shapes(lo: Any, hi: Any) -> dict[str, bool]:
-    """Return which promises of the packing hold at every node, for all M and p (RIABOV-02 to -05, -08)."""
+    """Return which invariants of the packing hold at every node, for all M and p (RIABOV-02 to -05, -08)."""
     holds = dict.fromkeys(("RIABOV-02", "RIABOV-03", "RIABOV-04", "RIABOV-05", "RIABOV-08"), True)
     for branch in BRANCHES:
         for skew in SKEWS:
@@ -177,7 +174,7 @@ def depth_ratios(lo: Any, hi: Any) -> list[float]:
 
 
 def disjunctions_are_right() -> bool:
-    """Whether subscriptions of several ranges match whom the naive matcher says, each once (RIABOV-10)."""
+    """Whether subscriptions of several ranges match as in the naive matcher, each once (RIABOV-10)."""
     random = np.random.default_rng(10)
     catalogue = []
     for handle in range(300):
@@ -198,7 +195,7 @@ def disjunctions_are_right() -> bool:
 
 
 def run(scale: Scale, note: Note) -> Outcome:
-    """Pack, look at the shapes, query."""
+    """Pack the trees, check their shapes and query them."""
     lines = []
     for count in SIZES[scale]:
         workloads = {"STOCK": narrowed_boxes(count)}

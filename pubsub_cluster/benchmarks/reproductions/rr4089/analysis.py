@@ -63,7 +63,7 @@ def structures(core: Clustered) -> Verdict:
 
 
 def nothing_twice(core: Clustered, rows: Any) -> Verdict:
-    """RR-36: by the plain candidates of each event."""
+    """RR-36: compared with each event's directly computed candidates."""
     most = 0
     for row in rows:
         satisfied = core.store.predicates.satisfied(row)
@@ -117,7 +117,7 @@ def exclusive(core: Clustered, rows: Any) -> Verdict:
 
 
 def schemas(size: int) -> Verdict:
-    """RR-52: footnote 6, and what is drawn."""
+    """RR-52: footnote 6, and the generated workload."""
 
     def possible(attributes: int, predicates: int, fixed: int) -> int:
         return math.comb(attributes - fixed, predicates - fixed)

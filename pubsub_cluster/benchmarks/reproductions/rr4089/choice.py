@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import time
 from typing import Any
 
 import numpy as np
@@ -21,6 +20,7 @@ from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.outcome import Verdict, decided
 from pubsub_cluster.benchmarks.reproductions.rr4089 import loads
@@ -155,7 +155,7 @@ def greedy(size: int) -> list[Verdict]:
 
 
 def shortest(catalogue: Conjunctions) -> Conjunctions:
-    """Return subscriptions with the first predicate on each attribute only."""
+    """Return the subscriptions with only their first predicate on each attribute."""
     owner = np.repeat(catalogue.owner, np.diff(catalogue.stops))
     pairs = owner * 1_000 + catalogue.attribute
     first = np.sort(np.unique(pairs, return_index=True)[1])
@@ -236,12 +236,12 @@ def redistribution(rounds: int) -> Verdict:
 
 
 def w0_like(seed: int) -> Any:
-    """Return W0 in small: eight attributes of five values."""
+    """Return a small W0: eight attributes of five values."""
     return type(w0(1))("small", 1_500, seed, attributes=8, domain=5, fixed="=", free=3)
 
 
 def moves(size: int) -> list[tuple[int, float]]:
-    """RR-50: a table is there, and clusters of ever more subscriptions are redistributed to it."""
+    """RR-50: time the redistribution of clusters of growing size to an existing table."""
     found = []
     for share in (0.1, 0.2, 0.4, 0.6, 0.8, 1.0):
         core = Dynamic(CLOSED)
@@ -249,9 +249,9 @@ def moves(size: int) -> list[tuple[int, float]]:
         loads.load(core, w0(size), 0, count)
         core.clusters.add_table((0, 1))
         everything = core.maintenance.margin() > 0.0
-        began = time.thread_time()
+        watch = Stopwatch()
         (decision,) = core.maintenance.redistribute(everything)
-        found.append((len(decision.moved), time.thread_time() - began))
+        found.append((len(decision.moved), watch.cpu_s()))
     return found
 
 

@@ -12,7 +12,6 @@ untouched copy of the initial state, and matching times are scaled by its speed.
 from __future__ import annotations
 
 import copy
-import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -27,6 +26,7 @@ from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.outcome import Lines, Note, Outcome, Scale, Verdict, canvas, save
 from pubsub_cluster.benchmarks.reproductions.rr4089 import loads
 from pubsub_cluster.benchmarks.reproductions.rr4089.drift_verdicts import (
@@ -77,10 +77,10 @@ def change(core: Dynamic, workload: Drift, before: int, after: int) -> float:
     more = loads.part_of(workload, workload.subscriptions + before, workload.subscriptions + after)
     owner = core.store.owner[: core.store.bound]
     oldest = np.flatnonzero((owner >= before) & (owner < after)).astype(np.int32)
-    began = time.thread_time()
+    watch = Stopwatch()
     core.insert(more)
     core.remove(oldest)
-    return time.thread_time() - began
+    return watch.cpu_s()
 
 
 class Simulation:
@@ -123,7 +123,7 @@ class Simulation:
         return self._line(REBUILT, core, DRIFT_END_H)
 
     def _advance(self, seconds: float) -> None:
-        """Apply the changes up to a moment. The last second's are timed apart, with the maintenance."""
+        """Apply the changes up to a moment. The last second's are timed separately, with the maintenance."""
         first, stop = self._inserted, self._workload.inserted(seconds)
         last_second = max(first, self._workload.inserted(seconds - 1))
         for name, core in self._cores.items():
@@ -131,9 +131,9 @@ class Simulation:
             bulk = change(core, self._workload, first, last_second)
             second = change(core, self._workload, last_second, stop)
             if name == DYNAMIC:
-                began = time.thread_time()
+                watch = Stopwatch()
                 core.maintain()
-                second += time.thread_time() - began
+                second += watch.cpu_s()
             for column, count in _counts(core).items():
                 self._samples[name, column].append(count - before[column])
             self._samples[name, CHANGING].append(bulk + second)
@@ -150,9 +150,9 @@ class Simulation:
         for name, core in order[shift:] + order[:shift]:
             rows = _events(self._workload, count, self._is_new and name != INITIAL, count * self._turn)
             core.counters[:] = 0
-            began = time.thread_time()
+            watch = Stopwatch()
             event, owner = core.match(rows)
-            self._samples[name, MATCHING].append(1e6 * (time.thread_time() - began) / count)
+            self._samples[name, MATCHING].append(1e6 * watch.cpu_s() / count)
             self._samples[name, CHECKS].append(core.counters[CHECKED] / count)
             if name != INITIAL:
                 answers.append(np.sort(owner * count + event))

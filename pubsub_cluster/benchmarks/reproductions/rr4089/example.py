@@ -33,14 +33,14 @@ C2 = {
     "BC": ("BC",),
     "ABC": ("AB", "BC"),
 }
-"""Among which tables the subscriptions with equalities on a set of attributes are dealt out evenly."""
+"""The tables among which the subscriptions with equalities on a set of attributes are divided evenly."""
 SMALL_EACH, SMALL_VALUES = 20_000, 20
 
 
-def populations(dealt: dict[str, tuple[str, ...]]) -> dict[str, float]:
+def populations(clustering: dict[str, tuple[str, ...]]) -> dict[str, float]:
     """Return the subscriptions of each table."""
     found: dict[str, float] = {}
-    for tables in dealt.values():
+    for tables in clustering.values():
         for table in tables:
             found[table] = found.get(table, 0.0) + EACH / len(tables)
     return dict(sorted(found.items(), key=lambda one: (len(one[0]), one[0])))
@@ -51,9 +51,9 @@ def cluster_size(table: str, population: float) -> float:
     return population / float(VALUES ** len(table))
 
 
-def cost(dealt: dict[str, tuple[str, ...]], event: str) -> tuple[int, float, float]:
+def cost(clustering: dict[str, tuple[str, ...]], event: str) -> tuple[int, float, float]:
     """Return look-ups, checks, and their cost by the model, for an event with some attributes."""
-    looked = {table: size for table, size in populations(dealt).items() if set(table) <= set(event)}
+    looked = {table: size for table, size in populations(clustering).items() if set(table) <= set(event)}
     checks = sum(cluster_size(table, size) for table, size in looked.items())
     # Single attributes are found by the first phase, and cost no look-up.
     tables = sum(COSTS.table(len(table)) for table in looked if len(table) > 1)
@@ -61,7 +61,7 @@ def cost(dealt: dict[str, tuple[str, ...]], event: str) -> tuple[int, float, flo
 
 
 def small_catalogue(attributes: int) -> Conjunctions:
-    """Return as many subscriptions on each set of attributes, values drawn alike."""
+    """Return equally many subscriptions on each set of attributes, with uniform values."""
     random = np.random.default_rng(1)
     sizes, attribute = [], []
     for width in range(1, attributes + 1):
@@ -84,8 +84,8 @@ def run(_scale: Scale, note: Note) -> Outcome:
     note("example 3.1")
     first, second = populations(C1), populations(C2)
     sizes = {table: cluster_size(table, count) for table, count in second.items()}
-    ab = {name: cost(dealt, "AB") for name, dealt in (("C1", C1), ("C2", C2))}
-    abc = {name: cost(dealt, "ABC") for name, dealt in (("C1", C1), ("C2", C2))}
+    ab = {name: cost(clustering, "AB") for name, clustering in (("C1", C1), ("C2", C2))}
+    abc = {name: cost(clustering, "ABC") for name, clustering in (("C1", C1), ("C2", C2))}
     rounded = 2 * 23_300
     greedy = Static()
     greedy.build(small_catalogue(4))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import statistics
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -13,6 +13,8 @@ from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
 from pubsub_cluster.algorithms.rr4089.check_kernels import CHECKED
 from pubsub_cluster.algorithms.rr4089.propagation import PREFETCHED, Propagation
 from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase
+from pubsub_cluster.benchmarks.clock import Stopwatch
+from pubsub_cluster.benchmarks.runner import alternate
 from pubsub_cluster.benchmarks.workloads.drift import Drift
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree
 
@@ -22,7 +24,7 @@ LOADED_AT_ONCE = 10_000
 EVENTS_AT_ONCE = 100
 """n_Eb."""
 EVENTS = 1_000
-"""Timed in a pass."""
+"""Events per timed pass."""
 PROPAGATION, PREFETCH, DYNAMIC, STATIC, COUNTING = (
     "propagation",
     "propagation-prefetch",
@@ -38,7 +40,7 @@ class Times(NamedTuple):
     Attributes
     ----------
     total, first, second : float
-        In all, and of each phase.
+        In total, and of each phase.
     checked : float
         Subscriptions checked per event.
     """
@@ -50,7 +52,7 @@ class Times(NamedTuple):
 
     @classmethod
     def from_line(cls, line: Mapping[str, Any]) -> Times:
-        """Read them from a line of a CSV."""
+        """Parse a CSV row."""
         total, first, second = (line[name] / 1e6 for name in ("microseconds per event", "phase 1", "phase 2"))
         return cls(total, first, second, line["checked per event"])
 
@@ -78,13 +80,13 @@ def rows_of(workload: FixedAndFree, count: int, first: int = 0) -> Any:
 
 
 def load(core: TwoPhase, workload: FixedAndFree, first: int, stop: int) -> float:
-    """Insert subscriptions in batches; return the seconds that this took, drawing them apart."""
+    """Insert subscriptions in batches; return the CPU seconds, without generating them."""
     seconds = 0.0
     for begin in range(first, stop, LOADED_AT_ONCE):
         more = part_of(workload, begin, min(begin + LOADED_AT_ONCE, stop))
-        began = time.thread_time()
+        watch = Stopwatch()
         core.insert(more)
-        seconds += time.thread_time() - began
+        seconds += watch.cpu_s()
     return seconds
 
 
@@ -96,7 +98,7 @@ def prefetching(core: Propagation) -> Propagation:
 
 
 def compile_all(makers: Mapping[str, Callable[[], TwoPhase]]) -> None:
-    """Have all kernels compiled."""
+    """Compile all kernels."""
     small = FixedAndFree("warm", 10_000, fixed="==", free=3)
     for make in makers.values():
         core = make()
@@ -113,33 +115,30 @@ def timed(cores: Mapping[str, TwoPhase], events: Mapping[str, Any], passes: int)
     ----------
     cores : mapping
     events : mapping
-        Rows for each of them; they begin alike.
+        The events of each core; all start with the same ones.
     passes : int
-        One more comes before, for the memory to be there.
+        Timed passes, after one warm-up pass.
     """
-    found: dict[str, list[Times]] = {name: [] for name in cores}
-    fewest = min(map(len, events.values()))
-    expected: Sequence[Any] | None = None
-    for turn in range(passes + 1):
-        for name, core in cores.items():
-            rows = events[name]
-            core.seconds[:] = 0.0, 0.0
-            core.counters[:] = 0
-            began = time.thread_time()
-            parts = [core.match(rows[at : at + EVENTS_AT_ONCE]) for at in range(0, len(rows), EVENTS_AT_ONCE)]
-            total = time.thread_time() - began
-            pairs = zip(parts[0][0].tolist(), parts[0][1].tolist(), strict=True)
-            matches = sorted(pair for pair in pairs if pair[0] < fewest)
-            assert expected is None or matches == expected, f"{name} finds other matches"
-            expected = matches
-            if turn:
-                each = [one / len(rows) for one in (total, *core.seconds, int(core.counters[CHECKED]))]
-                found[name].append(Times(*each))
+    fewest, answers = min(map(len, events.values())), []
+
+    def one_pass(name: str) -> Times:
+        core, rows = cores[name], events[name]
+        core.seconds[:] = 0.0, 0.0
+        core.counters[:] = 0
+        watch = Stopwatch()
+        parts = [core.match(rows[at : at + EVENTS_AT_ONCE]) for at in range(0, len(rows), EVENTS_AT_ONCE)]
+        total = watch.cpu_s()
+        pairs = zip(parts[0][0].tolist(), parts[0][1].tolist(), strict=True)
+        answers.append(sorted(pair for pair in pairs if pair[0] < fewest))
+        assert answers[-1] == answers[0], f"{name} finds other matches"
+        return Times(*(one / len(rows) for one in (total, *core.seconds, int(core.counters[CHECKED]))))
+
+    found = alternate({name: partial(one_pass, name) for name in cores}, passes, warm_up=1)
     return {name: Times(*map(statistics.median, zip(*times, strict=True))) for name, times in found.items()}
 
 
 def brute_force_count(workload: FixedAndFree, subscriptions: int, events: Any) -> int:
-    """Return how many matches there are, by plain comparison of all."""
+    """Count the matches by brute force."""
     attribute, constant = workload.predicates(0, subscriptions)
     count = 0
     for row in events:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import statistics
-import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -26,6 +25,7 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     decided,
     save,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 
 ENTRIES, LOOP_ENTRIES = 1_000_000, 100_000
 SECOND_COLUMN = "share of cache lines read in column 2"
@@ -59,7 +59,7 @@ class Cluster:
         self.matching = int((self.flags[columns] != 0).all(axis=0).sum())
 
     def columns(self, prefetched: int, is_special: bool = True) -> None:
-        """Go through the columns."""
+        """Scan the columns."""
         arguments = self.words, self.flags, self.shape, self.rest, prefetched, self.found, is_special
         assert hk.check_cluster(*arguments) == self.matching
 
@@ -70,21 +70,21 @@ class Cluster:
         return reads
 
     def by_rows(self) -> None:
-        """Go through the rows."""
+        """Scan the rows."""
         assert hk.check_rows(self.rows, self.flags, self.shape[1], self.rest, self.found) == self.matching
 
 
-def median_of(ways: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict[str, float]:
-    """Return the seconds of each, the median of `PASSES`, in turn."""
-    found: dict[str, list[float]] = {name: [] for name in ways}
-    for turn in range(PASSES + 1):
-        for name, way in ways.items():
-            began = time.thread_time()
-            for _ in range(repeats):
-                way()
-            if turn:
-                found[name].append((time.thread_time() - began) / repeats)
-    return {name: statistics.median(seconds) for name, seconds in found.items()}
+def median_of(calls: Mapping[str, Callable[[], None]], repeats: int = 1) -> dict[str, float]:
+    """Return the median seconds of each call; a timed pass repeats it."""
+
+    def repeat(call: Callable[[], None]) -> None:
+        for _ in range(repeats):
+            call()
+
+    seconds, _ = median_cpu_s(
+        {name: partial(repeat, call) for name, call in calls.items()}, PASSES, warm_up=1
+    )
+    return {name: one / repeats for name, one in seconds.items()}
 
 
 def with_tables(
@@ -112,7 +112,7 @@ def with_tables(
 
 
 def _look_up_lines(what: str, cases: Mapping[int, tuple[Dynamic, Any]]) -> Lines:
-    """Time the second phase of each case, interleaved."""
+    """Time the second phase of each case, in turn."""
     times: dict[int, list[float]] = {x: [] for x in cases}
     for _ in range(PASSES):
         for x, (core, rows) in cases.items():

@@ -53,7 +53,7 @@ def loaded(workload: FixedAndFree, note: Note) -> dict[str, TwoPhase]:
 
 
 def measured(workloads: dict[str, FixedAndFree], note: Note) -> tuple[Lines, dict[str, dict[str, TwoPhase]]]:
-    """Time both matchers on all workloads, interleaved; return the CSV lines and the matchers."""
+    """Time both matchers on all workloads, in turn; return the CSV lines and the matchers."""
     cores = {kind: loaded(workload, note) for kind, workload in workloads.items()}
     events = {kind: dict.fromkeys(MAKERS, loads.rows_of(one, EVENTS)) for kind, one in workloads.items()}
     passes = [{kind: loads.timed(cores[kind], events[kind], 1) for kind in cores} for _ in range(PASSES)]
@@ -68,7 +68,7 @@ def measured(workloads: dict[str, FixedAndFree], note: Note) -> tuple[Lines, dic
 def inequalities_read(core: Clustered, rows: Any) -> tuple[int, int, float]:
     """Return reads of inequality bits, all and after a false equality, and satisfied ones per event.
 
-    Each candidate cluster's columns are gone through as its loop does, by `check_kernels.count_reads` beside
+    Each candidate cluster's columns are scanned in its loop's order, by `check_kernels.count_reads` beside
     plain NumPy.
     """
     held, predicates = core.clusters.held, core.store.predicates

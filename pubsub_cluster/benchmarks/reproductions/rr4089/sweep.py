@@ -7,7 +7,6 @@ One run serves the three figures.
 from __future__ import annotations
 
 import functools
-import time
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -20,6 +19,7 @@ from pubsub_cluster.algorithms.rr4089.dynamic import ROUND_SHARE, Dynamic
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.static import Static
 from pubsub_cluster.algorithms.rr4089.two_phase import TwoPhase, UsedBytes
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
@@ -68,7 +68,7 @@ class Point(NamedTuple):
     bytes_, bytes_in_all : int
         Allocated for matching, and in total.
     loading : float
-        Seconds, from nothing to this size.
+        Seconds to load from empty to this size.
     deletion : float
         Seconds per subscription; 0 where it was not measured.
     tables : int
@@ -103,9 +103,9 @@ def measured(scale: Scale, note: Note) -> tuple[Found, bool]:
         before = size
         static = Static()
         catalogue = loads.part_of(workload, 0, size)
-        began = time.thread_time()
+        watch = Stopwatch()
         static.build(catalogue)
-        loading = {**seconds, PREFETCH: seconds[PROPAGATION], STATIC: time.thread_time() - began}
+        loading = {**seconds, PREFETCH: seconds[PROPAGATION], STATIC: watch.cpu_s()}
         del catalogue
         found[size] = _points(workload, size, {**growing, STATIC: static}, loading)
         del static
@@ -148,12 +148,12 @@ def _deletion(core: TwoPhase, workload: FixedAndFree, size: int) -> float:
     seconds = []
     for begin in range(0, len(numbers), DELETED_AT_ONCE):
         mine = numbers[begin : begin + DELETED_AT_ONCE]
-        began = time.thread_time()
+        watch = Stopwatch()
         core.remove(mine)
-        seconds.append((time.thread_time() - began) / len(mine))
-    began = time.thread_time()
+        seconds.append(watch.cpu_s() / len(mine))
+    watch = Stopwatch()
     core.maintain()
-    maintenance = (time.thread_time() - began) * ROUND_SHARE / size
+    maintenance = watch.cpu_s() * ROUND_SHARE / size
     for owner in gone.tolist():
         core.insert(loads.part_of(workload, owner, owner + 1))
     return float(np.median(seconds)) + maintenance
@@ -202,7 +202,7 @@ def timed_verdicts(lines: Lines) -> list[Verdict]:
 
 
 def _at_full_size(scale: Scale, verdicts: list[Verdict], claims: tuple[str, ...]) -> list[Verdict]:
-    """Leave claims about the paper's sizes undecided at others."""
+    """Mark claims about the paper's sizes as undecided at other sizes."""
     if scale == "paper":
         return verdicts
     why = TOO_SMALL.format(SIZES[scale][-1])
@@ -210,7 +210,7 @@ def _at_full_size(scale: Scale, verdicts: list[Verdict], claims: tuple[str, ...]
 
 
 def _of_order(found: Found) -> list[Verdict]:
-    """Decide which matcher is how much faster than which, at the largest size (RR-01 to -05)."""
+    """Decide the speed ratios between the matchers at the largest size (RR-01 to -05)."""
     size = list(found)[-1]
     total = {name: found[size][name].times.total for name in NAMES}
     wp, plain = total[DYNAMIC] / total[PREFETCH], total[DYNAMIC] / total[PROPAGATION]

@@ -21,7 +21,7 @@ from pubsub_cluster.benchmarks.workloads.topss import T4
 HAS_DUCKDB = importlib.util.find_spec("duckdb") is not None
 WITHOUT_DUCKDB = f"DuckDB is not installed. {install_advice('sql')}"
 STEP = 16
-"""By how many ids lists of table 2 are re-allocated: a cache line. (The paper: "a constant amount".)"""
+"""The growth step of table 2's lists, in ids: a cache line. The paper says "a constant amount"."""
 
 ASSOCIATIONS: dict[str, Callable[[], Association]] = {
     "byte-matrix": ByteMatrix,

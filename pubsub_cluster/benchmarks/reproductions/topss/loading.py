@@ -37,13 +37,14 @@ from pubsub_cluster.benchmarks.reproductions.topss.cores import (
     WITHOUT_DUCKDB,
     counting,
 )
-from pubsub_cluster.benchmarks.reproductions.topss.measures import PAPER_SIZES, interleaved, part
+from pubsub_cluster.benchmarks.reproductions.topss.measures import PAPER_SIZES, part
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.topss import T4
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 LIST_MOST = 1_000_000
 MOST = {"list": LIST_MOST, "sql-sequential-sqlite": 100_000, "sql-grouping-sqlite": 100_000}
-"""Subscriptions, of what takes too long with more."""
+"""The most subscriptions for loaders that are slow at larger sizes."""
 PAPER_MS = {
     "Kdb": (52, 84, 196, 706, 1699, 6976, 15658, 69811),
     "bit-wise": (6, 26, 52, 261, 523, 2712, 5428, 26976),
@@ -54,7 +55,7 @@ LISTS = {"list": STEP, "list, doubling": 0}
 
 
 def loaders() -> dict[str, Callable[[], Counting | Sql]]:
-    """Return what makes each core."""
+    """Return the factory of each core."""
     lists = {name: partial(counting, partial(GrowableLists, step)) for name, step in LISTS.items()}
     return {"bit-matrix": partial(counting, BitMatrix), **lists, **DATABASES}
 
@@ -69,19 +70,19 @@ def load(make: Callable[[], Counting | Sql], catalogue: Conjunctions) -> int:
 
 
 def passes_of(count: int) -> int:
-    """Return how often everything is loaded."""
+    """Return the number of passes for a size."""
     return 7 if count <= 10_000 else 3 if count <= 500_000 else 1 if count > MILLION else 2
 
 
 def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
-    """Load, interleaved; return lines of the CSV."""
+    """Time each loader in turn; return CSV rows."""
     count = len(catalogue.owner)
     calls = {
         name: partial(load, make, catalogue)
         for name, make in loaders().items()
         if count <= MOST.get(name, count)
     }
-    median, moved = interleaved(calls, passes_of(count))
+    median, moved = median_cpu_s(calls, passes_of(count))
     return [
         {
             "matcher": name,
@@ -135,7 +136,7 @@ def _bit_wise(lines: list[dict[str, Any]]) -> Verdict:
     bit, list_ = of(lines, "bit-matrix"), of(lines, "list")
     found = log_slope(list(bit), list(bit.values()))
     others = [list_, better_database(lines)] if HAS_DUCKDB else [list_]
-    # The paper's tie at 1,000 is none to decide by: a difference of a tenth is one.
+    # The paper has a tie at 1,000 subscriptions; a difference within a tenth counts as one.
     slower = [size for size in bit if any(bit[size] > 1.1 * other.get(size, math.inf) for other in others)]
     ours = f"slope {found:.2f}; ms {_shown(bit)}; slower than another at " + (_list(slower) or "no size")
     if max(bit) < MILLION:

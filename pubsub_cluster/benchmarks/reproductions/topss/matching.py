@@ -30,25 +30,25 @@ from pubsub_cluster.benchmarks.reproductions.topss.cores import (
 from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     PAPER_SIZES,
     check_answers,
-    interleaved,
     part,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.topss import T4
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS, PREDICATE_EVENTS = 10, 1_000
 SQLITE_MOST = 100_000
 PASSES_FEW, PASSES_MANY = 3, 9
-"""Of more than 100,000 subscriptions, and of fewer."""
+"""Passes above 100,000 subscriptions, and up to that size."""
 
 
 def events_of_databases(count: int) -> int:
-    """Return how many events a database is asked."""
+    """Return the number of events that a database gets."""
     return 10 if count <= 10_000 else 3 if count <= 200_000 else 1
 
 
 def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
-    """Time all that are there at this size, interleaved; return lines of the CSV."""
+    """Time the matchers that fit at this size; return CSV rows."""
     count, values = len(catalogue.owner), T4.events(EVENTS)
     passes = PASSES_FEW if count > 100_000 else PASSES_MANY
     asked = values[: events_of_databases(count)]
@@ -61,7 +61,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
             except CallerError:
                 continue
             cores[f"{name}{suffix}"] = core
-    median, _ = interleaved({name: partial(core.match, values) for name, core in cores.items()}, passes)
+    median, _ = median_cpu_s({name: partial(core.match, values) for name, core in cores.items()}, passes)
     lines = [_line(name, catalogue, median[name] / EVENTS, EVENTS) for name in cores]
     answers = {name: core.match(asked) for name, core in cores.items()}
     cores.clear()
@@ -75,7 +75,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
 
 
 def distinct_predicates(catalogue: Conjunctions) -> int:
-    """Return how many there are, by sorting."""
+    """Count the distinct predicates."""
     slot = catalogue.attribute.astype(np.int64) * len(Comparison) + catalogue.comparison
     return len(np.unique(slot << 32 | catalogue.constant.astype(np.int64)))
 
@@ -83,10 +83,10 @@ def distinct_predicates(catalogue: Conjunctions) -> int:
 def ask(
     name: str, make: Callable[[], Sql], catalogue: Conjunctions, values: F8
 ) -> tuple[dict[str, Any], tuple[Any, Any]]:
-    """Ask a database; return its line of the CSV, and its answer."""
+    """Time a database; return its CSV row and its matches."""
     core = make()
     core.build(catalogue)
-    median, answers = interleaved({"": partial(core.match, values)}, PASSES_FEW)
+    median, answers = median_cpu_s({"": partial(core.match, values)}, PASSES_FEW)
     line = _line(name, catalogue, median[""] / len(values), len(values))
     table = "rows" if "sequential" in name else "subs_preds"
     line["rows"] = int(core.database.numbers(f"SELECT count(*) FROM {table}")[0])
@@ -110,7 +110,7 @@ def _line(name: str, catalogue: Conjunctions, seconds: float, events: int) -> di
 
 
 def predicate_phase(catalogue: Conjunctions) -> dict[str, float]:
-    """Return ms per event of the first phase alone, interleaved, by table and by list."""
+    """Return ms per event of the first phase alone, by table and by list."""
     values = T4.events(PREDICATE_EVENTS)
     cores = {
         "table": counting(ASSOCIATIONS["list"]),
@@ -119,7 +119,7 @@ def predicate_phase(catalogue: Conjunctions) -> dict[str, float]:
     for core in cores.values():
         core.build(catalogue)
     calls = {name: partial(core.predicates.bits, values) for name, core in cores.items()}
-    median, _ = interleaved(calls, PASSES_MANY)
+    median, _ = median_cpu_s(calls, PASSES_MANY)
     return {name: 1e3 * seconds / PREDICATE_EVENTS for name, seconds in median.items()}
 
 

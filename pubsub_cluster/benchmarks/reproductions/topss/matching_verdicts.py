@@ -28,12 +28,12 @@ def of(lines: list[dict[str, Any]], name: str, column: str = "ms per event") -> 
 
 
 def verdicts(lines: list[dict[str, Any]], phase: dict[str, float]) -> list[Verdict]:
-    """Return those on TOPSS-23, -24, -25, -30, -31, -32 and -34.
+    """Return the verdicts on TOPSS-23, -24, -25, -30, -31, -32 and -34.
 
     Parameters
     ----------
     lines
-        Of the CSV.
+        The CSV rows.
     phase : mapping
         ms per event of the predicates alone, by "table" and "list".
     """

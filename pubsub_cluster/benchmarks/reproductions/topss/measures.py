@@ -1,10 +1,8 @@
-"""Helpers for the TOPSS experiments: interleaved timing, slopes and result checks."""
+"""Helpers for the TOPSS experiments: slopes and result checks."""
 
 from __future__ import annotations
 
-import statistics
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -18,23 +16,8 @@ PAPER_SIZES = (1_000, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_
 """n of the paper's tables 1 and 2."""
 
 
-def interleaved(
-    calls: Mapping[str, Callable[[], Any]], passes: int
-) -> tuple[dict[str, float], dict[str, Any]]:
-    """Call each in turn, `passes` times over; return the median seconds and the last answer of each."""
-    times: dict[str, list[float]] = {name: [] for name in calls}
-    answers: dict[str, Any] = {}
-    for _ in range(passes):
-        for name, call in calls.items():
-            answers.pop(name, None)
-            begin = time.process_time()
-            answers[name] = call()
-            times[name].append(time.process_time() - begin)
-    return {name: statistics.median(seconds) for name, seconds in times.items()}, answers
-
-
 def pairs(answer: tuple[Any, Any], below: int | None = None) -> list[tuple[int, int]]:
-    """Return (event, owner), sorted; of owners below a number only."""
+    """Return the sorted (event, owner) pairs, optionally only of owners below a number."""
     event, owner = answer
     keep = slice(None) if below is None else owner < below
     return sorted(zip(event[keep].tolist(), owner[keep].tolist(), strict=True))
@@ -58,9 +41,9 @@ def check_answers(answers: Mapping[str, tuple[Any, Any]], catalogue: Conjunction
     Parameters
     ----------
     answers : mapping of str to (event, owner)
-        Owners are places in the catalogue.
+        Owners are positions in the catalogue.
     catalogue, values
-        What was asked.
+        The events that were matched.
     """
     canonical = {}
     for name, (event, owner) in answers.items():

@@ -18,6 +18,7 @@ from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.ordered_lists import OrderedLists
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PAPER_SLICES, PredicateTable
+from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,
@@ -30,7 +31,8 @@ from pubsub_cluster.benchmarks.reproductions.outcome import (
     save,
 )
 from pubsub_cluster.benchmarks.reproductions.topss import rules
-from pubsub_cluster.benchmarks.reproductions.topss.measures import interleaved, part
+from pubsub_cluster.benchmarks.reproductions.topss.measures import part
+from pubsub_cluster.benchmarks.runner import alternate, median_cpu_s
 from pubsub_cluster.benchmarks.workloads.topss import T_BIG, T_MEDIUM, T_MIX, T_SMALL, Topss
 
 SIZES: dict[Scale, tuple[int, ...]] = {
@@ -40,10 +42,10 @@ SIZES: dict[Scale, tuple[int, ...]] = {
 LARGEST_MIX: dict[Scale, tuple[int, ...]] = {"small": (), "paper": (6_000_000,)}
 EVENTS: dict[Scale, int] = {"small": 5, "paper": 20}
 PASSES_FEW, PASSES_MANY = 3, 7
-"""Of more than 100,000 predicates, and of fewer."""
+"""Passes above 100,000 predicates, and up to that size."""
 WORKLOADS = (T_SMALL, T_MEDIUM, T_BIG, T_MIX)
 CHANGED = 2_000
-"""Predicates added and removed to time that."""
+"""Predicates that are added and removed in a timed pass."""
 
 
 def built(workload: Topss, catalogue: Conjunctions) -> dict[str, Predicates]:
@@ -55,14 +57,14 @@ def built(workload: Topss, catalogue: Conjunctions) -> dict[str, Predicates]:
 
 
 def measure(workloads: tuple[Topss, ...], size: int, events: int) -> list[dict[str, Any]]:
-    """Time both structures on several workloads, interleaved; return lines of the CSV."""
+    """Time both structures on several workloads, in turn; return lines of the CSV."""
     made: dict[str, Predicates] = {}
     values = {one.name: one.events(events) for one in workloads}
     drawn = {one.name: one.distinct(size) for one in workloads}
     for one in workloads:
         made |= {f"{one.name} {kind}": it for kind, it in built(one, drawn[one.name]).items()}
     calls = {name: partial(structure.bits, values[name.split()[0]]) for name, structure in made.items()}
-    median, answers = interleaved(calls, PASSES_MANY if size <= 100_000 else PASSES_FEW)
+    median, answers = median_cpu_s(calls, PASSES_MANY if size <= 100_000 else PASSES_FEW)
     lines = []
     for name, structure in made.items():
         workload, kind = name.split()
@@ -90,7 +92,7 @@ def measure(workloads: tuple[Topss, ...], size: int, events: int) -> list[dict[s
 
 
 def changes(workload: Topss, sizes: tuple[int, ...]) -> dict[int, tuple[float, float]]:
-    """Return ns per insertion into and deletion from tables with so many predicates, interleaved."""
+    """Return the median ns per insertion and deletion, for tables of each size."""
     most = min(max(sizes) + CHANGED, workload.possible)
     drawn = workload.distinct(most)
     tables = {}
@@ -98,14 +100,13 @@ def changes(workload: Topss, sizes: tuple[int, ...]) -> dict[int, tuple[float, f
     for size in sizes:
         tables[size] = PredicateTable(workload.bounds)
         tables[size].build(part(drawn, 0, min(size, len(drawn.owner) - CHANGED)))
-    found = {size: (float("inf"), float("inf")) for size in sizes}
-    for _ in range(PASSES_MANY):
-        for size, table in tables.items():
-            added, numbers = interleaved({"": partial(table.add, more)}, 1)
-            removed, _ = interleaved({"": partial(table.remove, numbers[""])}, 1)
-            ns = 1e9 * added[""] / CHANGED, 1e9 * removed[""] / CHANGED
-            found[size] = min(found[size][0], ns[0]), min(found[size][1], ns[1])
-    return found
+
+    def change_ns(table: PredicateTable) -> tuple[float, float]:
+        numbers, _, added_s = timed(partial(table.add, more))
+        return 1e9 * added_s / CHANGED, 1e9 * timed(partial(table.remove, numbers)).cpu_s / CHANGED
+
+    times = alternate({size: partial(change_ns, table) for size, table in tables.items()}, PASSES_MANY)
+    return {size: tuple(np.median(rounds, axis=0).tolist()) for size, rounds in times.items()}
 
 
 def run(scale: Scale, note: Note) -> Outcome:

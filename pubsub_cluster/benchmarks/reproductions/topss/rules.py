@@ -28,7 +28,7 @@ STEPS = 5_000
 
 
 def verdicts() -> list[Verdict]:
-    """Return those on TOPSS-10 to -13 and -33."""
+    """Return the verdicts on TOPSS-10 to -13 and -33."""
     return [_slices(), *_numbers(), _model()]
 
 
@@ -61,7 +61,7 @@ def _slices() -> Verdict:
 
 
 def _numbers() -> list[Verdict]:
-    """Insert and delete at random; look at every number."""
+    """Insert and delete at random, checking every id."""
     draw = random.Random(11)
     same = again = packed = True
     structures: list[Predicates] = [PredicateTable(), OrderedLists()]

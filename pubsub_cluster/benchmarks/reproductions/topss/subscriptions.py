@@ -31,21 +31,21 @@ from pubsub_cluster.benchmarks.reproductions.topss.cores import ASSOCIATIONS, co
 from pubsub_cluster.benchmarks.reproductions.topss.measures import (
     PAPER_SIZES,
     check_answers,
-    interleaved,
     part,
 )
+from pubsub_cluster.benchmarks.runner import median_cpu_s
 from pubsub_cluster.benchmarks.workloads.topss import T4
 
 SIZES: dict[Scale, tuple[int, ...]] = {"small": (*PAPER_SIZES[:5], 200_000), "paper": PAPER_SIZES}
 EVENTS = 10
 PASSES_FEW, PASSES_MANY = 3, 9
-"""Of more than 100,000 subscriptions, and of fewer."""
+"""Passes above 100,000 subscriptions, and up to that size."""
 WORD = 64
 TOLERANCE = 0.1
 
 
 def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
-    """Time all that fit, interleaved; return lines of the CSV."""
+    """Time the association tables that fit; return CSV rows."""
     count, values = len(catalogue.owner), T4.events(EVENTS)
     cores = {}
     for name, association in ASSOCIATIONS.items():
@@ -57,7 +57,7 @@ def measure(catalogue: Conjunctions) -> list[dict[str, Any]]:
         cores[name] = core
     bits = next(iter(cores.values())).predicates.bits(values)
     calls = {name: partial(core.count, bits) for name, core in cores.items()}
-    median, answers = interleaved(calls, PASSES_FEW if count > 100_000 else PASSES_MANY)
+    median, answers = median_cpu_s(calls, PASSES_FEW if count > 100_000 else PASSES_MANY)
     owners = {
         name: (np.repeat(np.arange(EVENTS), np.diff(stops)), found[: stops[-1]].astype(np.int64))
         for name, (stops, found) in answers.items()
@@ -165,7 +165,7 @@ def _costs(lines: list[dict[str, Any]]) -> list[Verdict]:
 
 
 def _deletion() -> Verdict:
-    """Delete and insert; compare all that the structures hold before and after."""
+    """Delete and insert; compare the structures' contents before and after."""
     catalogue, holds = T4.conjunctions(1_000), True
     for association in ASSOCIATIONS.values():
         core = counting(association)
