@@ -6,7 +6,7 @@ A full slot moves to its end with twice the capacity.
 
 `index` is ``(int64[slots, 3] slots, float64[arena] constants, int32[arena] ids, int64[1] top)``. Row ``6 *
 attribute + comparison`` of `slots` holds offset, length and capacity, and ``top[0]`` is the arena's
-high-water mark. Reference implementations are in `predicate_reference`.
+high-water mark. Reference implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

@@ -2,7 +2,7 @@
 
 `table` is ``(int32[slots] slots, int64[capacity + 1] starts, uint64[...] words, int64[1] count)``, with
 linear probing. A slot holds a key id or -1, and key i is ``words[starts[i]:starts[i + 1]]``. Reference
-implementations are in `sequence_reference`.
+implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

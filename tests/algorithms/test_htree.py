@@ -16,7 +16,6 @@ from pubsub_cluster.algorithms.htree import (
     h_tree_kernels,
     range_core,
     range_kernels,
-    reference,
     tama_kernels,
 )
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
@@ -31,6 +30,7 @@ from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, NumberEntries, RawBatch
+from tests.algorithms.references import htree as reference
 
 ATTRIBUTES = 5
 HUGE = float(np.finfo(np.float64).max)

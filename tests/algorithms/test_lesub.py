@@ -12,16 +12,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.algorithms import sequence_reference
 from pubsub_cluster.algorithms.conjunction_store import ConjunctionStore
 from pubsub_cluster.algorithms.conjunctions import Comparison
-from pubsub_cluster.algorithms.lesub import fair_predicate, reference
+from pubsub_cluster.algorithms.lesub import fair_predicate
 from pubsub_cluster.algorithms.lesub.counting_kernels import CHECKS, COMPARISONS, LOOKUPS, SUMS
 from pubsub_cluster.algorithms.lesub.equality_preferred import EqualityPreferred
 from pubsub_cluster.algorithms.lesub.fair_predicate import FairPredicate
 from pubsub_cluster.algorithms.lesub.quarantining import Quarantining
 from pubsub_cluster.algorithms.sequence_table import SequenceTable
 from pubsub_cluster.benchmarks.workloads.lesub import LeSubscribe
+from tests.algorithms.references import lesub as reference
+from tests.algorithms.references import sequences as sequence_reference
 from tests.support.core_cases import catalogues, check_core, conjunctions_of, rows
 
 CORES = [FairPredicate, EqualityPreferred, Quarantining]

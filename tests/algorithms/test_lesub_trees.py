@@ -23,7 +23,6 @@ from pubsub_cluster.algorithms.lesub import (
     hanson,
     neon,
     store,
-    tree_reference,
 )
 from pubsub_cluster.algorithms.lesub.aguilera import Aguilera
 from pubsub_cluster.algorithms.lesub.gough import Gough
@@ -33,6 +32,7 @@ from pubsub_cluster.algorithms.lesub.neon import Neon
 from pubsub_cluster.algorithms.registry import make_matcher
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
+from tests.algorithms.references import lesub_trees as tree_reference
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
 from tests.support.matching_cases import raw_batch
 

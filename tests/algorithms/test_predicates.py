@@ -10,9 +10,10 @@ import numpy as np
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.algorithms import predicate_kernels, predicate_reference
+from pubsub_cluster.algorithms import predicate_kernels
 from pubsub_cluster.algorithms.conjunctions import ABSENT, Comparison, truth
 from pubsub_cluster.algorithms.predicate_index import PredicateIndex
+from tests.algorithms.references import predicates as predicate_reference
 from tests.support.core_cases import INTEGERS, NUMBERS, conjunctions_of
 
 PREDICATES = st.tuples(st.integers(0, 3), st.sampled_from(Comparison), st.one_of(INTEGERS, NUMBERS))

@@ -11,10 +11,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster.algorithms.riabov import hilbert_r_tree, packed_tree, reference, s_tree, tree_kernels
+from pubsub_cluster.algorithms.riabov import hilbert_r_tree, packed_tree, s_tree, tree_kernels
 from pubsub_cluster.algorithms.riabov import s_tree_packing as packing
 from pubsub_cluster.algorithms.riabov.packed_tree import Forest, Searcher, bounded, one_leaf
 from pubsub_cluster.base.errors import CallerError
+from tests.algorithms.references import riabov as reference
 
 PACKERS = {"s-tree": s_tree.pack, "hilbert": hilbert_r_tree.pack}
 

@@ -11,13 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.algorithms.conjunctions import brute_force
-from pubsub_cluster.algorithms.rr4089 import check_kernels, paced, reference
+from pubsub_cluster.algorithms.rr4089 import check_kernels, paced
 from pubsub_cluster.algorithms.rr4089.clusters import Clusters
 from pubsub_cluster.algorithms.rr4089.cost import COSTS, Costs
 from pubsub_cluster.algorithms.rr4089.counting import Counting
 from pubsub_cluster.algorithms.rr4089.counting_kernels import HITS
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
 from pubsub_cluster.algorithms.rr4089.maintained import MatcherStore, attributes_of
+from pubsub_cluster.algorithms.rr4089.plain_candidates import candidates_of
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
 from pubsub_cluster.algorithms.rr4089.schemas import Schemas
 from pubsub_cluster.algorithms.rr4089.static import Static
@@ -25,6 +26,7 @@ from pubsub_cluster.benchmarks.reproductions.rr4089 import choice, loads
 from pubsub_cluster.benchmarks.workloads.papers import FixedAndFree, w0
 from pubsub_cluster.tuner.planner.clustering import Clustering
 from pubsub_cluster.tuner.planner.dynamic import DynamicClustering
+from tests.algorithms.references import rr4089 as reference
 from tests.support.core_cases import catalogues, check_core, conjunctions_of, rows
 
 CHEAP = Costs(retrieving=0.0, hashing=0.01, per_attribute=0.001)
@@ -97,7 +99,7 @@ def test_each_subscription_is_in_its_cheapest_cluster_once(
         )
         count = check_kernels.list_candidates(held, satisfied, work, np.zeros(4, np.int64))
         accesses = set(work[2][:count].tolist())
-        assert len(accesses) == count and accesses == set(reference.candidates_of(held, satisfied))
+        assert len(accesses) == count and accesses == set(candidates_of(held, satisfied))
 
 
 def equalities_and_others(clusters: Clusters, number: int) -> tuple[list[int], list[int]]:

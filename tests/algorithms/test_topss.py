@@ -23,7 +23,6 @@ from pubsub_cluster.algorithms.topss import (
     ordered_lists,
     predicate_book,
     predicate_table,
-    reference,
     sql_databases,
 )
 from pubsub_cluster.algorithms.topss.association import Association, Matrix
@@ -38,6 +37,7 @@ from pubsub_cluster.algorithms.topss.sql import Grouping, Sequential, Sql
 from pubsub_cluster.algorithms.topss.sql_databases import DuckDb, Sqlite
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.expression import And, Atom, Operator
+from tests.algorithms.references import topss as reference
 from tests.support.core_cases import INTEGERS, NUMBERS, catalogues, check_core, conjunctions_of, rows
 
 LT, LE, EQ, NE, GE, GT = Comparison

@@ -11,6 +11,8 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from tests.pipeline.folders import write_folder
+from tests.pipeline.rectangles import rectangle_batches
+from tests.support.interests import catalogue_interests
 from tests.support.owned_catalogue import owned_catalogue
 
 pa = pytest.importorskip("pyarrow", reason="the extra `arrow` is not installed")
@@ -27,7 +29,6 @@ from pubsub_cluster.pipeline.groups.cells import (  # noqa: E402
     kept_members,
     member_batches,
     merge_batches,
-    rectangle_batches,
     total_batches,
     totals_of,
 )
@@ -37,7 +38,6 @@ from pubsub_cluster.tuner.multicast.grid import OUTSIDE, Dimension, make_grid  #
 from pubsub_cluster.tuner.multicast.groups import (  # noqa: E402
     GroupOptions,
     Interests,
-    catalogue_interests,
     cell_members,
     cell_totals,
     form_groups,

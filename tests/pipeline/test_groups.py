@@ -16,8 +16,9 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.tuner.multicast.groups import GroupOptions, catalogue_interests, form_groups
+from pubsub_cluster.tuner.multicast.groups import GroupOptions, form_groups
 from tests.pipeline.folders import write_folder
+from tests.support.interests import catalogue_interests
 from tests.support.owned_catalogue import owned_catalogue
 
 if TYPE_CHECKING:
@@ -28,7 +29,8 @@ OPTIONS = GroupOptions(4, 30)
 
 def test_spark_groups_equal_locally_formed_groups(spark: SparkSession, tmp_path: Path) -> None:
     """From a layout of two parts; and interests from a table of rectangles."""
-    from pubsub_cluster.pipeline.groups.job import find_groups, group_owners, rectangle_interests
+    from pubsub_cluster.pipeline.groups.job import find_groups, group_owners
+    from tests.pipeline.rectangles import rectangle_interests
 
     rng = np.random.default_rng(5)
     subscriptions: list[tuple[str, str]] = []

@@ -16,6 +16,8 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.cli.pipeline.command import pipeline
 from pubsub_cluster.cli.pipeline.statistics import page
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
+from pubsub_cluster.pipeline.matching.feeds import frame_input
+from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.protocol.batch import decode_payload, event_values, payload_from_columns
 from pubsub_cluster.tuner.messages import STATISTICS_FILE
 from pubsub_cluster.tuner.statistics.frequencies import EventCounter, Frequencies
@@ -28,8 +30,8 @@ import pyarrow.parquet as pq  # noqa: E402
 from pubsub_cluster.pipeline.build import statistics  # noqa: E402
 from pubsub_cluster.pipeline.build.statistics import (  # noqa: E402
     Statistics,
+    _count,
     count_batches,
-    count_events,
     count_files,
     merge_parts,
     summarise,
@@ -205,7 +207,7 @@ def test_a_job_over_a_dataframe_finds_the_same_counts(spark: SparkSession) -> No
     table = trades(0, 500)
     events = spark.createDataFrame(table).repartition(2)
     for given in (events, events.drop("event_id")):
-        found = count_events(given, SCHEMA)
+        found = _count(frame_input(given, Needs(schema=SCHEMA, everything=True, drop=["event_id"])))
         mine, theirs = plain(found.frequencies), plain(one_process([("", 0, table)]))
         assert mine[:2] == theirs[:2]
         assert by_text(mine[3]) == by_text(theirs[3])  # all are sampled, in another order

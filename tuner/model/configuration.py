@@ -126,24 +126,6 @@ class Problem(NamedTuple):
         return len(self.clause_start) - 1
 
 
-class TableMembers(NamedTuple):
-    """The clauses of one table, by `tuner.planner.assignment.assign_clauses`.
-
-    Attributes
-    ----------
-    clause : int64[m]
-        Ascending.
-    literal : int64[m, k]
-        Position in `Problem.literal` of the literal that is looked up by each attribute of the schema.
-    cell : int32[m, k]
-        Its cell; -1 where the attribute is taken by label.
-    """
-
-    clause: I8
-    literal: I8
-    cell: I4
-
-
 def check_configuration(configuration: Configuration, label_count: Sequence[int] | I8) -> None:
     """Validate a configuration against a layout's attributes.
 

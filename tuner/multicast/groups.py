@@ -20,7 +20,6 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U8
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.tuner.multicast.clustering import (
     MEASURES,
     METHODS,
@@ -31,7 +30,6 @@ from pubsub_cluster.tuner.multicast.clustering import (
     group_members,
 )
 from pubsub_cluster.tuner.multicast.grid import WORD_BITS, Bools, Grid
-from pubsub_cluster.tuner.multicast.interest import owner_cells
 
 CATCH_ALL = -1
 """The group number of S_0."""
@@ -236,19 +234,6 @@ def check_options(options: GroupOptions) -> None:
             seen=options.group_count,
             limit=f"1 to {options.kept_max}, the number of cells that are grouped",
         )
-
-
-def catalogue_interests(
-    reader: CatalogueReader, counts: CatalogueCounts, grid: Grid, version: int = 0
-) -> Interests:
-    """Return the interests of all owners of a catalogue, as of a version."""
-    names: list[str] = []
-    blocks = [np.zeros((0, grid.word_count), np.uint64)]
-    for block in owner_cells(reader, counts, grid, version):
-        names += [reader.owner_name(number) for number in block.owner.tolist()]
-        blocks.append(block.cells)
-    order = sorted(range(len(names)), key=names.__getitem__)
-    return Interests(tuple(names[at] for at in order), np.concatenate(blocks)[order])
 
 
 def cell_totals(interests: Interests, grid: Grid) -> CellTotals:

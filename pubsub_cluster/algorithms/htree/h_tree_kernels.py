@@ -10,7 +10,7 @@
 - c, and the maximum number of copies of a row.
 
 Correctness needs only that positions lie in [0, 1] and stay monotonic in the value despite rounding.
-Reference implementations are in `htree/reference.py`.
+Reference implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

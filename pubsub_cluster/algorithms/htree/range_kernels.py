@@ -1,7 +1,7 @@
 """Kernels over conjunctions of ranges: test one row, scan all rows, reorder rows.
 
 `rows` is ``(int64[n + 1] stops, integer[p] attribute, T[p] lo, T[p] hi)``, the fields of `ranges.Ranges`;
-`values` is T[events, attributes]. Reference versions are in `htree/reference.py`.
+`values` is T[events, attributes]. Reference versions are in the tests.
 """
 
 # NumPy types array elements as Any.

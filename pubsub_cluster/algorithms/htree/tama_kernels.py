@@ -3,7 +3,7 @@
 Level v divides a domain into 2^v cells; cell i of it is node 2^v + i, so that node 1 is the whole domain and
 the cells of the last level are the nodes from LEAVES on. Node x of attribute a is list ``a * 2 * LEAVES +
 x``. `line` is float64[attributes, 3]: lowest and highest value, and LEAVES / (half their distance), or 0.
-Reference versions are in `htree/reference.py`.
+Reference versions are in the tests.
 """
 
 # NumPy types array elements as Any.

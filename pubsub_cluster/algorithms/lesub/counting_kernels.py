@@ -1,4 +1,4 @@
-"""Kernels that count satisfied predicates. Reference implementations are in `lesub/reference.py`."""
+"""Kernels that count satisfied predicates. Reference implementations are in the tests."""
 
 from __future__ import annotations
 

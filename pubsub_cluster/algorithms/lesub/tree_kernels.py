@@ -1,7 +1,7 @@
 """Kernels of Gough and Smith's tree, of Aguilera et al.'s, and of NEON's tables.
 
 Nodes are indices into parallel arrays; -1 is null. Searches write per-event operation counts to `work`.
-Reference implementations are in `lesub/tree_reference.py`.
+Reference implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

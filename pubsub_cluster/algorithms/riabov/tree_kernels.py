@@ -1,4 +1,4 @@
-"""The point query kernel for `packed_tree.Tree`. Its reference implementation is in `reference`."""
+"""The point query kernel for `packed_tree.Tree`. Its reference implementation is in the tests."""
 
 # NumPy types array elements as Any.
 # mypy: no-warn-return-any

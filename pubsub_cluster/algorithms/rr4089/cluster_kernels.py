@@ -7,7 +7,7 @@ number of residual predicates. A cluster is one block of `words`: a column of pr
 predicate, equalities first, then a column of subscription ids.
 
 Kernels check capacity before each change and return how far they got, so the caller can grow the arrays and
-resume. Reference implementations are in `reference`.
+resume. Reference implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

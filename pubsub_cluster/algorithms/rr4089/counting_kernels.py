@@ -1,4 +1,4 @@
-"""The second-phase kernel of counting (RR-4089 section 5). See `reference` for a NumPy version."""
+"""The second-phase kernel of counting (RR-4089 section 5). The tests have a NumPy version."""
 
 from __future__ import annotations
 

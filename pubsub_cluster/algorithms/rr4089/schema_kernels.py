@@ -4,7 +4,7 @@ A *schema* is a bit mask of 2 to 4 attributes. With domains of tens of values, l
 than one check (example 3.1). `schemas` is the hash table ``(int64[2**n] masks, float64[2**n, 3] sums,
 int64[1] count)``, where mask 0 is a free slot. For each schema that would lower its cost, a subscription
 adds its gain (nu * checking), 1 and the predicate references saved to `sums`. Reference implementations are
-in `reference`.
+in the tests.
 """
 
 # NumPy types array elements as Any.

@@ -4,7 +4,7 @@ Each takes the events' predicate bit vectors, accumulates hits and compares them
 sizes. `work` is ``(uint8[capacity] sizes, uint8[capacity] hits)``, with the first `count` entries in use.
 `counters` (int64[3]) accumulates satisfied predicates, table entries read and subscriptions compared. Each
 returns the number of events processed, stopping early if `found` could overflow. Reference implementations
-are in `reference`.
+are in the tests.
 """
 
 # NumPy types array elements as Any.

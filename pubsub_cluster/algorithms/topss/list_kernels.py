@@ -2,8 +2,7 @@
 
 `lists` is ``(int32[attributes * 6] heads, int32[capacity] following)``: list ``6 * attribute + comparison``
 begins with the predicate of number ``heads[...]``, `following` has each one's successor; `EMPTY` ends a list.
-The constants, ascending along a list, are in `predicate_book.PredicateColumns`. See
-also `reference`.
+The constants, ascending along a list, are in `predicate_book.PredicateColumns`.
 """
 
 # NumPy types array elements as Any.

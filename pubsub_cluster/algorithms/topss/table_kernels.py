@@ -3,7 +3,7 @@
 `table` is ``(int64[attributes, 4] directory, int32[...] cells)``. A directory row holds the attribute's
 first cell, lower bound l, width u - l + 1 and slice count. Cell ``first + s * width + c - l`` holds the
 predicate id for slice s and constant c, or `EMPTY`. `book` is a `predicate_book.PredicateColumns`. Reference
-implementations are in `reference`.
+implementations are in the tests.
 """
 
 # NumPy types array elements as Any.

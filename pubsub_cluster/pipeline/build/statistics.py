@@ -29,7 +29,7 @@ from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.events import BatchReader
-from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.storage.files import Location, locate, writing_into
@@ -107,13 +107,6 @@ def count_files(
         return _count(listed_input(session, listing, needs, tasks=tasks, with_ids=False))
 
     return skipping_bad_files(list_input(session, paths), count)
-
-
-def count_events(
-    events: DataFrame, schema: Schema = EMPTY_SCHEMA, *, event_id: str = ID_COLUMN
-) -> Statistics:
-    """Count the events of a DataFrame, a column per attribute; as `count_files`."""
-    return _count(frame_input(events, Needs(schema=schema, everything=True, drop=[event_id])))
 
 
 def _count(events: EventInput) -> Statistics:

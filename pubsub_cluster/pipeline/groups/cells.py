@@ -13,14 +13,14 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch import RawBatch, decode_payload, payload_from_columns
 from pubsub_cluster.shm.files.layout_folder import map_part
 from pubsub_cluster.tuner.multicast.grid import Grid
 from pubsub_cluster.tuner.multicast.groups import CellTotals, Interests, cell_totals, pack_bits
-from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells, rectangle_cells
+from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells
 
 REFUSED = -2
 """Pseudo-cell for refused events; `tuner.multicast.grid.OUTSIDE` is the one for events outside the grid."""
@@ -88,29 +88,6 @@ def interest_batches(
             reader, counts = mapped.catalogue, mapped.catalogue.capacity
             for block in owner_cells(reader, counts, grid, share=OwnerPartition(share, layout.share_count)):
                 yield _owner_batch([reader.owner_name(owner) for owner in block.owner.tolist()], block.cells)
-
-
-def rectangle_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.RecordBatch]:
-    """Yield the owners of rectangles with their cells, as `OWNER_CELLS`.
-
-    Each input row has ``owner``, and ``<attribute>_lo`` (exclusive) and ``<attribute>_hi`` (inclusive) for
-    each grid attribute. Null means unbounded.
-    """
-    for batch in batches:
-        names = batch.column("owner").dictionary_encode()
-        owner = names.indices.to_numpy(zero_copy_only=False)
-        is_owned = names.indices.is_valid().to_numpy(zero_copy_only=False)
-        lo, hi = (
-            [_ends(batch, f"{one.attribute}_{side}", free)[is_owned] for one in grid.dimensions]
-            for side, free in (("lo", -np.inf), ("hi", np.inf))
-        )
-        for block in rectangle_cells(owner[is_owned].astype(np.int32), lo, hi, grid):
-            yield _owner_batch(names.dictionary.take(pa.array(block.owner)).to_pylist(), block.cells)
-
-
-def _ends(batch: pa.RecordBatch, name: str, free: float) -> F8:
-    found: F8 = batch.column(name).cast(pa.float64()).fill_null(free).to_numpy(zero_copy_only=False)
-    return found
 
 
 def merge_batches(batches: Iterable[pa.RecordBatch], grid: Grid) -> Iterator[pa.RecordBatch]:

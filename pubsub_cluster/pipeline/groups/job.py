@@ -36,7 +36,6 @@ from pubsub_cluster.pipeline.groups.cells import (
     member_batches,
     merge_batches,
     read_events,
-    rectangle_batches,
     total_batches,
     totals_of,
 )
@@ -182,27 +181,6 @@ def layout_interests(
         partial(interest_batches, layout=work, grid=grid), OWNER_CELLS_TYPE
     )
     return found if len(layout.parts) <= 1 else _merged(found, grid)
-
-
-def rectangle_interests(rectangles: DataFrame, grid: Grid) -> DataFrame:
-    """Return each owner's cells as `layout_interests` does, of rectangles.
-
-    Parameters
-    ----------
-    rectangles : DataFrame
-        ``owner string``, and ``<attribute>_lo``, ``<attribute>_hi`` (numbers) of each attribute of the grid;
-        open below and closed above, null has no end.
-    grid : Grid
-
-    Raises
-    ------
-    CallerError
-        A column is missing.
-    """
-    sides = [f"{dimension.attribute}_{end}" for dimension in grid.dimensions for end in ("lo", "hi")]
-    picked = _picked(rectangles, ["owner", *sides])
-    work = partial(rectangle_batches, grid=grid)
-    return _merged(picked.mapInArrow(work, OWNER_CELLS_TYPE), grid)
 
 
 def _merged(interests: DataFrame, grid: Grid) -> DataFrame:

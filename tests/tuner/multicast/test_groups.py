@@ -23,13 +23,13 @@ from pubsub_cluster.tuner.multicast.groups import (
     FormedGroups,
     GroupOptions,
     Interests,
-    catalogue_interests,
     cell_members,
     cell_totals,
     form_groups,
     keep_cells,
 )
 from pubsub_cluster.tuner.multicast.interest import OwnerPartition, owner_cells
+from tests.support.interests import catalogue_interests
 from tests.support.matching_cases import raw_batch
 from tests.support.owned_catalogue import owned_catalogue
 from tests.support.strategies import NAMES, cases

@@ -22,13 +22,12 @@ from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstant
 from pubsub_cluster.tuner.model.slices import choose_slices, find_cells, formula_8
 from pubsub_cluster.tuner.planner.assignment import (
     ClauseSample,
-    assign_clauses,
     model_table,
-    place_block,
     sample_clauses,
 )
 from pubsub_cluster.tuner.planner.cost import fit_table
 from pubsub_cluster.tuner.planner.greedy import Search, choose_configuration
+from tests.support.assignment import assign_clauses, place_block
 from tests.support.configuration_cases import ht_problem, make_problem, w0_problem
 
 A, B, C, D = range(4)

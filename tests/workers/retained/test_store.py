@@ -17,13 +17,13 @@ from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import holds
-from pubsub_cluster.language.reference.naive_retained import NaiveRetained
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.protocol.batch import decode_payload, payload_from_dicts
 from pubsub_cluster.workers.retained.columns import block_of, joined, selected
 from pubsub_cluster.workers.retained.query import events_of
+from tests.support.naive_retained import NaiveRetained
 from tests.support.strategies import NAMES, events, expressions, schemas
 from tests.support.vectors import decoded, load_vectors
 

@@ -15,8 +15,8 @@ from pubsub_cluster.algorithms.rr4089 import check_kernels as hk
 from pubsub_cluster.algorithms.rr4089 import cluster_kernels as ck
 from pubsub_cluster.algorithms.rr4089.dynamic import Dynamic, Thresholds
 from pubsub_cluster.algorithms.rr4089.entries import ENTRIES
+from pubsub_cluster.algorithms.rr4089.plain_candidates import candidates_of
 from pubsub_cluster.algorithms.rr4089.propagation import Propagation
-from pubsub_cluster.algorithms.rr4089.reference import candidates_of
 from pubsub_cluster.algorithms.rr4089.two_phase import Clustered
 from pubsub_cluster.benchmarks.reproductions.outcome import (
     Lines,

@@ -10,18 +10,13 @@ import numpy as np
 from pubsub_cluster.algorithms.predicate_kernels import EQ
 from pubsub_cluster.algorithms.rr4089.cluster_kernels import (
     ACCESS,
-    ACCESSES,
     CAPACITY,
     COUNT,
-    FIRST_TABLE,
-    NONE,
-    PARTS,
     REST,
-    SINGLE,
     START,
-    TABLE,
     TABLES,
 )
+from pubsub_cluster.algorithms.rr4089.plain_candidates import parts_of
 
 
 def check_cluster(words: Any, flags: Any, cluster: tuple[int, int, int], rest: int) -> list[int]:
@@ -33,31 +28,6 @@ def check_cluster(words: Any, flags: Any, cluster: tuple[int, int, int], rest: i
         holds &= flags[line] != 0
     found: list[int] = lines[-1][holds].tolist()
     return found
-
-
-def parts_of(held: Any, access: int) -> tuple[int, ...]:
-    """Return the predicates of an access."""
-    table = int(held.access[access, TABLE])
-    width = table if table < FIRST_TABLE else int(held.tables[table, 0])
-    return tuple(held.access[access, PARTS : PARTS + width].tolist())
-
-
-def candidates_of(held: Any, satisfied: Any) -> list[int]:
-    """Return the accesses that an event meets, by going through all; see `check_kernels.candidates_of`.
-
-    Parameters
-    ----------
-    held : ClusterArrays
-    satisfied : int32[k]
-        Predicates.
-    """
-    there = set(satisfied.tolist())
-    live = {NONE, SINGLE, *held.live[: held.counts[TABLES]].tolist()}
-    return [
-        access
-        for access in range(held.counts[ACCESSES])
-        if int(held.access[access, TABLE]) in live and there.issuperset(parts_of(held, access))
-    ]
 
 
 def equalities_of(held: Any, subscription: int) -> list[int]:

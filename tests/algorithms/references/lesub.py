@@ -8,7 +8,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import truth
 from pubsub_cluster.algorithms.lesub.counting_kernels import CHECKS, COMPARISONS, LOOKUPS, SUMS
-from pubsub_cluster.algorithms.predicate_reference import satisfied_by
+from tests.algorithms.references.predicates import satisfied_by
 
 
 def count_all(arrays: Any, bound: int, event: Any, work: Any, counters: Any) -> int:

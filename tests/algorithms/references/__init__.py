@@ -1,0 +1,1 @@
+"""Plain Python versions of the papers' kernels, which the tests compare them with."""
