@@ -34,6 +34,7 @@ class Proxy:
 
     def reset(self) -> None:
         """Abort every connection; what is in transit is lost."""
+        self._dead |= self._open  # or a thread could still forward what arrives before it wakes
         for one in list(self._open):
             with contextlib.suppress(OSError):
                 one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
