@@ -62,12 +62,6 @@ class Configuration(NamedTuple):
         known = attribute < len(self.slice_first_label)
         return np.array(self.slice_first_label[attribute] if known else (), np.int64)
 
-    def slice_of_label(self, attribute: int, label_count: int) -> I4:
-        """Return the monotone map from label to slice (all 0 without slices)."""
-        first = self.slices(attribute)
-        labels = np.arange(label_count)
-        return np.maximum(np.searchsorted(first, labels, side="right") - 1, 0).astype(np.int32)
-
 
 EMPTY_CONFIGURATION = Configuration((), ())
 

@@ -7,13 +7,12 @@ decoded in Python, one per attribute and one that sorts the result by event.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.language.values import nearest_float
-from pubsub_cluster.protocol.batch.payload import Buffer
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.index.layout import frozen
@@ -127,12 +126,6 @@ class Encoder:
         for first in range(0, batch.event_count, step):
             stop = min(first + step, batch.event_count)
             yield self._encode_dense((data, columns), (first, stop), (bit_start[first : stop + 1], bit))
-
-    def encode_payload(
-        self, header: Mapping[str, Any], buffers: Sequence[Buffer], names: NameTable
-    ) -> EncodedBatch:
-        """Encode a checked payload without a schema, under the default limits."""
-        return self.encode_batch(EventBatch(header, buffers, names))
 
     def _encode_flat(self, batch: EventBatch, flat: FlatBatch) -> EncodedBatch:
         attribute_of = self._numbers.attributes_by_number(batch.names)

@@ -109,18 +109,11 @@ class Clusters:
         finally:
             held.counts[ck.TABLES] = count
 
-    def remove_owner(self, owner: int) -> I4:
-        """Remove an owner's conjunctions; return their numbers' former clusters."""
-        return self._take_out(self.store.numbers_of(owner), lambda: self.store.delete(owner)[1])
-
     def remove(self, numbers: I4) -> I4:
         """Remove conjunctions whose owners have no others; return their former clusters."""
-        return self._take_out(numbers, lambda: self.store.remove(numbers))
-
-    def _take_out(self, numbers: I4, drop: Any) -> I4:
         rows = np.unique(self.held.cluster[numbers])
         ck.remove_all(self.held, numbers)
-        drop()
+        self.store.remove(numbers)
         self._refer()
         return rows
 

@@ -68,11 +68,6 @@ class Predicates(ABC):
         return int(self.book.state[0] - self.book.state[1])
 
     @property
-    def book_bytes(self) -> int:
-        """Bytes of the book, which matching does not read."""
-        return sum(int(array.nbytes) for array in self.book)
-
-    @property
     @abstractmethod
     def bytes(self) -> int:
         """Bytes of what evaluation reads."""

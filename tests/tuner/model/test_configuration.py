@@ -18,11 +18,11 @@ LABEL_COUNT = [10, 10, 10]
 TWO = TableSchema((0, 1), (BY_LABEL, BY_LABEL))
 
 
-def test_slices_cover_all_labels() -> None:
+def test_attribute_without_slices_has_no_first_labels() -> None:
     configuration = Configuration((), ((), (0, 4, 7)))
-    assert configuration.slice_of_label(1, 10).tolist() == [0, 0, 0, 0, 1, 1, 1, 2, 2, 2]
-    assert configuration.slice_of_label(0, 3).tolist() == [0, 0, 0]
-    assert configuration.slice_of_label(5, 2).tolist() == [0, 0]
+    assert configuration.slices(1).tolist() == [0, 4, 7]
+    assert configuration.slices(0).tolist() == []
+    assert configuration.slices(5).tolist() == []
 
 
 def test_sound_configurations_pass() -> None:
