@@ -19,7 +19,6 @@ from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
-DOUBLINGS_MAX = 16  # caps exponential backoff, which would otherwise overflow a float
 EVENTS_PER_BATCH_CEILING = 1 << 20  # the shard merge packs (event, handle) into 64 bits
 MINIMUMS: dict[str, float] = {
     "slab_chunks": 2,

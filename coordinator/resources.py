@@ -7,7 +7,6 @@ child process starts.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import hashlib
 import itertools
 import logging
@@ -52,6 +51,7 @@ from pubsub_cluster.shm.segments.owner import (
     unlink_segment,
 )
 from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.system.file_lock import try_lock
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
@@ -283,15 +283,13 @@ class Resources:
         path = self.data_dir / LOCK_FILE
         handle = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self._undo.callback(os.close, handle)
-        try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(handle):
             raise StartError(
                 "the data directory is in use by another coordinator",
                 seen=f"pid {os.pread(handle, 32, 0).decode(errors='replace').strip() or 'unknown'}",
                 remedy=f"Stop it (pubsub-cluster stop --data {self.data_dir}) or choose another --data.",
                 path=str(self.data_dir),
-            ) from None
+            )
         Reserve(self.data_dir).release_if_needed()  # a start needs some room; the stores take it back
         os.ftruncate(handle, 0)
         os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)

@@ -16,7 +16,7 @@ import subprocess
 import sys
 import time
 
-from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
+from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.main import CANNOT_START
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
@@ -34,7 +34,7 @@ log = logging.getLogger("pubsub_cluster.supervisor")
 
 def pause_s(quick_ends: int) -> float:
     """Return the backoff after `quick_ends` consecutive early exits (at least one)."""
-    return min(PAUSE_S_MIN * 2.0 ** min(quick_ends - 1, DOUBLINGS_MAX), PAUSE_S_MAX)
+    return backoff_s(quick_ends, PAUSE_S_MIN, PAUSE_S_MAX)
 
 
 class Supervisor:

@@ -26,15 +26,12 @@ from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
-from pubsub_cluster.language.compiler.from_json import JsonCompiler
-from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import restricted
-from pubsub_cluster.language.syntax.json_form import expression_from_json
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.subscription import ExpressionReader, restricted
+from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
@@ -63,7 +60,7 @@ class _Verification:
         # Event types affect validation, not matching, so the generated events need none.
         self._untyped = replace(self._schema, types=None)
         self._limits = Limits(**task.limits)
-        self._compiler = JsonCompiler(self._schema, self._limits)
+        self._expressions = ExpressionReader(self._schema, self._limits)
         self._counts = CatalogueCounts(*task.counts)
         columns = self._reader.columns
         rows = np.flatnonzero(~is_removed(columns, slice(0, self._counts.rows), task.version))
@@ -134,7 +131,7 @@ class _Verification:
         if window is not None and window[1] <= self._task.clock_us:
             return  # expired: compaction drops its expression
         owner = int(columns.owner[row])
-        form = self._normalised(msgspec.json.decode(change.expression or b""))
+        form = self._expressions.normalised(msgspec.json.decode(change.expression or b""))
         form = restricted(form, tenant_of(change.owner))
         for what, stored, held in (
             ("id", change.subscription_id, reader.subscription_id(row)),
@@ -198,16 +195,8 @@ class _Verification:
             found.append({self._reader.subscription_id(row) for row in mine.tolist()})
         return found
 
-    def _normalised(self, given: Any) -> NormalForm:
-        if isinstance(given, str):
-            return normalise(parse_text(given, self._schema, self._limits), self._schema, self._limits)
-        return self._compiler.normal_form(given)
-
     def _expression(self, change: Change) -> Expression:
-        given = msgspec.json.decode(change.expression or b"")
-        if isinstance(given, str):
-            return parse_text(given, self._schema, self._limits)
-        return expression_from_json(given, self._limits)
+        return expression_from_any(msgspec.json.decode(change.expression or b""), self._limits, self._schema)
 
 
 def verify(task: MaintenanceTask) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.protocol.paths import LOCK_FILE, ensure_private_dir
+from pubsub_cluster.system.file_lock import try_lock
 
 
 class OfflineAccounts(AccountCalls):
@@ -23,12 +23,10 @@ class OfflineAccounts(AccountCalls):
         self, action: str, name: str | None, settings: dict[str, Any]
     ) -> dict[str, Any]:
         with open(os.open(self._data_dir / LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600), "rb") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
+            if not try_lock(lock.fileno()):
                 raise BusyError(
                     "the data directory is in use, but no cluster answers there yet",
                     seen=str(self._data_dir),
                     remedy="Try again in a moment.",
-                ) from None
+                )
             return Accounts(self._data_dir).answer({"action": action, "name": name, "settings": settings})

@@ -214,15 +214,12 @@ class ClusterSource:
 
     def _expression(self, written: Any) -> Expression:
         from pubsub_cluster.base.limits import Limits
-        from pubsub_cluster.language.syntax.json_form import expression_from_json
-        from pubsub_cluster.language.syntax.text_form import parse_text
+        from pubsub_cluster.language.syntax.json_form import expression_from_any
 
         hello = self._client.hello()
         values_max = hello.get("values_per_event_max", hello["limits"]["attributes_per_event_max"])
         limits = Limits(**{"values_per_event_max": values_max, **hello["limits"]})
-        if isinstance(written, str):
-            return parse_text(written, self.schema, limits)
-        return expression_from_json(written, limits)
+        return expression_from_any(written, limits, self.schema)
 
 
 def _subject(description: dict[str, Any]) -> Subject:

@@ -24,8 +24,9 @@ from collections.abc import Iterable
 
 import msgspec
 
+from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.base.errors import PoisonBatchError, PubSubError
-from pubsub_cluster.coordinator.config import DOUBLINGS_MAX, TASKS_PER_WORKER_MAX
+from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX
 from pubsub_cluster.coordinator.scheduling.generations import Generation, Generations
 from pubsub_cluster.coordinator.scheduling.instructions import (
     BatchDivided,
@@ -160,8 +161,7 @@ class Scheduler(Generations):
             self.pool_manager.gone(worker)
             out.append(WorkerGone(worker_idx))
         else:
-            doublings = min(max(0, worker.quick_deaths - 1), DOUBLINGS_MAX)
-            delay_s = min(RESPAWN_DELAY_S_MIN * 2**doublings, RESPAWN_DELAY_S_MAX)
+            delay_s = backoff_s(worker.quick_deaths, RESPAWN_DELAY_S_MIN, RESPAWN_DELAY_S_MAX)
             out.append(SpawnWorker(worker_idx, delay_s))
         return out + self._advance() + self._retire() + self._schedule(now_s)
 

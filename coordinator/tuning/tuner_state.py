@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.coordinator.config import DOUBLINGS_MAX
+from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.coordinator.tuning.rebuild_policy import CAN_WAIT, RebuildPolicy
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.rows import is_removed
@@ -178,9 +178,7 @@ class TunerState:
 
     def _pause_epochs(self, now_s: float) -> None:
         self.epoch_failures += 1
-        self.policy.reclaim_from_s = now_s + min(
-            EPOCH_PAUSE_S_MAX, 5.0 * 2.0 ** min(self.epoch_failures, DOUBLINGS_MAX)
-        )
+        self.policy.reclaim_from_s = now_s + backoff_s(self.epoch_failures, 10.0, EPOCH_PAUSE_S_MAX)
 
     def refused(self, generation: int, error: dict[str, Any], now_s: float) -> None:
         """Rebuild, with backoff, a generation that a worker could not map."""
@@ -192,7 +190,7 @@ class TunerState:
 
     def _pause(self, now_s: float) -> None:
         self.failures += 1
-        self.paused_until_s = now_s + min(FAILURE_PAUSE_S_MAX, 2.0 ** min(self.failures, DOUBLINGS_MAX))
+        self.paused_until_s = now_s + backoff_s(self.failures, 2.0, FAILURE_PAUSE_S_MAX)
 
     def hangs(self, now_s: float) -> bool:
         """Return whether the tuner has exceeded its build or heartbeat timeout."""

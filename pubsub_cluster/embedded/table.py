@@ -18,8 +18,7 @@ from pubsub_cluster.embedded.sources import Sources
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
-from pubsub_cluster.language.syntax.json_form import expression_from_json
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer
@@ -167,10 +166,7 @@ class SubscriptionTable:
     def expressions(self, rows: Sequence[int]) -> list[Expression]:
         """Return the expression trees of some rows."""
         return [
-            parse_text(written, self.schema, self.limits)
-            if isinstance(written, str)
-            else expression_from_json(written, self.limits)
-            for written in map(decoded, self.sources.take(rows))
+            expression_from_any(decoded(one), self.limits, self.schema) for one in self.sources.take(rows)
         ]
 
     def is_in_window(self, row: int, now_us: int) -> bool:

@@ -24,7 +24,7 @@ def file_lock(path: Path, wait_s: float, probe: bool = False) -> Iterator[None]:
     while True:
         descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
         try:
-            if _try_lock(descriptor, kind):
+            if try_lock(descriptor, kind) and os.fstat(descriptor).st_nlink > 0:
                 yield
                 return
         finally:
@@ -34,9 +34,10 @@ def file_lock(path: Path, wait_s: float, probe: bool = False) -> Iterator[None]:
         time.sleep(POLL_S)
 
 
-def _try_lock(descriptor: int, kind: int) -> bool:
+def try_lock(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
+    """Lock an open file without waiting; return whether it succeeded."""
     try:
         fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
-    return os.fstat(descriptor).st_nlink > 0
+    return True

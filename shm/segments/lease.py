@@ -24,7 +24,7 @@ from pubsub_cluster.shm.segments.owner import (
     unlink_segment,
 )
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.file_lock import file_lock
+from pubsub_cluster.system.file_lock import file_lock, try_lock
 
 LEASE_KIND = "lease"
 LEASE_WAIT_S_MAX = 5.0
@@ -54,9 +54,7 @@ class LeaseProbe:
 
     def is_held(self) -> bool:
         """Ask the kernel, without waiting."""
-        try:
-            fcntl.flock(self._descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(self._descriptor, fcntl.LOCK_SH):
             return True
         fcntl.flock(self._descriptor, fcntl.LOCK_UN)
         return False

@@ -16,6 +16,8 @@ import uuid
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from pubsub_cluster.system.file_lock import try_lock
+
 CACHE_VARIABLE = "PUBSUB_CLUSTER_CACHE"
 LOCK_WAIT_S_MAX = 90.0
 _LOCK_POLL_S = 0.05
@@ -118,10 +120,8 @@ class KernelStore:
 
 def _acquire(descriptor: int, wait_s: float) -> bool:
     deadline_s = time.monotonic() + wait_s
-    while True:
-        with contextlib.suppress(BlockingIOError):
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return True
+    while not try_lock(descriptor):
         if time.monotonic() >= deadline_s:
             return False
         time.sleep(_LOCK_POLL_S)
+    return True

@@ -20,11 +20,8 @@ import zmq
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.compiler.from_json import JsonCompiler
-from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import DEFAULT_SLICE_US, leave, set_time_slice, tie_to_parent
@@ -61,7 +58,7 @@ class QueryRunner:
 
     def __init__(self, schema: Schema, limits: Limits, events: RetainedEvents) -> None:
         self._schema, self._limits = schema, limits
-        self._compiler = JsonCompiler(schema, limits)
+        self._reader = ExpressionReader(schema, limits)
         self._events = events
 
     def work(self, query: PendingQuery, until_s: float) -> None:
@@ -89,7 +86,7 @@ class QueryRunner:
 
     def _answer(self, query: PendingQuery, item: wire.Wanted) -> bytes:
         asked = query.asked
-        form = self._form(msgspec.json.decode(item.expression))
+        form = self._reader.normalised(msgspec.json.decode(item.expression))
         count, matches = self._events.matching(form, item.version, asked.now_us, asked.told_max, item.tenant)
         shown: deque[bytes] = deque()
         for text in reversed(matches_as_json(matches) if query.bytes_left > 0 else ()):
@@ -100,11 +97,6 @@ class QueryRunner:
         if not count:
             return b""
         return b'{"count":%d,"events":[%b]}' % (count, b",".join(shown))
-
-    def _form(self, given: object) -> NormalForm:
-        if isinstance(given, str):
-            return normalise(parse_text(given, self._schema, self._limits), self._schema, self._limits)
-        return self._compiler.normal_form(given)
 
 
 def unanswered(seen: str | None = None) -> ClusterError:

@@ -17,6 +17,7 @@ import numpy as np
 import orjson
 
 from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.delivery.multicast.membership import (
@@ -231,8 +232,8 @@ class GroupManager:
 
     def _fail(self, error: dict[str, Any], now_s: float) -> None:
         log.error("could not build multicast groups: %s", error)
-        self._look_at_s = now_s + min(FAILURE_PAUSE_S * 2.0**self._failures, FAILURE_PAUSE_S_MAX)
         self._failures += 1
+        self._look_at_s = now_s + backoff_s(self._failures, FAILURE_PAUSE_S, FAILURE_PAUSE_S_MAX)
         self._summary = {**self._summary, "error": error}
 
     def _next_number(self) -> int:

@@ -62,6 +62,7 @@ from pubsub_cluster.language.expression import (
     Within,
     at_path,
 )
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.comparisons import compare
 from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_hints import json_operator_hint
@@ -130,12 +131,14 @@ def expression_from_json(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expressio
     return _Reader(limits).node(obj, 0)
 
 
-def expression_from_any(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:
+def expression_from_any(
+    obj: Any, limits: Limits = DEFAULT_LIMITS, schema: Schema | None = None
+) -> Expression:
     """Read an expression given as text (`pubsub_cluster.language.syntax.text_form`) or in the JSON form."""
     if isinstance(obj, str):
         from pubsub_cluster.language.syntax.text_form import parse_text
 
-        return parse_text(obj, limits=limits)
+        return parse_text(obj, schema, limits)
     return expression_from_json(obj, limits)
 
 

@@ -30,8 +30,7 @@ from pubsub_cluster.language.subscription import (
     encode_metadata,
     window_given,
 )
-from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
-from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
@@ -153,9 +152,7 @@ class SubscriptionPreparer:
         return msgspec.json.encode(expression_to_json(self._tree(msgspec.json.decode(written))))
 
     def _tree(self, given: Any) -> Expression:
-        if isinstance(given, str):
-            return parse_text(given, self._schema, self._limits)
-        return expression_from_json(given, self._limits)
+        return expression_from_any(given, self._limits, self._schema)
 
     def lines(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Prepare lines: columns ``line`` (bytes) and `PLACES`; blank lines are left out."""

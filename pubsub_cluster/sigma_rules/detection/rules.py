@@ -22,7 +22,6 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, window_given
 from pubsub_cluster.language.syntax.json_form import expression_from_any
-from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
@@ -279,10 +278,7 @@ def _subscription_book(
             where = f"{block.path}:{number}"
         try:
             expression = item["expr"]
-            if isinstance(expression, str):
-                tree = parse_text(expression, schema, limits)
-            else:
-                tree = expression_from_any(expression, limits)
+            tree = expression_from_any(expression, limits, schema)
             rule_id = str(item.get("id") or where)
             window = window_given(item.get("valid_from"), item.get("valid_until"))
             if rule_id in known:
