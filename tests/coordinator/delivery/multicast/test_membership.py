@@ -125,7 +125,7 @@ class MembershipMachine(RuleBasedStateMachine):
             self.now_s += INVITE_AFTER_S
             self.deliver(self.membership.tick(self.now_s))
             for identity in CONNECTIONS:
-                self.come_back(identity)
+                self.reconnect(identity)
                 while self.unread[identity]:
                     self.take_an_invitation(identity)
         assert self.membership.offered is None
