@@ -139,18 +139,15 @@ def _poison_a_batch(client: Client, fault_point: Path) -> None:
 
 
 def _run_service() -> dict[str, Any]:
-    """Leave the directory of a killed cluster: settings, an account, a tenant, a queue and a poison batch."""
+    """Leave the directory of a killed cluster: settings, an account, a tenant, an outbox, a poison batch."""
     here = Path.cwd()
     os.environ[fault_points.VARIABLE] = str(here)
     start = functools.partial(Cluster, here / "service", pin=False, start_timeout_s=WAIT_S_MAX)
     with start() as cluster, cluster.client(tenant=TENANT, timeout_s=WAIT_S_MAX) as client:
         _poison_a_batch(client, here / "before.page.write")
-        client.queue_put("mail", include=["metadata"], attempts_max=1)
-        expected = _subscribe_later_rules(client)
-        dead, handled = client.queue_receive("mail", max=2, wait_s=WAIT_S_MAX)
-        client.queue_nack("mail", [dead], error="bounced")
-        client.queue_ack("mail", [handled])
-    # The stop has flushed the acknowledgements. The kill leaves `cluster.json` and the write-ahead logs.
+        with client.listen("words", durable="mailer", by_hand=True):
+            expected = _subscribe_later_rules(client)
+    # The kill leaves `cluster.json` and the write-ahead logs.
     with start() as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
         client.tune_set("multicast_groups", 7)
         client.tune_import_statistics(here / "statistics")
@@ -158,8 +155,7 @@ def _run_service() -> dict[str, Any]:
         client.subscribe("x = 1", id="default tenant")
         credentials = client.account_add("app", roles=["publisher", "subscriber"], tenant=TENANT)
         cluster.kill()
-    waiting = [name for name in LATER_RULES if name not in (dead.owner, handled.owner)]
-    return {**expected, "credentials": credentials, "dead": dead.owner, "waiting": waiting}
+    return {**expected, "credentials": credentials}
 
 
 def record(version: str) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import public_api
 import pytest
-from record_release import ANSWERS, EVENTS, RELEASES, TENANT, answers, catalogue
+from record_release import ANSWERS, EVENTS, LATER_RULES, RELEASES, TENANT, answers, catalogue
 
 from pubsub_cluster import Client, Cluster, Engine, LimitError
 from pubsub_cluster.pipeline import output_kinds
@@ -102,7 +102,7 @@ def test_saved_engine_loads_with_its_rules_and_limits(stored: Path) -> None:
 
 @pytest.mark.cluster
 @later_releases
-def test_killed_cluster_restarts_with_settings_accounts_tenants_and_queues(stored: Path) -> None:
+def test_killed_cluster_restarts_with_settings_accounts_tenants_and_outbox(stored: Path) -> None:
     expected = json.loads((stored / "expected.json").read_text())["service"]
     data_dir = stored / "service"
     data_dir.chmod(0o700)
@@ -112,13 +112,11 @@ def test_killed_cluster_restarts_with_settings_accounts_tenants_and_queues(store
     with Cluster(data_dir, pin=False) as cluster, cluster.client() as owner:
         tuning = owner.tune_show()
         assert tuning["settings"]["multicast_groups"] == 7 and tuning["statistics"] is not None
-        assert owner.quota(TENANT)["quota"]["subscriptions"] == 50
+        assert owner.quota(TENANT)["quotas"]["subscriptions"] == 50
         assert [one.id for one in owner.subscriptions()] == ["default tenant"]
         assert not owner.verify()["damage"]
         with cluster.client(token=expected["credentials"]["token"]) as client:
-            [dead] = client.queue_dead_letters("mail")
-            assert (dead.owner, dead.error) == (expected["dead"], "bounced")
-            waiting = {item.owner: item.metadata for item in client.queue_receive("mail")}
-            assert waiting == {name: [{"rule": name}] for name in expected["waiting"]}
+            with client.listen("words", durable="mailer", timeout_s=30) as inbox:
+                assert next(iter(inbox)).event == LATER_RULES["words"][2]
             assert_later_rules(client, expected)
     assert poison_file.read_bytes() == poison
