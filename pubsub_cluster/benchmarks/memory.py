@@ -1,19 +1,24 @@
 """Measure the total memory of a large cluster, relative to an empty one.
 
+    python -m pubsub_cluster.benchmarks.memory [--workload W0] [--subscriptions 6000000] [--json] [--keep]
+
 To save time, subscriptions are written directly to the change log before the cluster starts. Memory is
 measured after it has sampled events, indexed everything and matched more events.
 """
 
 from __future__ import annotations
 
+import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import orjson
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.cluster_level import (
     RETUNE_INTERVAL_S,
     await_generation,
@@ -22,12 +27,14 @@ from pubsub_cluster.benchmarks.cluster_level import (
     memory_bytes,
     settle,
 )
+from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.language.subscription import DEFAULT_OWNER
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
+FIGURE, UNIT = "memory of everything", "bytes/subscription"
 GROUP = 2_000
 GROUPS_WAITING_MAX = 64
 START_TIMEOUT_S = 3_600.0
@@ -66,8 +73,8 @@ def _checked(store: ChangeLog) -> list[Any]:
     return reports
 
 
-def bytes_per_subscription(workload: str, subscriptions: int, seed: int = 1) -> float:
-    """Measure a workload of conjunctions."""
+def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, Any]:
+    """Measure a workload of conjunctions; return the report that ``--json`` prints."""
     made = WORKLOADS[workload].make(subscriptions=subscriptions, seed=seed)
     rules, events = made.rules(), made.events(BATCHES * BATCH)
     batches = [events.slice(first, first + BATCH) for first in range(0, events.size, BATCH)]
@@ -78,11 +85,42 @@ def bytes_per_subscription(workload: str, subscriptions: int, seed: int = 1) -> 
     with tempfile.TemporaryDirectory(prefix="psc-") as name:
         write_changes(Path(name), rules)
         del rules
+        watch = Stopwatch()
         with Cluster(name, start_timeout_s=START_TIMEOUT_S, **SHAPE) as cluster, cluster.client() as client:
+            start_s = watch.wall_s()
             await_generation(client)  # matching is slow until then
-            settle(client, batches)
+            build_s = settle(client, batches)
             for batch in batches:
                 client.publish(batch.columns())
             await_idle(client)
             assert client.status()["delta_rows"] == 0
-            return (memory_bytes(cluster) - empty_bytes) / subscriptions
+            used_bytes = memory_bytes(cluster) - empty_bytes
+    return {
+        "workload": workload,
+        "subscriptions": subscriptions,
+        "seed": seed,
+        "start_s": start_s,
+        "generation_s": build_s,
+        "empty_bytes": empty_bytes,
+        "bytes_per_subscription": used_bytes / subscriptions,
+    }
+
+
+@benchmark(
+    "memory",
+    option("--json", action="store_true", help="print a JSON object"),
+    workload="W0",
+    subscriptions=6_000_000,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure one workload."""
+    report = measure(options.workload, options.subscriptions)
+    if options.json:
+        sys.stdout.write(orjson.dumps(report).decode() + "\n")
+    results = Results(options.workload, options.subscriptions, report["seed"])
+    results.add(FIGURE, UNIT, report["bytes_per_subscription"])
+    yield results
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

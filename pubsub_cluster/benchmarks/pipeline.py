@@ -24,10 +24,10 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.bare_engines import BareEngines
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.clock import Stopwatch, timed
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.first_task import first_task_s
 from pubsub_cluster.benchmarks.levels import load
-from pubsub_cluster.benchmarks.pipeline_statistics import check, write_events
+from pubsub_cluster.benchmarks.pipeline_statistics import statistics_s, write_events
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -37,7 +37,6 @@ from pubsub_cluster.benchmarks.runner import (
 )
 from pubsub_cluster.benchmarks.workloads import WORKLOADS, Workload
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.pipeline.build.statistics import count_files
 from pubsub_cluster.pipeline.match import match_events, match_files
 from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.spark.session import local_session
@@ -183,9 +182,7 @@ def measure(results: Results, work: Path, event_count: int, cores: int) -> None:
         results.add(
             "layout file, bytes per subscription", "bytes", part.stat().st_size / workload.subscriptions
         )
-        counted = timed(lambda: count_files(session, [str(events)]))
-        check(counted.result, event_count)
-        results.add("statistics", "s", counted.wall_s)
+        results.add("statistics", "s", statistics_s(session, events, event_count))
 
 
 @benchmark(

@@ -190,7 +190,8 @@ def _run(csv: str, measure: Callable[[Options], Iterable[Measured]], options: Op
     load = quiet.OtherLoad()
     for results in measure(options):
         figures = results.figures()
-        show(figures)
+        if not getattr(options, "json", False):  # a benchmark with this option prints its own report
+            show(figures)
         if options.keep:
             try:
                 other_cpu = load.check("during the run")

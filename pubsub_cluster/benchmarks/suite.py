@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from pubsub_cluster.benchmarks import memory
+from pubsub_cluster.benchmarks.memory import FIGURE, UNIT
 from pubsub_cluster.benchmarks.record import Figure, range_of
 from pubsub_cluster.benchmarks.runner import (
     Options,
@@ -23,7 +24,6 @@ from pubsub_cluster.benchmarks.runner import (
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 
 TIMEOUT_S = 3_600
-FIGURE, UNIT = "memory of everything", "bytes/subscription"
 
 
 class Item(NamedTuple):
@@ -167,7 +167,7 @@ def run_item(item: Item, passes: int) -> dict[str, Any]:
     done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=TIMEOUT_S)
     report: dict[str, Any] = orjson.loads(done.stdout)
     if item.with_memory:
-        report["memory"] = {"bytes_per_subscription": memory.bytes_per_subscription(*item[:2])}
+        report["memory"] = memory.measure(item.workload, item.subscriptions)
     return report
 
 

@@ -1,6 +1,6 @@
 """Record a workload's expected match count, using an independent matcher.
 
-    python -m benchmarks.freeze W0 100000 20000
+    python -m pubsub_cluster.benchmarks.freeze W0 100000 20000
 
 Propagation (`algorithms.rr4089`) answers all events, brute force the first ones; the total goes
 into ``workloads/expected.json``, and every later run with the same name, size, seed and events must find it.
