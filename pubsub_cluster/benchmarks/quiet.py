@@ -25,8 +25,9 @@ class BusyMachine(RuntimeError):
 
 def _usage_of_others() -> dict[int, Usage]:
     own = set(tree_of(os.getpid()))
-    # Kernel threads, which have no command line, do the benchmark's own I/O.
-    others = [one.pid for one in psutil.process_iter(["cmdline"]) if one.info["cmdline"] != []]
+    # Kernel threads and zombies have no command line. The former do the benchmark's own I/O, and the latter
+    # include its orphaned workers, whose whole lifetime would count until init has waited for them.
+    others = [one.pid for one in psutil.process_iter(["cmdline"]) if one.info["cmdline"]]
     usage = usage_of(set(others) - own)
     if INIT_PID in usage:  # it inherits the workers of a coordinator that the benchmark kills
         usage[INIT_PID] = usage[INIT_PID]._replace(children_s=0.0)

@@ -161,6 +161,14 @@ def test_own_children_are_not_other_processes_and_end_with_their_pipe():
 
 
 @pytest.mark.cluster
+def test_zombie_outside_the_tree_is_not_another_process(monkeypatch):
+    monkeypatch.setattr(quiet, "tree_of", lambda pid: [pid])
+    with subprocess.Popen([sys.executable, "-c", "pass"]) as orphan:
+        os.waitid(os.P_PID, orphan.pid, os.WEXITED | os.WNOWAIT)
+        assert orphan.pid not in quiet._usage_of_others()
+
+
+@pytest.mark.cluster
 def test_only_the_tree_clock_counts_a_child_that_has_exited():
     alone = Stopwatch(os.getpid())
     tree_s = timed(lambda: subprocess.run([sys.executable, "-c", BURN], check=True), tree=True).cpu_s
