@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from pubsub_cluster.benchmarks.child import child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.cluster_level import expressions, raise_first
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
@@ -66,7 +67,7 @@ def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str
     step = task.rate // STEPS_PER_SECOND
     live: deque[list[str]] = deque()
     steps = number = inserted = removed = 0
-    begin = time.monotonic()
+    watch = Stopwatch()
     while not pipe.poll():
         ids = [f"{task.name}{number + offset}" for offset in range(step)]
         items = [{"id": name, "expr": made[(number + at) % POOL]} for at, name in enumerate(ids)]
@@ -79,9 +80,9 @@ def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str
             removed += len(gone)
         steps += 1
         if task.is_paced:
-            time.sleep(max(0.0, begin + steps / STEPS_PER_SECOND - time.monotonic()))
+            time.sleep(max(0.0, steps / STEPS_PER_SECOND - watch.wall_s()))
     pipe.recv()
-    seconds = time.monotonic() - begin
+    seconds = watch.wall_s()
     while live:
         raise_first(client.unsubscribe_many(live.popleft()))
     # The removal rate excludes the first steps, which have nothing to remove.
@@ -94,13 +95,13 @@ def _many(client: Client, made: list[Any], pipe: Any, task: Changer) -> dict[str
 
 def _single(client: Client, made: list[Any], pipe: Any, _: Changer) -> dict[str, Any]:
     took: list[float] = []
-    begin = time.monotonic()
+    watch = Stopwatch()
     while not pipe.poll():
-        turn = time.monotonic()
+        request = Stopwatch()
         client.subscribe(made[len(took) % POOL], id="single")
-        took.append(time.monotonic() - turn)
+        took.append(request.wall_s())
         client.unsubscribe("single")
-        time.sleep(max(0.0, begin + len(took) / SINGLES_PER_SECOND - time.monotonic()))
+        time.sleep(max(0.0, len(took) / SINGLES_PER_SECOND - watch.wall_s()))
     pipe.recv()
     return {"single_s": took}
 

@@ -10,11 +10,11 @@ import contextlib
 import mmap
 import os
 import tempfile
-import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
 from pubsub_cluster.benchmarks.child import Child, child_process
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.system.process import SHORT_SLICE_US, set_time_slice
 
 PAGES = 1_024
@@ -42,10 +42,10 @@ def write(folder: str, every_s: float, pipe: Connection) -> None:
                 pipe.recv()
                 pipe.send(took_s)
                 took_s = []
-            begin_s = time.monotonic()
+            watch = Stopwatch()
             os.pwrite(file.fileno(), os.urandom(mmap.PAGESIZE), number % PAGES * mmap.PAGESIZE)
             os.fdatasync(file.fileno())
-            took_s.append(time.monotonic() - begin_s)
+            took_s.append(watch.wall_s())
 
 
 @contextlib.contextmanager

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -84,11 +85,12 @@ def send_case(endpoint: str, name: str) -> str:
 
 def round_trips_ms(client: Client, is_over: Callable[[], bool] = lambda: True) -> list[float]:
     """Publish single events for at least `WINDOW_S`; a timeout ends the benchmark."""
-    found, end_s = [], time.monotonic() + WINDOW_S
-    while (start_s := time.monotonic()) < end_s or not is_over():
+    found, window = [], Stopwatch()
+    while window.wall_s() < WINDOW_S or not is_over():
+        watch = Stopwatch()
         if client.publish([{"other": 1}]).match_count != 1:
             raise AssertionError("wrong matches")
-        found.append(1_000 * (time.monotonic() - start_s))
+        found.append(1_000 * watch.wall_s())
         time.sleep(PAUSE_S)
     return found
 

@@ -20,7 +20,7 @@ from pubsub_cluster.benchmarks.runner import (
 from pubsub_cluster.system.memory import release_memory
 
 Answer = Callable[[], I8]
-"""Rerounds a pass's checksum for each event. Deferred, so that computing it is not timed."""
+"""Returns a pass's checksum for each event. Deferred, so that computing it is not timed."""
 _STATUS, _CLEAR_REFS = Path("/proc/self/status"), Path("/proc/self/clear_refs")
 
 
