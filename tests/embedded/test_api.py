@@ -58,7 +58,7 @@ def test_match_raises_for_a_refused_event(event: Any) -> None:
     assert engine.match({}) == ["s"]
 
 
-def test_limits_apply_to_one_event() -> None:
+def test_batch_limits_also_apply_to_a_single_event() -> None:
     engine = Engine(limits=Limits(matches_per_batch_max=2, batch_size_bytes_max=100))
     engine.subscribe_many({"id": name, "expr": "a = 1"} for name in "xyz")
     with pytest.raises(errors.LimitError, match="too many subscriptions"):

@@ -31,7 +31,7 @@ def test_only_deaths_while_matching_poison_a_batch(tmp_data_dir: Path, points: P
         with stopped(cluster) as pid:  # it is sent the batch and never takes it
             pending = client.publish_soon([{"x": 1}], ids=True)
             wait_until(lambda: client.status()["workers"][0]["tasks_running"] == 1, "the batch is sent")
-            at_a_task.touch()  # for its successor
+            at_a_task.touch()  # takes effect in the replacement worker
             os.kill(pid, signal.SIGKILL)
         assert pending.result().ids == ["one"]
         assert client.status()["workers"][0]["restarts"] == 2

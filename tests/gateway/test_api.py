@@ -293,7 +293,7 @@ def test_idempotency_key_prevents_duplicates(http: httpx.Client) -> None:
         assert http.delete("/v1/subscriptions/s", headers={"Idempotency-Key": "d"}).status_code == 204
 
 
-def test_live_streams_share_and_resume(http: httpx.Client) -> None:
+def test_live_streams_of_one_owner_get_the_same_events_and_resume_by_id(http: httpx.Client) -> None:
     put(http, "s", owner="ann")
     with listening(http, owner="ann") as one, listening(http, owner="ann") as other:
         publish(http, 1, 2)

@@ -209,7 +209,7 @@ def test_refused_commits_fail_the_bridge(broker, topics, cluster, caplog, monkey
     assert not in_background or "committing offsets failed (1 in a row)" in caplog.text
 
 
-def test_only_failures_in_a_row_count_against_commits(monkeypatch):
+def test_commit_monitor_fails_only_after_lasting_consecutive_failures(monkeypatch):
     monitor, refused = offsets.CommitMonitor(SETTINGS), KafkaError(KafkaError.TOPIC_AUTHORIZATION_FAILED)
     partly = [Mock(error=None), Mock(error=refused)]
     for _ in range(2 * offsets.FAILED_COMMITS_MAX):

@@ -131,7 +131,7 @@ def test_included_fields_are_taken_at_match_time(client):
     assert {item.metadata for item in client.queue_receive("plain")} == {None}
 
 
-def test_a_full_queue_refuses_or_drops_and_the_verdict_shows_it(client, cluster, tenant):
+def test_full_queue_refuses_or_drops_and_status_counts_both(client, cluster, tenant):
     client.queue_put("dropping", backlog_max=2, on_full="drop_oldest")
     client.queue_put("refusing", backlog_max=3)
     with client.listen("ann", timeout_s=WAIT_S_MAX) as live:

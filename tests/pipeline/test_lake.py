@@ -151,7 +151,9 @@ def test_untidy_folder_is_matched_and_bad_files_are_rejected(
     assert [divmod(number, 1 << 40) for number, _ in numbered] == [(0, 0), (1, 0), (1, 1), (2, 0), (4, 0)]
 
 
-def test_listing_respects_logs_and_missing_paths(spark: SparkSession, tmp_path: Path) -> None:
+def test_input_listing_skips_uncommitted_files_and_refuses_unreadable_paths(
+    spark: SparkSession, tmp_path: Path
+) -> None:
     source, sink, delta = tmp_path / "source", tmp_path / "sink", tmp_path / "lake/delta"
     put(source / "a.parquet", event_id=[1])
     writer = (

@@ -198,7 +198,8 @@ def test_sample_is_bounded() -> None:
     """Old batches make room; a large batch is thinned evenly; nothing refers to the batch's memory."""
     sample = EventSample(event_count_max=64)
     large = raw_batch([{"a": (str(i),)} for i in range(100)])
-    assert [sample.add(large) for _ in range(6)] == [25, 17, 10, 6, 4, 4]  # of 64: half of the room, or 4
+    # Each batch takes at most half of the free room, but may always add 4 events.
+    assert [sample.add(large) for _ in range(6)] == [25, 17, 10, 6, 4, 4]
     for _ in range(20):
         assert sample.add(large) <= 25
         assert sample.event_count <= 64

@@ -79,7 +79,7 @@ def test_import_keeps_explicit_handles(tmp_path: Path) -> None:
     store.close()
 
 
-def test_log_with_its_own_changes_is_not_overwritten(tmp_path: Path) -> None:
+def test_import_into_a_change_log_with_subscriptions_is_refused(tmp_path: Path) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
     store.commit([Change(1, SUBSCRIBE, 1, "mine", "me", b'"a = 1"', None, None)])

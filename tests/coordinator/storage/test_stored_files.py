@@ -107,7 +107,7 @@ def test_packed_contents_open_unless_they_are_newer(kind, tmp_path, monkeypatch)
         pass
 
 
-def test_settings_gain_a_format_and_a_newer_one_is_refused(tmp_path):
+def test_unversioned_settings_are_upgraded_and_a_newer_format_is_refused(tmp_path):
     path = tmp_path / "settings.json"
     path.write_text('{"is_frozen": true}')
     write_settings(tmp_path, read_settings(tmp_path))

@@ -260,7 +260,7 @@ def test_unique_attributes_stay_unique() -> None:
     assert refusals(schema, [{**TABLE, "serial": "7"}]) == [None]
 
 
-def test_duplicates_of_domains_are_accepted() -> None:
+def test_domain_with_the_same_values_as_another_is_accepted() -> None:
     again = {"name": "category_2", "domain": "hierarchical", "values": list(PATHS)}
     schema = extended(FURNITURE, "add_domain", again)
     assert schema.domains[1].values == schema.domains[0].values

@@ -157,7 +157,7 @@ def many_cells() -> tuple[np.ndarray, np.ndarray]:
     return rng.integers(1, 9, 60).astype(np.float64), pack_bits(is_in)
 
 
-def test_passes_are_limited() -> None:
+def test_forgy_stops_at_the_pass_limit_and_reports_convergence() -> None:
     """RIABOV-21; the result reports whether it converged."""
     cut = forgy(*many_cells(), 8, passes_max=1)
     assert (cut.passes, cut.is_stable) == (1, False)

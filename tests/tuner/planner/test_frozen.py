@@ -31,7 +31,7 @@ def tables_of(layout: Any, catalogue: CatalogueReader) -> set[FrozenTable]:
     return found
 
 
-def test_frozen_tables_stay_while_everything_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_frozen_tables_are_kept_when_the_subscriptions_change(monkeypatch: pytest.MonkeyPatch) -> None:
     changing, live = Changing(2 * SIZE), LiveTables()
     sample = sample_of(WORKLOAD.events(400, False))
 

@@ -118,7 +118,7 @@ def test_distance_separates_points_on_either_side_of_a_circle(centre, meters):
         assert matchers.compare(events) == (24 if factor < 1 else 0)
 
 
-def test_ordinary_checks_stay_in_the_kernel():
+def test_ordinary_checks_are_decided_by_the_kernel_alone():
     texts = [
         "ANY items (sku SUFFIX 'X' IGNORE CASE AND qty * NUMBER(price) > 5 AND tag IN ('a', 'b'))",
         "ALL items (sku CONTAINS WORDS 'x') AND items[0].qty = 2",

@@ -159,7 +159,7 @@ def test_classes_beyond_the_capacity_are_special_only_once(monkeypatch: pytest.M
     assert [source and source.gate[1] for source in found] == ["4", "5"]
 
 
-def test_empty_input_and_missing_gates_are_handled() -> None:
+def test_projector_without_gates_keeps_every_line_and_accepts_empty_input() -> None:
     assert projector().project([]).sources == []
     everything: LineProjector[Read] = LineProjector((), ("a",), (), lambda line: Read((), ("a",)))
     found = everything.project([b'{"a":1,"b":2}', b"{}", b'{"b":2}'])

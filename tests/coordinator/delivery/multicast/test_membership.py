@@ -162,7 +162,7 @@ def test_generation_activates_when_all_have_joined_or_timed_out() -> None:
     assert membership.current.number == 0 and membership.members(EVERYBODY).tolist() == [1, 2]
     membership.tick(1.0 + JOIN_S_MAX)
     assert membership.current.number == 1 and membership.members(2).tolist() == [1]
-    membership.token_seen(second.token)  # late, but not too late
+    membership.token_seen(second.token)  # a listener may still join after the deadline
     assert membership.members(2).tolist() == [1, 2]
 
 
