@@ -13,7 +13,6 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.calibration.measure import measure_steps
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, cache_roots
-from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
 from pubsub_cluster.workers.events.line_projector import LineProjector
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
@@ -79,7 +78,6 @@ def _run_kernels(matchers: Iterable[str]) -> None:
     ResultWriter(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up()
     warm_up_shared_scan()
     lines = [b'{"a":"text"}']
-    LinePrefilter([b"text"]).passing(lines)
     LineProjector(["a"], ["a"], [], lambda _: SimpleNamespace(fields=("a",))).project(lines)
     measure_steps(scale=0.01)
     for name in matchers:

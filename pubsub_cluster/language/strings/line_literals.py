@@ -27,7 +27,6 @@ _PLAIN_RUN = re.compile(r"[ !#-)+-.0->@-\[\]-~]+")
 _PART_OF_A_FLOAT = re.compile(r"[-+0-9.einfa]*", re.IGNORECASE)
 # Escapes of ASCII, and of the two other characters that fold to an ASCII letter.
 _ESCAPES = r"\\u00[2-7]|\\u017[fF]|\\u212[aA]"
-_ESCAPE_LITERALS = (*(f"\\u00{digit}" for digit in "234567"), "\\u017f", "\\u212a")
 
 LineTest = Callable[[bytes], bool]
 
@@ -47,18 +46,6 @@ def compile_line_filter(atoms: Iterable[Atom]) -> LineTest | None:
     pattern = "|".join(re2.escape(run) for run in needed)
     search = re2.compile(f"(?i:{pattern})|{_ESCAPES}", options).search
     return lambda line: search(line) is not None
-
-
-def line_literals(atoms: Iterable[Atom]) -> list[bytes] | None:
-    """Return lower-case ASCII literals, one of which occurs in every line that the filter passes.
-
-    Case is ignored. Lines with U+017F or U+212A, which fold to ASCII letters, are the exception. The result
-    is None if `compile_line_filter` has no test, and empty if it passes nothing.
-    """
-    runs = _runs(atoms)
-    if not runs:
-        return None if runs is None else []
-    return [run.encode() for run in (*runs, *_ESCAPE_LITERALS)]
 
 
 def _runs(atoms: Iterable[Atom]) -> list[str] | None:

@@ -214,7 +214,7 @@ class Detector:
                 self.tally.blank_count += 1
             else:
                 unusual[i], sources[i], lines[i] = read, read.source, read.text
-        whole = lines_to_take_whole(lines, sources, use_kernels)
+        whole = lines_to_take_whole(lines, sources)
         fresh: dict[bytes, Event] = {}
         found: dict[bytes, tuple[int, ...]] = {}
         for i, (source, span) in enumerate(zip(sources, pairwise(bounds), strict=True)):

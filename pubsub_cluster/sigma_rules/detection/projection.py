@@ -5,18 +5,15 @@ predicates that select its log source, such as channel and event id; gate attrib
 rules. The rules whose gates hold are the event's *candidates*. Matches depend only on the gate attributes and
 the attributes that the candidates read.
 
-ANY ATTRIBUTE predicates read every field. Two literal prefilters on the raw line, a fast one
-(`workers.events.line_prefilter`) and a precise one (`language.strings.line_literals`), rule them out for most
-lines. The remaining lines are matched whole.
+ANY ATTRIBUTE predicates read every field. A literal prefilter on the raw line
+(`language.strings.line_literals`) rules them out for most lines. The remaining lines are matched whole.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cached_property
-from itertools import repeat
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import orjson
 
@@ -31,10 +28,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
-from pubsub_cluster.language.strings.line_literals import compile_line_filter, line_literals
-
-if TYPE_CHECKING:
-    from pubsub_cluster.workers.events.line_prefilter import LinePrefilter
+from pubsub_cluster.language.strings.line_literals import compile_line_filter
 
 GATE_ATTRIBUTES_MAX = 3
 GATE_SHARE_MIN = 0.1
@@ -51,22 +45,13 @@ class AnyAttributeFilter:
 
     def __init__(self, atoms: Sequence[Atom]) -> None:
         self._test = compile_line_filter(atoms)
-        self._atoms = atoms
         self._is_empty = not atoms
 
-    @cached_property
-    def _prefilter(self) -> LinePrefilter | None:
-        from pubsub_cluster.workers.events.line_prefilter import LITERAL_BYTES_MIN, LinePrefilter
-
-        literals = line_literals(self._atoms)
-        return LinePrefilter(literals) if literals and min(map(len, literals)) >= LITERAL_BYTES_MIN else None
-
-    def passing(self, lines: Sequence[bytes], use_kernels: bool = True) -> list[bool]:
+    def passing(self, lines: Sequence[bytes]) -> list[bool]:
         """Return for each line whether one may hold."""
         if self._is_empty or self._test is None:
             return [not self._is_empty] * len(lines)
-        passing = self._prefilter.passing(lines) if use_kernels and self._prefilter else repeat(True)
-        return [passes and self._test(line) for line, passes in zip(lines, passing, strict=False)]
+        return list(map(self._test, lines))
 
 
 class SourceClass(NamedTuple):
@@ -179,9 +164,7 @@ class Projection:
         return found
 
 
-def lines_to_take_whole(
-    lines: Sequence[bytes], sources: Sequence[SourceClass | None], use_kernels: bool = True
-) -> set[int]:
+def lines_to_take_whole(lines: Sequence[bytes], sources: Sequence[SourceClass | None]) -> set[int]:
     """Return the indices of lines that a candidate's ANY ATTRIBUTE predicate may match."""
     by_test: dict[AnyAttributeFilter, list[int]] = {}
     for i, source in enumerate(sources):
@@ -189,7 +172,7 @@ def lines_to_take_whole(
             by_test.setdefault(source.anywhere, []).append(i)
     whole: set[int] = set()
     for test, numbers in by_test.items():
-        passing = test.passing([lines[i] for i in numbers], use_kernels)
+        passing = test.passing([lines[i] for i in numbers])
         whole.update(i for i, passes in zip(numbers, passing, strict=True) if passes)
     return whole
 
