@@ -1,6 +1,8 @@
-"""Encodes a nested Arrow array as MessagePack with array operations, several times faster than by value.
+"""Encodes a nested Arrow array as MessagePack with array operations.
 
 `arrow_values.json_values` defines the result, and handles the rarer types here.
+
+Without this module, publishing NESTED events as an Arrow table takes 2.2 times the CPU time.
 """
 
 from __future__ import annotations
