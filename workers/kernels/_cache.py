@@ -24,8 +24,8 @@ from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
 from pubsub_cluster.workers.kernels._sources import source_digest
 
 STORE = KernelStore(cache_roots())
-NUMBA_TESTED_MAX = (0, 68)
-"""This module and `_compiler` rely on internals of Numba, so a later release takes Numba's own route."""
+NUMBA_TESTED = (0, 68)
+"""This module and `_compiler` rely on internals of Numba, so any other release takes Numba's own route."""
 
 _VERSIONS = (numba.__version__, llvmlite.__version__, np.__version__, sys.implementation.cache_tag)
 _SETTINGS = ("BOUNDSCHECK", "OPT", "LOOP_VECTORIZE", "SLP_VECTORIZE", "DEBUGINFO_DEFAULT")
@@ -70,7 +70,7 @@ class KernelCache(caching.NullCache):
 
 def _stored_form(result: Any) -> tuple[list[str] | None, tuple[Any, ...]]:
     """Return the external symbols of a compile result, if known, and the state to rebuild it from."""
-    if numba.version_info.short > NUMBA_TESTED_MAX:
+    if numba.version_info.short != NUMBA_TESTED:
         return None, result._reduce()
     (name, kind, (machine_code, _)), *rest = result._reduce()
     module = result.library._final_module

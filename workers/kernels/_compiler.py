@@ -53,7 +53,7 @@ def target_cpu() -> str:
 
 
 def _if_tested(pipeline: type) -> Any:
-    return pipeline if numba.version_info.short <= _cache.NUMBA_TESTED_MAX else compiler.Compiler
+    return pipeline if numba.version_info.short == _cache.NUMBA_TESTED else compiler.Compiler
 
 
 class _HelperLibrary(codegen.JITCodeLibrary):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from numba.core import compiler_machinery, ir, lowering, typed_passes, types
+from numba.core import cgutils, compiler_machinery, ir, lowering, typed_passes, types
 from numba.np import arrayobj
 
 _SIGNATURES: dict[tuple[Any, ...], Any] = {}
@@ -72,7 +72,6 @@ class _LeanLower(lowering.Lower):
             and (array.ndim, array.layout) == (1, "C")
             and isinstance(array.dtype, types.Number)
             and isinstance(self.typeof(index_var.name), types.Integer)
-            and not self.context.enable_boundscheck
         )
 
     def _item_pointer(self, array_var: Any, index_var: Any) -> Any:
@@ -83,6 +82,8 @@ class _LeanLower(lowering.Lower):
         index = arrayobj.fix_integer_index(
             self.context, builder, self.typeof(index_var.name), self.loadvar(index_var.name), length
         )
+        if self.context.enable_boundscheck:
+            cgutils.do_boundscheck(self.context, builder, index, length)
         return builder.gep(model.get(builder, array, "data"), [index])
 
 

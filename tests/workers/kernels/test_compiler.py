@@ -6,6 +6,7 @@ import gc
 import os
 import subprocess
 import sys
+import tomllib
 from collections import namedtuple
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ import pytest
 
 from pubsub_cluster.workers.compilation.progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
-from pubsub_cluster.workers.kernels import _cache, _compiler
+from pubsub_cluster.workers.kernels import _cache, _compiler, _passes
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 
 pytestmark = pytest.mark.skipif(numba.config.DISABLE_JIT, reason="nothing is compiled")
@@ -71,18 +72,44 @@ def test_a_helper_is_compiled_once_for_all_constants() -> None:
         item(np.array([3, 4]), 0)
 
 
-@pytest.mark.parametrize("tested", [(0, 0), _cache.NUMBA_TESTED_MAX])
+@pytest.mark.parametrize("tested", [(0, 0), _cache.NUMBA_TESTED])
 def test_bounds_are_checked_on_request_in_either_pipeline(
     tested: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     values = np.array([3, 4])
     assert kernel(first_two)(values) == 7  # this unchecked code must not be loaded below
     monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
-    monkeypatch.setattr(_cache, "NUMBA_TESTED_MAX", tested)
+    monkeypatch.setattr(_cache, "NUMBA_TESTED", tested)
     monkeypatch.setitem(globals(), "item", leaf(item.py_func))
     assert kernel(first_two)(values) == 7
     with pytest.raises(IndexError):
         kernel(first_two)(values[:1])
+
+
+def test_bounds_checks_run_on_our_own_array_access(monkeypatch):
+    monkeypatch.setattr(numba.config, "BOUNDSCHECK", 1)
+    accessed, item_pointer = [], _passes._LeanLower._item_pointer
+
+    def recording(lower, array, index):
+        accessed.append(array.name)
+        return item_pointer(lower, array, index)
+
+    def copy_item(source, read, out, written):
+        out[written] = source[read]
+
+    monkeypatch.setattr(_passes._LeanLower, "_item_pointer", recording)
+    copy, source, out = kernel(copy_item), np.array([3, 4]), np.zeros(3, np.int64)
+    copy(source, -2, out, 2)
+    assert accessed == ["source", "out"] and out.tolist() == [0, 0, 3]
+    for read, written in ((2, 0), (-3, 0), (0, 3), (0, -4)):
+        with pytest.raises(IndexError):
+            copy(source, read, out, written)
+
+
+def test_pyproject_admits_only_the_tested_numba():
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+    major, minor = _cache.NUMBA_TESTED
+    assert f"numba>={major}.{minor},<{major}.{minor + 1}" in project["dependencies"]
 
 
 PROGRAM = """
@@ -93,7 +120,7 @@ from pubsub_cluster.workers.kernels import _cache, _compiler
 def second(values):
     return {result}
 
-_cache.NUMBA_TESTED_MAX = {tested}
+_cache.NUMBA_TESTED = {tested}
 second = _compiler.Kernel(second, dict(nopython=True, _nrt={allocates}))
 print(second(np.array([3, 4])), len(second.stats.cache_hits), "numba.np.linalg" in sys.modules)
 """
@@ -101,7 +128,7 @@ print(second(np.array([3, 4])), len(second.stats.cache_hits), "numba.np.linalg" 
 
 @pytest.mark.parametrize(
     ("allocates", "tested", "loads_registries"),
-    [(False, (99, 0), False), (True, (99, 0), True), (False, (0, 0), True)],
+    [(False, _cache.NUMBA_TESTED, False), (True, _cache.NUMBA_TESTED, True), (False, (0, 0), True)],
 )
 def test_a_new_process_loads_numbas_registries_only_if_needed(allocates, tested, loads_registries, tmp_path):
     program = tmp_path / "program.py"
