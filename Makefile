@@ -65,7 +65,7 @@ test: $(VENV)/.installed-dev
 
 # Kernels run as plain Python, so no cache is needed. The plugin fails a test that starts a process.
 test-fast: $(VENV)/.installed-dev
-	NUMBA_DISABLE_JIT=1 $(BIN)/python -m pytest -q -p tests.support.no_processes \
+	NUMBA_DISABLE_JIT=1 $(BIN)/python -m pytest -q -p tests.support.no_processes -W "ignore:overflow encountered in scalar" \
 		-m "not (cluster or heavy or hypothesis or long or slow)" $(FAST_TESTS) $(PYTEST_FLAGS)
 
 test-long: $(VENV)/.installed-dev
