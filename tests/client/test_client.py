@@ -320,7 +320,6 @@ def test_listener_outlasts_a_silence_and_closes_without_the_cluster(
         assert listener.closed
 
 
-@pytest.mark.heavy
 def test_client_imports_no_heavy_modules() -> None:
     """Neither numba nor pyspark nor shared memory: the client must be cheap to import."""
     code = "import sys, pubsub_cluster.client; print(*sorted(sys.modules))"

@@ -20,6 +20,8 @@ from pubsub_cluster.readers import Reader, archives, columns, streams
 from pubsub_cluster.readers.formats import csv_rows
 from tests.readers.reading import Read, tarred, zipped
 
+pytestmark = pytest.mark.heavy
+
 EVENT = b'{"x": 1}\n'
 
 
@@ -46,7 +48,6 @@ def peak_bytes(work: Callable[[], object]) -> int:
 
 
 @pytest.mark.parametrize("line", ["a\n", 'a""\n', '",b,"\n'])
-@pytest.mark.heavy
 def test_an_open_quote_is_not_parsed_again_and_again(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
     parse, calls = csv_rows._CsvFile._rows, []
     monkeypatch.setattr(csv_rows._CsvFile, "_rows", lambda *given: calls.append(None) or parse(*given))
@@ -84,7 +85,6 @@ def test_short_rows_are_not_padded_to_a_wide_header() -> None:
 
 
 @pytest.mark.parametrize("kind", ["csv", "parquet", "arrow"])
-@pytest.mark.heavy
 def test_a_file_with_more_columns_than_a_batch_is_read_as_rows(kind: str) -> None:
     names = [f"a_long_name_of_the_column_{n:05}" for n in range(4_100)]
     engine = Engine()

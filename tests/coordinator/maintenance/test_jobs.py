@@ -46,6 +46,8 @@ from tests.support.kept_catalogue import (
     task_for,
 )
 
+pytestmark = pytest.mark.heavy
+
 FIRST, LATER = 1_500, 500  # changes before the snapshot and after it
 
 
@@ -114,7 +116,6 @@ log_compaction.compact(connection, path, found)
 @pytest.mark.parametrize(
     "instant", ["before.compaction.replace", "after.compaction.replace", "after.compaction.write"]
 )
-@pytest.mark.heavy
 def test_compaction_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:
@@ -141,7 +142,6 @@ def test_compaction_survives_a_kill_at_any_point(
         (lambda data: data[:8] + bytes([PACKED_FORMAT + 1]) + data[9:], "unsupported format"),
     ],
 )
-@pytest.mark.heavy
 def test_corrupt_snapshot_is_reported_and_skipped(
     history: tuple[Path, Registry], caplog: pytest.LogCaptureFixture, damage: Any, message: str
 ) -> None:
@@ -336,7 +336,6 @@ def restarted(data_dir: Path) -> Registry:
 
 
 @pytest.mark.parametrize("instant", ["before.packed.finish", "before.packed.rename", "after.packed.rename"])
-@pytest.mark.heavy
 def test_snapshot_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:
@@ -348,7 +347,6 @@ def test_snapshot_survives_a_kill_at_any_point(
 
 
 @pytest.mark.parametrize("instant", ["before.restore.write", "after.restore.write", "after.restore.exchange"])
-@pytest.mark.heavy
 def test_restore_survives_a_kill_at_any_point(
     history: tuple[Path, Registry], tmp_path: Path, instant: str
 ) -> None:

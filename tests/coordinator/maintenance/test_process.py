@@ -21,6 +21,8 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import current_owner
 from tests.support.kept_catalogue import change_at_random, contents, new_registry, replayed, table, task_for
 
+pytestmark = pytest.mark.heavy
+
 CHANGES = 1_500
 
 

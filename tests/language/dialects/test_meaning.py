@@ -46,6 +46,7 @@ def answers(dialect, pairs):
 @pytest.mark.parametrize(
     ("file", "dialect"), [("eventbridge", "eventbridge"), ("sns", "sns"), ("jms", "sql")]
 )
+@pytest.mark.heavy
 def test_public_cases_match_as_published(file, dialect):
     valid = []
     for case in map(json.loads, (CASES / f"{file}.ndjson").read_bytes().splitlines()):
