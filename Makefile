@@ -143,7 +143,7 @@ peers: $(VENV)/.installed-demo
 	$(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS)
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures
 
-# The part `queues` is not in the default list: it takes longer than all others together.
+# The part `queues` is not in the default list: it takes as long as all others together.
 PARTS ?= cluster shared-index http spark sigma changes restart first-use fan-out webhooks
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
