@@ -14,7 +14,7 @@ import sys
 
 REQUIRED = (
     "numpy>=2.0",
-    "numba>=0.61",
+    "numba>=0.68,<0.69",
     "pyzmq>=26",
     "psutil>=6",
     "orjson>=3.10",

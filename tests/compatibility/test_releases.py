@@ -114,7 +114,7 @@ def test_killed_cluster_restarts_with_settings_accounts_tenants_and_outbox(store
         assert tuning["settings"]["multicast_groups"] == 7 and tuning["statistics"] is not None
         assert owner.quota(TENANT)["quotas"]["subscriptions"] == 50
         assert [one.id for one in owner.subscriptions()] == ["default tenant"]
-        assert not owner.verify()["damage"]
+        assert owner.verify()["differences"] == 0
         with cluster.client(token=expected["credentials"]["token"]) as client:
             with client.listen("words", durable="mailer", timeout_s=30) as inbox:
                 assert next(iter(inbox)).event == LATER_RULES["words"][2]

@@ -80,7 +80,7 @@ def test_every_kernel_that_the_product_calls_is_precompiled(report: Any) -> None
             defined.update(re.findall(r"@kernel\ndef (\w+)", path.read_text()))
             if "kernels" not in path.parts and "workers.kernels" in path.read_text():
                 used.update(re.findall(r"(\w+)[(),]", path.read_text()))
-    assert {"match_events", "mark_lines", "probe_tables"} <= defined & used
+    assert {"match_events", "classify_lines", "probe_tables"} <= defined & used
     missing = (defined & used) - {name.partition("-")[0] for name in report["files"]}
     assert not missing, "call these in workers/precompile.py, or in a warm-up if workers use them"
 
