@@ -63,7 +63,7 @@ def pytest_configure(config: pytest.Config) -> None:
     def with_long_timeout(self: Cluster, **options: Any) -> Any:
         return connect(self, **{"timeout_s": CLIENT_TIMEOUT_S, **options})
 
-    Cluster.client = with_long_timeout  # type: ignore[method-assign]
+    Cluster.client = with_long_timeout
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None) and "PYTHONPYCACHEPREFIX" not in os.environ:
         # Without bytecode, each cluster process spends a quarter of a second compiling modules.
         folder = tempfile.mkdtemp(prefix="psc-bytecode-")

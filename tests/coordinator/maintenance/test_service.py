@@ -28,7 +28,7 @@ def dies(service: MaintenanceService) -> None:
     job = service._waiting.popleft()
     job.attempts += 1
     service._running = job
-    service._process = SimpleNamespace(stdout=io.BytesIO(), returncode=-9)  # type: ignore[assignment]
+    service._process = SimpleNamespace(stdout=io.BytesIO(), returncode=-9)
     service._finish(1.0)
 
 
