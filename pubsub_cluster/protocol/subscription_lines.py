@@ -5,8 +5,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -21,12 +22,14 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata")
 ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
 COMMENT_STARTS = (b"#", b"--", b"//")
+DIGEST_BYTES = 12
 _NATIVE_STARTS = (b'{"and"', b'{"or"', b'{"not"', b'{"attr"', b'{"op"')
 _EXPRESSION_SYNONYMS = frozenset({"expression", "query", "filter", "condition", "rule", "Expr"})
 _JSON_STRING = re.compile(rb'"(?:[^"\\]|\\.)*+"')
 
 _raw = msgspec.json.Decoder(msgspec.Raw).decode
 _item = msgspec.json.Decoder(ChangeItem).decode
+_sorted_json = msgspec.json.Encoder(order="sorted", enc_hook=str).encode
 
 
 def read_item(
@@ -35,6 +38,7 @@ def read_item(
     as_it_is: bool = False,
     dialect: str | None = None,
     on_skip: Callable[[str], None] | None = None,
+    on_queue: Callable[[str, dict[str, Any]], None] | None = None,
 ) -> dict[str, Any] | None:
     """Return the subscription of one line, as `Client.subscribe_many` takes it; None if it has none.
 
@@ -44,7 +48,8 @@ def read_item(
     skipped, and an integer id or owner becomes text.
 
     `dialect` applies to a line that names none; the result has it inside ``expr``. A rule or subscription
-    exported from AWS is recognised, and `on_skip` is told of one that is left out.
+    exported from AWS is recognised, and `on_skip` is told of one that is left out. `on_queue` takes the name
+    and the settings of a line that declares a queue, ``{"queue": NAME, ...}``; without it, that is left out.
 
     Raises
     ------
@@ -58,6 +63,13 @@ def read_item(
     if item is None:
         if (item := _any_item(line, dialect, on_skip)) is None:
             return None
+        if "expr" not in item:
+            name = item.pop("queue")
+            if on_queue is not None:
+                on_queue(name, item)
+            elif on_skip is not None:
+                on_skip(f"skipped the queue {name}: only `apply` creates queues.")
+            return None
         item["expr"] = in_dialect(item["expr"], item.pop("dialect", dialect))
     for name in ("valid_from", "valid_until"):
         if isinstance(item.get(name), str):
@@ -68,6 +80,29 @@ def read_item(
     if owner is not None:
         item.setdefault("owner", owner)
     return item
+
+
+def content_id(item: Mapping[str, Any]) -> str:
+    """Return a digest of an item, to serve as its id.
+
+    It does not depend on the layout of the JSON or on ``enabled``, so reformatting or pausing keeps the id.
+    """
+    content = {
+        key: value for key, value in item.items() if value is not None and key not in ("id", "enabled")
+    }
+    expression: Any = content.get("expr")
+    if isinstance(expression, orjson.Fragment):
+        expression = content["expr"] = _decoded(orjson.dumps(expression))
+    if dialect_of(expression) in ("eventbridge", "sns") and isinstance(expression.get("filter"), str):
+        content["expr"] = {**expression, "filter": _decoded(expression["filter"].encode(errors="replace"))}
+    return hashlib.blake2b(_sorted_json(content), digest_size=DIGEST_BYTES).hexdigest()
+
+
+def _decoded(text: bytes) -> Any:
+    try:
+        return msgspec.json.decode(text)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return text  # it is refused when it is subscribed
 
 
 def _plain_item(line: bytes) -> dict[str, Any] | None:
@@ -98,6 +133,8 @@ def _any_item(
         return {"expr": item}
     if not isinstance(item, dict):
         raise ExpressionError("the line is a list", seen=item, remedy="Write one expression per line.")
+    if isinstance(item.get("queue"), str) and not item.keys() & {"expr", *_EXPRESSION_SYNONYMS}:
+        return item
     if "expr" not in item and is_export(item):
         return exported_item(item, on_skip)
     if "expr" not in item and "filter" in item and (dialect_of(item) or (dialect and not _is_pattern(item))):

@@ -31,6 +31,8 @@ class Block:
     format : str
     table : pyarrow.Table, optional
         Only from ``Reader.blocks(tables=True)``.
+    folder : str
+        What precedes `file` within the folder or archive that was given: empty, or ending with a slash.
     """
 
     file: str
@@ -41,6 +43,7 @@ class Block:
     format: str = "ndjson"
     has_line_numbers: bool = True
     table: Any = None
+    folder: str = ""
 
     def numbered(self) -> Iterator[tuple[int, bytes]]:
         """Yield the number and text of each line that is not blank."""

@@ -47,11 +47,16 @@ _OFFICE = {
 
 
 class Place(NamedTuple):
-    """Where a file is. `is_named` is false for one that was found in a folder or an archive."""
+    """Where a file is.
+
+    `is_named` is false for one that was found in a folder or an archive. `folder` leads from that input to
+    the file, and ends with a slash unless it is empty.
+    """
 
     path: str
     name: str
     is_named: bool
+    folder: str = ""
 
 
 class UnsupportedFormatError(Exception):
@@ -93,7 +98,8 @@ def expand(inputs: Iterable[Input], on_failure: OnFailure) -> Iterator[tuple[Pla
 
 
 def _walk(path: Path, above: tuple[Path, ...], on_failure: OnFailure) -> Iterator[tuple[Place, Path]]:
-    place = Place(_printable(str(path)), _printable(path.name), not above)
+    folder = "".join(f"{each.name}/" for each in above[1:])
+    place = Place(_printable(str(path)), _printable(path.name), not above, _printable(folder))
     with reporting(place, on_failure):
         if not path.is_dir():
             if above and not path.is_file():
@@ -186,7 +192,9 @@ class Unpacker:
             if _METADATA.search(name):
                 continue
             path = PurePosixPath(_printable(name))
-            place = Place(f"{archive.path}/{path}", path.name, False)
+            outer = "" if archive.is_named else f"{archive.folder}{archive.name}/"
+            folder = outer + "".join(f"{part}/" for part in path.parts[:-1] if part != "/")
+            place = Place(f"{archive.path}/{path}", path.name, False, folder)
             with reporting(place, self._on_failure), open_member(member) as file:
                 yield from self._unpack(place, Stream(self._limited(file)), depth + 1)
             if self._is_stopped:

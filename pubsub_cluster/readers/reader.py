@@ -130,6 +130,7 @@ class Reader:
                 for block in chosen.read(source):
                     is_empty = False
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
+                    block.folder = place.folder
                     done_bytes += block.stored_bytes
                     if self.options.sns:
                         yield with_sns_events(with_lines(block), source)

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from itertools import chain, groupby, islice
+from pathlib import PurePosixPath
+from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, read_item
+from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
@@ -21,6 +23,11 @@ from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.source import Source, encode_record
 
+Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
+OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
+
+_DOCUMENT_SUFFIXES = (".json", ".yaml", ".yml")
+_BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 _TABLES = ("csv", "parquet", "arrow")
 _LINES = NDJSON._replace(read=Source.line_blocks)
 _WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
@@ -36,7 +43,9 @@ class LineReader(Reader):
 class SubscriptionReader(Reader):
     """Reads subscriptions as `Client.subscribe_many` takes them.
 
-    `dialect` applies to those that name none. The other parameters are those of `Reader`.
+    `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
+    record that declares a queue; without it, such a record is skipped with a note. The other parameters are
+    those of `Reader`.
     """
 
     def __init__(
@@ -47,25 +56,58 @@ class SubscriptionReader(Reader):
         on_bad: OnBad | None = None,
         on_note: OnNote | None = None,
         dialect: str | None = None,
+        on_queue: OnQueue | None = None,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
-        self._dialect = dialect
+        self._dialect, self._on_queue = dialect, on_queue
+        self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         options = replace(options or ReadOptions(), text_columns=("*",))
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
 
     def items(
-        self, owner: str | None = None, as_it_is: bool = False
-    ) -> Iterator[tuple[Block, int, dict[str, Any]]]:
-        """Yield each subscription after its block and number; see `read_item` for the arguments."""
+        self, owner: str | None = None, as_it_is: bool = False, id_prefix: str | None = None
+    ) -> Iterator[Entry]:
+        """Yield each subscription after its block and number; see `read_item` for `owner` and `as_it_is`.
+
+        With an `id_prefix`, an item without an id gets a stable one. The prefix is followed by `content_id`
+        or, for the only rule of a JSON or YAML file, by the file's path within its input, without the suffix.
+        """
+        entries = self._entries(owner, as_it_is)
+        return entries if id_prefix is None else self._with_ids(entries, id_prefix)
+
+    def bad(self, bad: BadLine) -> None:
+        """Count and report an unreadable record or file."""
+        self._faulty_paths.add(bad.path)
+        super().bad(bad)
+
+    def _with_ids(self, entries: Iterator[Entry], prefix: str) -> Iterator[Entry]:
+        for path, of_file in groupby(entries, lambda entry: entry[0].path):
+            first = list(islice(of_file, 2))
+            block, _, item = first[0]
+            name = PurePosixPath(block.file)
+            is_single = len(first) == 1 and path not in self._faulty_paths
+            if is_single and item.get("id") is None and name.suffix.lower() in _DOCUMENT_SUFFIXES:
+                item["id"] = prefix + block.folder + name.stem
+            for entry in chain(first, of_file):
+                if entry[2].get("id") is None:
+                    entry[2]["id"] = prefix + content_id(entry[2])
+                yield entry
+
+    def _entries(self, owner: str | None, as_it_is: bool) -> Iterator[Entry]:
+        def declare(name: str, settings: dict[str, Any]) -> None:
+            if self._on_queue is not None:
+                self._on_queue(block, number, name, settings)
+
+        on_queue = None if self._on_queue is None else declare
         for block in self.blocks():
             self.last_numbers[block.path] = block.numbers[-1]
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 try:
                     record = _row_item(line, self._dialect) if is_table else line
-                    item = read_item(record, owner, as_it_is, self._dialect, on_skip)
+                    item = read_item(record, owner, as_it_is, self._dialect, on_skip, on_queue)
                 except CallerError as error:
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
@@ -131,6 +173,8 @@ def _row_item(line: bytes, dialect: str | None) -> bytes:
             extra[name] = value
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
+        elif key == "enabled" and value not in ("", None):
+            item[key] = _BOOLEANS.get(str(value).lower(), value)
         elif value != "":
             item[key] = value
     if "expr" not in item:
