@@ -6,6 +6,7 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 from pubsub_cluster.coordinator.access.accounts import Accounts
@@ -27,6 +28,7 @@ from pubsub_cluster.coordinator.events.batches import BatchService
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
+from pubsub_cluster.coordinator.handlers.describe import row_expression
 from pubsub_cluster.coordinator.handlers.listen import ListenHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.queues import QueueHandler
@@ -99,6 +101,7 @@ class Components:
         given_schema = self.config.schema
         self.config = config = with_stored_schema(resources.config, self.store)
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
+        self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)

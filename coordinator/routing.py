@@ -96,7 +96,8 @@ class RequestRouter:
                     {"results": describe(parts.registry, parts.store, header["ids"], with_text, who)}
                 )
             case Op.LIST:
-                return Reply(list_page(parts.registry, parts.store, header.get("after"), who.scope))
+                scope, limit = who.narrowed(header.get("owner")), header.get("limit")
+                return Reply(list_page(parts.registry, parts.store, header.get("after"), scope, limit))
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(parts.resources, parts.registry.schema))

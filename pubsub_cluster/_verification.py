@@ -30,7 +30,7 @@ from pubsub_cluster.language.expression import And, Atom, Expression, Not, Opera
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader, restricted
+from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, restricted
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -132,7 +132,7 @@ class _Verification:
             return  # expired: compaction drops its expression
         owner = int(columns.owner[row])
         form = self._expressions.normalised(msgspec.json.decode(change.expression or b""))
-        form = restricted(form, tenant_of(change.owner))
+        form = restricted(form, tenant_of(change.owner)) if change.enabled else PAUSED
         for what, stored, held in (
             ("id", change.subscription_id, reader.subscription_id(row)),
             ("owner", change.owner, reader.owner_name(owner) if owner >= 0 else None),
@@ -150,7 +150,8 @@ class _Verification:
         changes = [c for c in changes if c.valid_until is None or c.valid_until > clock_us]
         for change in changes:
             expression = self._expression(change)
-            naive.subscribe(change.subscription_id, expression)
+            if change.enabled:
+                naive.subscribe(change.subscription_id, expression)
             if len(candidates) < EVENTS:
                 candidates.append((tenant_of(change.owner), dict(_values(expression))))
         events, tenants, expected = [], [], []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from pubsub_cluster.base.errors import ForbiddenError
+from pubsub_cluster.base.errors import CallerError, ForbiddenError
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import Op
@@ -31,6 +31,15 @@ class Principal(NamedTuple):
         stored = qualified(self.scope.tenant, owner)
         self.check_owner(stored)
         return stored
+
+    def narrowed(self, owner: Any) -> Scope:
+        """Return the scope of one owner, or the whole scope for None; raises `CallerError`."""
+        if owner is None:
+            return self.scope
+        if not isinstance(owner, str) or not owner:
+            raise CallerError("`owner` must be a non-empty string", seen=owner)
+        self.stored_owner(owner)
+        return self.scope._replace(owner=owner)
 
     def check_owner(self, stored: str) -> None:
         """Raise `ForbiddenError` if a qualified owner is outside the scope."""

@@ -52,7 +52,7 @@ class ScopedChanges:
         tenant, owner = self.who.scope
         body = item.body() if type(item) is ChangeItem else item
         try:
-            if op is Op.UNSUBSCRIBE or not isinstance(body, dict):
+            if not isinstance(body, dict):
                 return qualified(tenant, item)
             names = {"id": qualified(tenant, body.get("id"))}
             if op is Op.SUBSCRIBE:

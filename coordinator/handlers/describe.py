@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import numpy as np
 import orjson
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
@@ -25,9 +27,12 @@ from pubsub_cluster.protocol.messages import (
 )
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES
 
 ROWS_PER_PAGE_MAX = 1 << 16
 """Rows scanned per page. A page may be short or empty if most are removed."""
+LOG_ROWS_PER_PAGE_MAX = 64
+"""Roughly the rows of the change log that a page reads; each takes up to 0.2 ms."""
 
 
 def describe(
@@ -84,8 +89,8 @@ def _live(registry: Registry, subscription_id: Any, who: Principal) -> tuple[int
         return None, _refused(error)
     # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
     metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
-    description = {"ok": True, "id": name, **live._asdict(), "metadata": metadata}
-    return registry.row_versions.version_of(row), description
+    version = registry.row_versions.version_of(row)
+    return version, {"ok": True, "id": name, **live.described(), "metadata": metadata, "revision": version}
 
 
 def _refused(error: PubSubError) -> dict[str, Any]:
@@ -93,7 +98,7 @@ def _refused(error: PubSubError) -> dict[str, Any]:
 
 
 def list_page(
-    registry: Registry, store: ChangeLog, after: Any, scope: Scope = DEFAULT_SCOPE
+    registry: Registry, store: ChangeLog, after: Any, scope: Scope = DEFAULT_SCOPE, limit: Any = None
 ) -> dict[str, Any]:
     """Return a page of live subscriptions in handle order, and the next cursor.
 
@@ -105,7 +110,7 @@ def list_page(
     Raises
     ------
     ProtocolError
-        The cursor is invalid.
+        The cursor or the limit is invalid.
     StoreError
         An expression cannot be read.
     """
@@ -114,17 +119,22 @@ def list_page(
         raise ProtocolError(
             "`after` must be the `next` value of a previous page", seen=after, limit=INT64_MAX
         )
-    columns, version = registry.catalogue.columns, registry.version
-    handle = columns.handle[: registry.catalogue.counts().rows]
-    if not registry.by_handle.follow(handle):
-        return {"items": [], "next": first, "version": version}
-    rows, following = registry.by_handle.window(handle, first, ROWS_PER_PAGE_MAX)
-    page = registry.live_rows(scope, rows).tolist()
-    if len(page) > LISTED_MAX:
-        following = int(handle[page[LISTED_MAX]])
-        del page[LISTED_MAX:]
+    limit = LISTED_MAX if limit is None else limit
+    if type(limit) is not int or not 1 <= limit <= LISTED_MAX:
+        raise ProtocolError("`limit` must be an integer in range", seen=limit, limit=f"1 to {LISTED_MAX}")
+    version, handle = registry.version, registry.catalogue.columns.handle
+    rows, following = _rows_from(registry, first, scope)
     reader, row_versions = CatalogueReader.of(registry.catalogue), registry.row_versions
-    versions = [row_versions.version_of(row) for row in page]
+    versions: list[int] = []
+    log_rows: set[int] = set()
+    for row in rows[: limit + 1].tolist():
+        made = row_versions.version_of(row)
+        log_rows.add(made // GROUP_CHANGES)
+        if len(versions) == limit or len(log_rows) > LOG_ROWS_PER_PAGE_MAX:
+            following = int(handle[row])
+            break
+        versions.append(made)
+    page = rows[: len(versions)].tolist()
     written = store.expressions(versions)
     items: list[dict[str, Any]] = []
     size_bytes = 0
@@ -135,8 +145,37 @@ def list_page(
         if items and size_bytes > LISTED_SIZE_BYTES_MAX:
             following = int(handle[row])
             break
-        items.append({"id": name, "handle": int(handle[row]), "expr": orjson.Fragment(expression)})
+        expr = orjson.Fragment(expression)
+        items.append({"id": name, "handle": int(handle[row]), "expr": expr, "revision": made})
     return {"items": items, "next": following, "version": version}
+
+
+def _rows_from(registry: Registry, first: int, scope: Scope) -> tuple[I8, int | None]:
+    """Return live rows of a scope in handle order from the handle `first`, and the next handle to read."""
+    catalogue, no_rows = registry.catalogue, np.zeros(0, np.int64)
+    handle = catalogue.columns.handle[: catalogue.counts().rows]
+    if scope.owner is not None:
+        number = catalogue.owner_number(qualified(scope.tenant, scope.owner))
+        if number is None:
+            return no_rows, None
+        owner = catalogue.columns.owner[: len(handle)]
+        if not registry.by_owner.follow(owner):
+            return no_rows, first
+        # An owner with more rows has so large a share of all that a scan finds them quickly.
+        if (rows := registry.by_owner.rows_of(owner, number, ROWS_PER_PAGE_MAX)) is not None:
+            rows = registry.live_rows(scope, rows[handle[rows] >= np.uint64(first)])
+            return rows[np.argsort(handle[rows], kind="stable")], None
+    if not registry.by_handle.follow(handle):
+        return no_rows, first
+    rows, following = registry.by_handle.window(handle, first, ROWS_PER_PAGE_MAX)
+    return registry.live_rows(scope, rows), following
+
+
+def row_expression(registry: Registry, store: ChangeLog, row: int) -> bytes:
+    """Return the expression of a live row as it was written; raises `StoreError`."""
+    version = registry.row_versions.version_of(row)
+    name = CatalogueReader.of(registry.catalogue).subscription_id(row)
+    return written_expression(store.expressions([version]), version, name)
 
 
 def written_expression(expressions: dict[int, bytes], version: int, name: str) -> bytes:

@@ -128,18 +128,12 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
         reader = CatalogueReader.of(catalogue)
         packed = pack_catalogue(reader.columns, catalogue.counts(), registry.version)
         _check_room(sum(column.nbytes for column in packed.columns.values()), task)
-        metadata = {
-            change.subscription_id: change.metadata
-            for _, changes in read_groups(file)
-            for change in changes
-            if change.metadata is not None
-        }
         rows = np.argsort(reader.columns.handle[: packed.counts.rows], kind="stable")
         row_version = np.array([registry.row_versions.version_of(row) for row in rows.tolist()], np.int64)
         next_handle = max(registry.next_handle, file.facts["next_handle"])
         _copy(file, data_dir / RESTORE_FILE, lineage)
     facts = SnapshotInfo(lineage, registry.version, next_handle, schema_text)
-    write_snapshot(data_dir, facts, packed, row_version, metadata)
+    write_snapshot(data_dir, facts, packed, row_version, registry.details)
     return {"subscriptions": packed.counts.rows, "version": file.facts["version"], "lineage": lineage}
 
 

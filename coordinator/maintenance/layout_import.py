@@ -32,6 +32,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
     is_current,
@@ -87,11 +88,13 @@ def _take(found: LayoutGeneration, folder: str, config: ClusterConfig, data_dir:
             limit=catalogue.counts.rows,
             remedy="Build it again: pubsub-cluster pipeline build",
         )
-    metadata = {name: data for one in changes for name, data in one.metadata.items()}
+    details = Details()
+    for one in changes:
+        details.add(one.details)
     schema, lineage = orjson.dumps(found.schema.to_json()).decode(), uuid.uuid4().hex
     version, next_handle = found.facts["version"], found.facts["next_handle"]
     facts = SnapshotInfo(lineage, version, next_handle, schema)
-    write_snapshot(data_dir, facts, catalogue, order.astype(np.int64) + 1, metadata)
+    write_snapshot(data_dir, facts, catalogue, order.astype(np.int64) + 1, details)
 
     def groups() -> Iterator[tuple[bytes, list[Change]]]:
         for one in changes:

@@ -95,7 +95,7 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     _check_same(found, packed.columns["handle"], task.store_path)
     facts = SnapshotInfo(task.lineage, task.version, max(task.next_handle, found.next_handle), task.schema)
     size_bytes = write_snapshot(
-        Path(task.data_dir), facts, packed, found.version_of(packed.columns["handle"]), found.metadata
+        Path(task.data_dir), facts, packed, found.version_of(packed.columns["handle"]), found.details
     )
     return {
         "version": task.version,

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -39,6 +40,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
 from pubsub_cluster.shm.files.change_groups import (
+    GROUP_CHANGES,
     Change,
     decode_changes,
     encode_changes,
@@ -83,11 +85,10 @@ NO_ORIGIN = Origin(None, 0, None)
 
 
 class _Group(NamedTuple):
+    """Rows that are committed together or not at all."""
+
     group_id: int
-    first_version: int
-    last_version: int
-    body: bytes
-    origin: Origin
+    rows: list[Row]
 
 
 class LogEnd(NamedTuple):
@@ -203,19 +204,29 @@ class ChangeLog:
         StoreError
             When the file cannot be read.
         """
-        wanted = set(versions)
-        changes = (change for change in self.changes_near(wanted) if change.version in wanted)
+        wanted = sorted(versions)
+        changes = (
+            change
+            for row, covered in self._rows_with(wanted)
+            for change in decode_changes(row.body, self.path, covered)
+        )
         return {change.version: change.expression for change in changes if change.expression is not None}
 
     def changes_near(self, versions: Iterable[int]) -> Iterator[Change]:
         """Yield the changes of some versions and all that share a row with them; raises `StoreError`."""
-        reached = 0
+        for row, _ in self._rows_with(sorted(versions)):
+            yield from decode_changes(row.body, self.path)
+
+    def _rows_with(self, versions: list[int]) -> Iterator[tuple[Row, list[int]]]:
+        """Yield the rows that cover ascending versions, each with its share of them."""
+        first = 0
         with self.reading() as connection:
-            for version in sorted(versions):
-                for row in select_rows(connection, _COVERING, version) if version > reached else ():
-                    found = intact(row)
-                    reached = found.last_version
-                    yield from decode_changes(found.body, self.path)
+            while first < len(versions):
+                stop = first + 1
+                for row in map(intact, select_rows(connection, _COVERING, versions[first])):
+                    stop = max(stop, bisect_right(versions, row.last_version))
+                    yield row, versions[first:stop]
+                first = stop
 
     def state(self) -> LogState:
         """Return what the log holds besides changes."""
@@ -253,7 +264,7 @@ class ChangeLog:
         self._thread.start()
 
     def commit(self, changes: list[Change], origin: Origin = NO_ORIGIN) -> int:
-        """Queue a group of changes (at least one); return its number, which `poll` reports later.
+        """Queue changes (at least one) for one transaction; return a number that `poll` reports later.
 
         Raises
         ------
@@ -261,9 +272,11 @@ class ChangeLog:
             The commit queue is full.
         """
         group_id = self._next_group_id
-        self._thread.put(
-            _Group(group_id, changes[0].version, changes[-1].version, encode_changes(changes), origin)
-        )
+        # Reading one change reads its row, so rows are kept small. An origin describes exactly one.
+        step = GROUP_CHANGES if origin.request is None else len(changes)
+        parts = (changes[first : first + step] for first in range(0, len(changes), step))
+        rows = [Row(part[0].version, part[-1].version, encode_changes(part), *origin) for part in parts]
+        self._thread.put(_Group(group_id, rows))
         self._next_group_id += 1
         return group_id
 
@@ -284,12 +297,13 @@ class ChangeLog:
     def _commit_all(self, groups: list[_Group]) -> list[Committed]:
         assert self._connection is not None
         if self._failure is None and groups:
-            size_bytes = sum(len(group.body) for group in groups)
+            rows = self._rows(groups)
+            size_bytes = sum(len(row.body) for row in rows)
             try:
                 with self._file.writing(size_bytes), write_lock(self.path):
                     self._file.admit(self._connection, size_bytes)
-                    _write(self._connection, self._rows(groups))
-                self._last_version = groups[-1].last_version
+                    _write(self._connection, rows)
+                self._last_version = rows[-1].last_version
                 self.marks.committed(self._last_version)
             except StoreError as error:
                 self._failure = error
@@ -300,10 +314,11 @@ class ChangeLog:
 
     def _rows(self, groups: list[_Group]) -> list[Row]:
         """Return rows that follow the log's end without a gap."""
-        ends = [self._last_version, *(group.last_version for group in groups)]
+        rows = [row for group in groups for row in group.rows]
+        ends = [self._last_version, *(row.last_version for row in rows)]
         return [
-            Row(min(end + 1, group.first_version), group.last_version, group.body, *group.origin)
-            for end, group in zip(ends, groups, strict=False)
+            row._replace(first_version=min(end + 1, row.first_version))
+            for end, row in zip(ends, rows, strict=False)
         ]
 
     @fault_point("store.report")

@@ -25,11 +25,13 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     read_state,
     table_definitions,
     transaction,
+    write_meta,
 )
 from pubsub_cluster.shm.files.change_groups import NO_CHANGES
 
-STORE_FORMAT = "4"
-READABLE_FORMATS = ("1", "2", "3", STORE_FORMAT)
+STORE_FORMAT = "5"
+CHECKSUMMED_FORMATS = ("4", STORE_FORMAT)  # they have the same tables; in 5, a change has more fields
+READABLE_FORMATS = ("1", "2", "3", *CHECKSUMMED_FORMATS)
 TABLES = {
     "meta": META_TABLE,
     "changes": "CREATE TABLE changes (first_version INTEGER PRIMARY KEY, last_version INTEGER NOT NULL, "
@@ -136,16 +138,15 @@ def last_version(connection: sqlite3.Connection) -> int:
     return 0 if row is None else intact(row).last_version
 
 
-def _is_current(connection: sqlite3.Connection) -> bool:
-    """Return whether the file has the current format; otherwise it is new or needs a migration."""
-    return read_meta(connection, "format") == STORE_FORMAT.encode()
+def _format(connection: sqlite3.Connection) -> str:
+    return (read_meta(connection, "format") or b"").decode(errors="replace")
 
 
 def stored_end(connection: sqlite3.Connection) -> tuple[int, int]:
     """Return the last version and the number of schema writes, in any of `READABLE_FORMATS`."""
     if not table_definitions(connection):
         return 0, 0
-    if _is_current(connection):
+    if _format(connection) in CHECKSUMMED_FORMATS:
         check_tables(connection, TABLES)
         return last_version(connection), read_state(connection, LogState).schema_writes
     (last,) = connection.execute("SELECT CAST(max(last_version) AS INTEGER) FROM changes").fetchone()
@@ -157,13 +158,16 @@ def prepare(connection: sqlite3.Connection) -> None:
     if not table_definitions(connection):
         with transaction(connection):
             create_tables(connection, TABLES, STORE_FORMAT, LogState(uuid.uuid4().hex))
-    elif not _is_current(connection):
+    elif _format(connection) not in CHECKSUMMED_FORMATS:
         check_structure(connection)  # new checksums must not hide old damage
         with transaction(connection):
             try:
                 _migrate(connection)
             except (TypeError, KeyError) as error:
                 raise DamagedError(f"a record is damaged: {error}") from None
+    elif _format(connection) != STORE_FORMAT:
+        with transaction(connection):
+            write_meta(connection, "format", STORE_FORMAT)
 
 
 def _migrate(connection: sqlite3.Connection) -> None:

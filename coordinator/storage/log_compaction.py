@@ -41,6 +41,7 @@ from pubsub_cluster.shm.files.change_groups import (
     decode_changes,
     encode_changes,
 )
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.system.fault_points import fault_point
 
 DEAD_SHARE_MIN = 0.2
@@ -62,8 +63,8 @@ class LiveChanges(NamedTuple):
     handles : int64[n]
         Their handles.
     next_handle : int
-    metadata : dict of str to bytes
-        By id, of live subscriptions that have any.
+    details : Details
+        Of the live subscriptions.
     damage : list of Damage
         Records that could not be read. If there are any, the other fields are incomplete.
     """
@@ -73,7 +74,7 @@ class LiveChanges(NamedTuple):
     live: I8
     handles: I8
     next_handle: int
-    metadata: dict[str, bytes]
+    details: Details
     damage: list[Damage]
 
     def check(self) -> None:
@@ -115,26 +116,23 @@ def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> Li
     """Scan the log up to `version` and return its live changes."""
     damage: list[Damage] = []
     facts: list[int] = []
-    metadata: dict[str, tuple[int, bytes]] = {}
+    details = Details()
     for _, changes in groups(connection, path, version, damage):
         for change in changes:
             facts += (change.handle, change.version, change.operation)
-            if change.metadata is not None:
-                metadata[change.subscription_id] = (change.version, change.metadata)
+        details.follow(changes)
     handle, number, operation = np.array(facts, np.int64).reshape(-1, 3).T
     order = np.lexsort((number, handle))
     ordered = handle[order]
     last = order[np.append(ordered[1:] != ordered[:-1], True)] if len(order) else order
     live = np.sort(last[operation[last] != UNSUBSCRIBE])
-    versions = number[live]
-    alive = set(versions[np.isin(versions, [at for at, _ in metadata.values()])].tolist())
     return LiveChanges(
         version,
         len(handle),
-        versions,
+        number[live],
         handle[live],
         max(int(handle.max(initial=0)), read_state(connection, LogState).handle) + 1,
-        {name: data for name, (at, data) in metadata.items() if at in alive},
+        details,
         damage,
     )
 

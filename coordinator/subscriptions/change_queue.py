@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import (
     BusyError,
     DuplicateIdError,
     LimitError,
+    PreconditionError,
     ProtocolError,
     PubSubError,
     StoreError,
@@ -55,6 +56,7 @@ REQUESTS_MAX = 1_024
 REQUESTS_PER_CONNECTION_MAX = 64
 ITEMS_WAITING_MAX = 500_000
 RETRY_AFTER_S = 0.1
+_DEPENDENT_ERRORS = DuplicateIdError, UnknownIdError, PreconditionError
 Stage = Callable[[Op, list[Any]], list[tuple[Change, dict[str, Any]] | Exception]]
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -305,11 +307,11 @@ class ChangeQueue:
             if isinstance(staged, tuple):
                 change, result = staged
                 changes.append(change)
-                if request.retained_max and request.op is Op.SUBSCRIBE:
+                if request.retained_max and request.op is Op.SUBSCRIBE and change.enabled:
                     request.made.append((len(request.results), change))
             elif isinstance(staged, PubSubError):
                 result = {"ok": False, "error": staged.to_dict()}
-                if isinstance(staged, DuplicateIdError | UnknownIdError) and (self._groups or changes):
+                if isinstance(staged, _DEPENDENT_ERRORS) and (self._groups or changes):
                     unsure.append(len(request.results))
             else:  # an internal error fails only this item
                 log.error("a change failed", exc_info=staged)

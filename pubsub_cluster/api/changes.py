@@ -33,7 +33,7 @@ from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
 
 
 class Keep(enum.Enum):
-    """Sentinel for `Client.update`: leave a validity bound or the metadata unchanged."""
+    """Sentinel for `Client.update`: leave a field unchanged."""
 
     KEEP = "keep"
 
@@ -159,7 +159,10 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
             body[name] = validity_us(name, body[name])
         if isinstance(body.get(name), float):  # JSON says null for a NaN, and that is unbounded
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])
-    body["expr"] = orjson.Fragment(expression_json(in_dialect(body["expr"], dialect)))
+    if "expr" in body:
+        body["expr"] = orjson.Fragment(expression_json(in_dialect(body["expr"], dialect)))
+    elif dialect is not None:
+        raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
     try:
         data = orjson.dumps(body)
     except orjson.JSONEncodeError as error:
@@ -186,7 +189,7 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
     for item in items:
         if type(item) is not dict or not required <= item.keys() <= allowed:
             return None
-        if type(item["expr"]) not in _CARRIED:
+        if type(item.get("expr")) not in _CARRIED:
             return None
         if type(item.get("valid_from", 0)) is not int or type(item.get("valid_until", 0)) is not int:
             return None

@@ -175,6 +175,12 @@ class UnknownIdError(CallerError):
     code = "unknown_id"
 
 
+class PreconditionError(CallerError):
+    """A conditional change was refused, because the subscription or set is not as the caller expects."""
+
+    code = "precondition_failed"
+
+
 class UnknownQueueError(CallerError):
     """The tenant has no queue of this name."""
 

@@ -14,7 +14,6 @@ import orjson
 
 from pubsub_cluster.api.changes import (
     ITEMS_PER_REQUEST,
-    Listed,
     Subscription,
     encode_item,
     encode_items,
@@ -27,6 +26,7 @@ from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
+    PreconditionError,
     ProtocolError,
     PubSubError,
     UnknownIdError,
@@ -36,6 +36,7 @@ from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
+    LISTED_MAX,
     RETAINED_DEFAULT,
     SUBSCRIBE_ITEM_FIELDS,
     UPDATE_ITEM_FIELDS,
@@ -45,6 +46,7 @@ from pubsub_cluster.protocol.messages import (
 )
 
 REQUESTS_IN_FLIGHT = 4
+_Id = TypeVar("_Id")
 _Part = TypeVar("_Part", bound=Sequence[Any])
 
 
@@ -118,7 +120,7 @@ def _subscriptions(
     return made
 
 
-def _listed(ids: Iterable[str]) -> list[str]:
+def _listed(ids: Iterable[_Id]) -> list[_Id]:
     if isinstance(ids, str | bytes):
         raise CallerError(
             "a list of ids is needed, not one id",
@@ -203,8 +205,8 @@ class CatalogueCalls:
                 yield parts.take_results()
         yield parts.take_results()
 
-    async def remove(self, ids: Iterable[str]) -> list[PubSubError | None]:
-        """Unsubscribe; return an error or None for each id."""
+    async def remove(self, ids: Iterable[str | dict[str, Any]]) -> list[PubSubError | None]:
+        """Unsubscribe ids, or objects with ``id`` and ``if_revision``; return an error or None for each."""
         encoded = [as_json(id) for id in _listed(ids)]
         items_max = await self._items_max()
         results: list[PubSubError | None] = []
@@ -234,21 +236,46 @@ class CatalogueCalls:
             results += results_of(await self._session.ask(Op.DESCRIBE, {"ids": part, **more}), len(part))
         return results
 
-    async def every(self) -> AsyncGenerator[Listed, None]:
-        """Yield all subscriptions, fetching one page at a time."""
-        cursor: dict[str, Any] = {}
-        while True:
-            listed, following = await self.page(cursor)
-            for one in listed:
-                yield one
-            if following is None:
-                return
-            cursor = {"after": following}
+    async def remove_owner(self, owner: str) -> int:
+        """Unsubscribe all of an owner's subscriptions; return their number."""
+        if owner is None:  # it would list every owner
+            raise CallerError("`owner` must be a non-empty string", seen=owner)
+        removed_count, is_complete = 0, False
+        while not is_complete:
+            is_complete = True
+            async with aclosing(self.pages(owner)) as pages:
+                async for items in pages:
+                    # With the revision, an id that has passed to another owner meanwhile is left alone.
+                    named = [{"id": item["id"], "if_revision": item["revision"]} for item in items]
+                    for error in await self.remove(named):
+                        if error is None:
+                            removed_count += 1
+                        elif isinstance(error, PreconditionError):
+                            is_complete = False
+                        elif not isinstance(error, UnknownIdError):
+                            raise error
+        return removed_count
 
-    async def page(self, cursor: Mapping[str, Any]) -> tuple[list[Listed], int | None]:
-        """Return one page of subscriptions, and where the next begins."""
-        page = (await self._session.ask(Op.LIST, cursor)).header
-        return [Listed(item["id"], item["handle"], item["expr"]) for item in page["items"]], page["next"]
+    async def pages(self, owner: str | None) -> AsyncGenerator[list[dict[str, Any]], None]:
+        """Yield the items of all pages of the `list` request."""
+        after: int | None = 0
+        while after is not None:
+            items, after = await self.page(after, LISTED_MAX, owner)
+            yield items
+
+    async def page(
+        self, after: int, limit: int, owner: str | None
+    ) -> tuple[list[dict[str, Any]], int | None]:
+        """Return the items of one page, and where the next begins."""
+        fields: dict[str, Any] = {"after": after}
+        if limit < LISTED_MAX:
+            fields["limit"] = limit
+        if owner is not None:
+            fields["owner"] = owner
+        while True:
+            page = (await self._session.ask(Op.LIST, fields)).header
+            if page["items"] or page["next"] != after:  # else the cluster is still indexing its rows
+                return page["items"], page["next"]
 
     async def _items_max(self) -> int:
         return min(ITEMS_PER_REQUEST, await self.limit("subscriptions_per_request_max"))

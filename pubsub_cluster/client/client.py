@@ -160,6 +160,7 @@ class Client:
     update_many = _bulk(_blocking(Calls.update_many))
     unsubscribe = _blocking(Calls.unsubscribe)
     unsubscribe_many = _bulk(_blocking(Calls.unsubscribe_many))
+    unsubscribe_owner = _blocking(Calls.unsubscribe_owner)
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)
     subscriptions = _iterating(Calls.subscriptions)

@@ -50,11 +50,18 @@ from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.batch.recent import decode_sample
-from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, UPDATE_ITEM_FIELDS, Fields, Op
+from pubsub_cluster.protocol.messages import (
+    CHANGEABLE_FIELDS,
+    SUBSCRIBE_ITEM_FIELDS,
+    UPDATE_ITEM_FIELDS,
+    Fields,
+    Op,
+)
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.registry import Registry
 
 PRIVATE_ROWS_MAX = 1 << 20
+_UPDATE_FIELDS = UPDATE_ITEM_FIELDS._replace(optional=CHANGEABLE_FIELDS)  # an engine has no revisions
 _NOT_PICKLED = frozenset({"_locks", "_table", "_matcher", "_units", "_clock"})
 
 
@@ -105,6 +112,7 @@ class Engine:
         valid_from: Validity | None = None,
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
+        enabled: bool = True,
     ) -> Subscribed:
         """Make a subscription; return its id, handle, number of clauses and whether it can never match.
 
@@ -123,6 +131,8 @@ class Engine:
             item["owner"] = plain_name(owner)
         if metadata is not None:
             item["metadata"] = metadata
+        if enabled is not True:
+            item["enabled"] = enabled
         return self._change(Registry.stage_subscribe, item)
 
     def subscribe_many(
@@ -133,7 +143,7 @@ class Engine:
         Parameters
         ----------
         items : iterable of mapping
-            Each has ``expr``, and may have ``id owner valid_from valid_until metadata dialect``.
+            Each has ``expr``, and may have ``id owner valid_from valid_until metadata enabled dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
         """
@@ -142,18 +152,20 @@ class Engine:
     def update(
         self,
         id: str,
-        expression: Any,
+        expression: Any = KEEP,
         *,
         dialect: str | None = None,
         metadata: Mapping[str, Any] | Keep | None = KEEP,
+        enabled: bool | Keep = KEEP,
         **window: Validity | Keep | None,
     ) -> Subscribed:
-        """Replace an expression, and ``metadata``, ``valid_from`` and ``valid_until`` where given."""
+        """Replace those fields of a subscription that are given; see `Client.update`."""
         window = {name: validity_us(name, value) for name, value in window.items()}
         item = {
             "id": plain_name(id),
-            "expr": written_form(expression, dialect),
+            "expr": KEEP if expression is KEEP else written_form(expression, dialect),
             "metadata": metadata,
+            "enabled": enabled,
             **window,
         }
         given = {name: value for name, value in item.items() if value is not KEEP}
@@ -163,7 +175,7 @@ class Engine:
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
     ) -> list[Subscription | PubSubError]:
         """Replace many subscriptions; items as in `subscribe_many`, with ``id`` and without ``owner``."""
-        return self._change_many(Op.UPDATE, UPDATE_ITEM_FIELDS, items, on_progress)
+        return self._change_many(Op.UPDATE, _UPDATE_FIELDS, items, on_progress)
 
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
@@ -322,7 +334,8 @@ class Engine:
                 raise raw.refused.pop(0)
             (values,) = exact_values(header, buffers, [0], table.schema, table.limits)
             tree = explain(table.expressions([row])[0], values, table.schema)
-            return Explanation(id, table.is_in_window(row, self._clock.at(None) if at is None else at), tree)
+            in_window = table.is_in_window(row, self._clock.at(None) if at is None else at)
+            return Explanation(id, in_window, tree, table.is_enabled(row))
 
     @property
     def generation(self) -> int:
@@ -373,7 +386,7 @@ class Engine:
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
 
     def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
-        """Return ``id handle owner valid_from valid_until metadata``, and ``expr`` with `expression`.
+        """Return ``id handle owner valid_from valid_until metadata enabled set``, and on request ``expr``.
 
         Raises
         ------
@@ -383,7 +396,7 @@ class Engine:
             name, row, live = self._table.registry.live(id)
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
         metadata = None if live.metadata is None else orjson.loads(live.metadata)
-        return {"id": name, **live._asdict(), "metadata": metadata, **written}
+        return {"id": name, **live.described(), "metadata": metadata, **written}
 
     def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False

@@ -123,7 +123,9 @@ def chunks_of(items: Iterable[T]) -> Iterator[list[T]]:
         yield chunk
 
 
-def change_items(items: list[Mapping[str, Any]], fields: Fields) -> list[ChangeItem | PubSubError]:
+def change_items(
+    items: list[Mapping[str, Any]], fields: Fields
+) -> list[ChangeItem | dict[str, Any] | PubSubError]:
     """Return items as a coordinator would receive them from a client, so both accept the same ones."""
     if (encoded := encode_items(items, fields, INT64_MAX)) is not None:
         try:
@@ -133,9 +135,10 @@ def change_items(items: list[Mapping[str, Any]], fields: Fields) -> list[ChangeI
     return [_change_item(item, fields) for item in items]
 
 
-def _change_item(item: Mapping[str, Any], fields: Fields) -> ChangeItem | PubSubError:
+def _change_item(item: Mapping[str, Any], fields: Fields) -> ChangeItem | dict[str, Any] | PubSubError:
     try:
-        return _decode_item(encode_item(item, fields, INT64_MAX))
+        encoded = encode_item(item, fields, INT64_MAX)
+        return _decode_item(encoded) if "expr" in item else msgspec.json.decode(encoded, type=dict[str, Any])
     except PubSubError as error:
         return error.detached()
     except msgspec.DecodeError as error:

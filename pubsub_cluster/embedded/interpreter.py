@@ -95,7 +95,7 @@ class Interpreter:
         if self._reader is table.reader and self._version == table.registry.version:
             return
         known = self._tests if self._reader is table.reader else {}
-        rows: list[int] = table.live_rows().tolist()
+        rows = list(filter(table.is_enabled, table.live_rows().tolist()))
         new = [row for row in rows if row not in known]
         for row, expression in zip(new, table.expressions(new), strict=True):
             known[row] = compile_expression(expression, table.schema)

@@ -42,16 +42,19 @@ class Explanation:
         Whether the subscription is within its validity window.
     tree : Explained
         The truth of every node of the expression.
+    enabled : bool
+        False while the subscription is paused.
     """
 
     id: str
     in_window: bool
     tree: Explained
+    enabled: bool = True
 
     @property
     def matches(self) -> bool:
         """Whether `Engine.match` returns this id."""
-        return self.in_window and self.tree.holds
+        return self.enabled and self.in_window and self.tree.holds
 
     @property
     def missed(self) -> list[str]:
@@ -64,4 +67,5 @@ class Explanation:
     def __str__(self) -> str:
         verdict = "matches" if self.matches else "does not match"
         window = "" if self.in_window else " (outside its validity window)"
-        return "\n".join([f"{self.id} {verdict}{window}", *tree_lines(self.tree)])
+        paused = "" if self.enabled else " (paused)"
+        return "\n".join([f"{self.id} {verdict}{paused}{window}", *tree_lines(self.tree)])

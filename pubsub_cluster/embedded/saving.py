@@ -48,7 +48,7 @@ def snapshot_of(table: SubscriptionTable, clock_us: int) -> Snapshot:
 
 def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
     """Copy what may change now; leave the work per subscription to the iterator, which needs no lock."""
-    reader, rows, metadata = table.reader, table.live_rows(), table.registry.all_metadata()
+    reader, rows, details = table.reader, table.live_rows(), table.registry.details.copy()
     columns, window_count = reader.columns, table.registry.catalogue.counts().windows
     ids, sources = table.ids[rows], table.sources.take(rows.tolist())
     owner_name = functools.cache(reader.owner_name)
@@ -56,7 +56,8 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
     def change(version: int, row: int, id: str, source: bytes) -> Change:
         window = given_window(window_of(columns, window_count, row) if window_count else None)
         handle, owner = columns.handle.item(row), owner_name(columns.owner.item(row))
-        return Change(version, SUBSCRIBE, handle, id, owner, source, *window, metadata.get(id))
+        fields = details.metadata.get(id), id not in details.paused, details.member(id)
+        return Change(version, SUBSCRIBE, handle, id, owner, source, *window, *fields)
 
     return map(change, itertools.count(1), rows.tolist(), ids, sources)
 

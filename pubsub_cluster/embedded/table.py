@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import weakref
 from collections.abc import Callable, Sequence
 from itertools import compress
 from typing import Any, NamedTuple, TypeGuard
@@ -65,7 +66,7 @@ class SubscriptionTable:
         self._room_rows = ROOM_ROWS_FIRST
         catalogue = CatalogueWriter(self._new_store(self._room_rows))
         bounded = dataclasses.replace(limits, subscriptions_max=self.live_max)
-        self.registry = Registry(catalogue, schema, bounded)
+        self.registry = self._new_registry(catalogue, bounded)
         self.reader = CatalogueReader.of(catalogue)
         self.ids: npt.NDArray[np.object_] = np.empty(0, object)
         self.sources = Sources()
@@ -169,6 +170,10 @@ class SubscriptionTable:
             expression_from_any(decoded(one), self.limits, self.schema) for one in self.sources.take(rows)
         ]
 
+    def is_enabled(self, row: int) -> bool:
+        """Return whether a live row is not paused."""
+        return self.ids[row] not in self.registry.details.paused
+
     def is_in_window(self, row: int, now_us: int) -> bool:
         """Return whether a row is within its validity window."""
         window = window_of(self.reader.columns, self.registry.catalogue.counts().windows, row)
@@ -195,6 +200,11 @@ class SubscriptionTable:
 
     def _mark(self) -> _Mark:
         return _Mark(self.registry.catalogue.counts(), self.registry.version, self.registry.next_handle)
+
+    def _new_registry(self, catalogue: CatalogueWriter, limits: Limits) -> Registry:
+        registry, table = Registry(catalogue, self.schema, limits), weakref.proxy(self)
+        registry.expression_of = lambda row: table.sources.take([row])[0]
+        return registry
 
     def _new_store(self, room_rows: int) -> CatalogueStore:
         try:
@@ -242,10 +252,10 @@ class SubscriptionTable:
         catalogue = CatalogueWriter(store, copied, attributes)
         catalogue.know_predicates(compress(old.catalogue.predicates, (numbers.predicates != GONE).tolist()))
         catalogue.know_owners(map(reader.owner_name, range(copied.owners)))
-        registry = Registry(catalogue, self.schema, old.limits)
+        registry = self._new_registry(catalogue, old.limits)
         registry.linter.real_clock = old.linter.real_clock
         # An engine never reads the versions of rows, and consecutive ones take no memory.
-        registry.adopt_rows(ids.tolist(), old.all_metadata(), np.arange(1, len(rows) + 1))
+        registry.adopt_rows(ids.tolist(), old.details, np.arange(1, len(rows) + 1))
         registry.start_at(version, next_handle)
         self.registry, self.reader = registry, CatalogueReader.of(catalogue)
         self.ids, self.sources, self._row_count = ids, sources, len(rows)

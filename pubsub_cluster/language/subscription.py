@@ -25,6 +25,8 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction
+PAUSED = NormalForm((), ())
+"""What the catalogue holds of a paused subscription: it never matches and costs no time."""
 _AND_OF_TWO = -4  # in `NormalForm.program`
 
 
@@ -102,6 +104,13 @@ def window_given(valid_from: Any, valid_until: Any) -> tuple[int | None, int | N
             remedy="Swap them.",
         )
     return valid_from, valid_until
+
+
+def enabled_given(value: Any) -> bool:
+    """Validate and return the member ``enabled``, or raise `ExpressionError`."""
+    if type(value) is not bool:
+        raise ExpressionError("`enabled` must be true or false", seen=value, remedy="Omit it for true.")
+    return value
 
 
 def encode_metadata(value: Any, limits: Limits) -> bytes | None:

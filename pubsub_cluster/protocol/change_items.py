@@ -34,6 +34,8 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     valid_from: Any = msgspec.UNSET
     valid_until: Any = msgspec.UNSET
     metadata: Any = msgspec.UNSET
+    enabled: Any = msgspec.UNSET
+    if_revision: Any = msgspec.UNSET
 
     def body(self) -> dict[str, Any]:
         """Return the members that are given; the expression as it came."""
@@ -49,6 +51,10 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
             body["valid_until"] = self.valid_until
         if self.metadata is not msgspec.UNSET:
             body["metadata"] = self.metadata
+        if self.enabled is not msgspec.UNSET:
+            body["enabled"] = self.enabled
+        if self.if_revision is not msgspec.UNSET:
+            body["if_revision"] = self.if_revision
         return body
 
 

@@ -101,7 +101,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.UPDATE: Fields(frozenset({"items"})),
     Op.UNSUBSCRIBE: Fields(frozenset({"ids"})),
     Op.DESCRIBE: Fields(frozenset({"ids"}), frozenset({"expressions"})),
-    Op.LIST: Fields(optional=frozenset({"after"})),
+    Op.LIST: Fields(optional=frozenset({"after", "owner", "limit"})),
     Op.PUBLISH: Fields(
         frozenset({"batch", "batch_id", "publisher"}),
         frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run"}),
@@ -172,10 +172,9 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
     Op.SETTLE: frozenset({"settled", "late"}),
 }
-SUBSCRIBE_ITEM_FIELDS = Fields(
-    frozenset({"expr"}), frozenset({"id", "owner", "valid_from", "valid_until", "metadata"})
-)
-UPDATE_ITEM_FIELDS = Fields(frozenset({"id", "expr"}), frozenset({"valid_from", "valid_until", "metadata"}))
+CHANGEABLE_FIELDS = frozenset({"expr", "valid_from", "valid_until", "metadata", "enabled"})
+SUBSCRIBE_ITEM_FIELDS = Fields(frozenset({"expr"}), CHANGEABLE_FIELDS - {"expr"} | {"id", "owner"})
+UPDATE_ITEM_FIELDS = Fields(frozenset({"id"}), CHANGEABLE_FIELDS | {"if_revision"})
 RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
 """Default and maximum number of retained events returned for a new subscription."""
 DESCRIBED_IDS_MAX = 1_000

@@ -19,7 +19,7 @@ from pubsub_cluster.language.dialects.exports import exported_item, is_export
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem
 
-OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata")
+OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata", "enabled")
 ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
 COMMENT_STARTS = (b"#", b"--", b"//")
 DIGEST_BYTES = 12

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import numpy as np
@@ -19,11 +19,11 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader, owned_form
+from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, owned_form
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.handle_order import HandleOrder
-from pubsub_cluster.registry.metadata import MetadataTable
+from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
 from pubsub_cluster.registry.staging import (
@@ -39,6 +39,7 @@ from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.system.fault_points import fault_point
 
 REPLAY_GROUP = 10_000
@@ -57,7 +58,16 @@ class Registry:
     limits : Limits
     make_reader : callable, optional
         Expression reader factory.
+
+    Attributes
+    ----------
+    details : Details
+        Of the applied subscriptions.
+    expression_of : callable
+        Returns a row's expression as it was written. Its owner sets it, for updates that keep the expression.
     """
+
+    expression_of: Callable[[int], bytes]
 
     def __init__(
         self,
@@ -71,7 +81,7 @@ class Registry:
         self.limits = limits
         self.version = 0  # of the last applied change
         self.live_count = 0
-        self.by_handle = HandleOrder()
+        self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
         self.removed_count = 0  # rows removed since start-up
         self.base_rows = 0  # rows covered by the active layout
         self.removed_in_base = 0
@@ -80,10 +90,21 @@ class Registry:
         self.rollbacks = 0
         self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
-        self._metadata = MetadataTable()
+        self.details = Details()
         self.row_versions = RowVersions()
-        looks = self._rows_of, self._named, self._live_row, self._ensure_capacity, self._live.__len__
-        self._staging = Staging(schema, limits, self._live.find, *looks, make_reader)
+        self._staging = Staging(
+            schema,
+            limits,
+            self._live.find,
+            self._rows_of,
+            self._named,
+            self._live_row,
+            self.row_versions.version_of,
+            lambda row: self.expression_of(row),
+            self._ensure_capacity,
+            self._live.__len__,
+            make_reader,
+        )
 
     def stage_subscribe(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage a new subscription; return its change and the answer for its sender.
@@ -123,7 +144,7 @@ class Registry:
         self._staging.pace = pace
 
     def stage_update(self, item: Any) -> tuple[Change, dict[str, Any]]:
-        """Stage a new expression (and window) for a live subscription; it keeps its handle."""
+        """Stage new values for some fields of a live subscription."""
         return self._staging.update(item)
 
     def stage_unsubscribe(self, subscription_id: Any) -> tuple[Change, dict[str, Any]]:
@@ -159,10 +180,6 @@ class Registry:
             rows = rows[self._tenants.of(rows) == tenant_key(scope.tenant)]
         live: I8 = rows[columns.removed_version[rows] == 0]
         return live
-
-    def all_metadata(self) -> dict[str, bytes]:
-        """Return a copy of the metadata, by subscription id."""
-        return self._metadata.copy()
 
     def take_schema(self, schema: Schema) -> None:
         """Switch to an extended schema."""
@@ -212,7 +229,7 @@ class Registry:
         self._tenants = RowTenants(self._reader)
         self._live.renumber(new_row, self._reader.id_bytes)
         self.row_versions.move(new_row)
-        self.by_handle = HandleOrder()
+        self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
 
     def settle(self, bucket_count: int) -> bool:
         """Renumber a slice of the row indexes after a cutover; return False when done."""
@@ -238,9 +255,9 @@ class Registry:
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
-        return LiveSubscription(
-            int(columns.handle[row]), owner, *given_window(window), self._metadata.get(name)
-        )
+        details = self.details
+        fields = details.metadata.get(name), name not in details.paused, details.member(name)
+        return LiveSubscription(int(columns.handle[row]), owner, *given_window(window), *fields)
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
@@ -259,7 +276,7 @@ class Registry:
         if form is None:
             self._forget(change)
         else:
-            _, _, handle, name, owner, _, valid_from, valid_until, _ = change
+            _, _, handle, name, owner, _, valid_from, valid_until, _, _, _ = change
             self._apply_one(change, self.catalogue.append(handle, name, owner, form, valid_from, valid_until))
         self.version = change.version
         self._staging.settle(staged)
@@ -287,8 +304,8 @@ class Registry:
             next_row += 1
 
     def _apply_one(self, change: Change, row: int) -> None:
-        """Update ids, metadata and row versions for a change that added a row."""
-        self._metadata.put(change.subscription_id, change.metadata)
+        """Update ids, details and row versions for a change that added a row."""
+        self.details.follow((change,))
         self.row_versions.add(row, change.version)
         before = -1 if change.operation == SUBSCRIBE else self._live.find(change.subscription_id)
         if before < 0:  # includes a replayed update whose original was skipped
@@ -301,9 +318,7 @@ class Registry:
         """Do what `_apply_one` does for new subscriptions."""
         self._live.add_many([change.subscription_id for change in changes], first_row)
         self.row_versions.add_many(first_row, [change.version for change in changes])
-        for change in changes:
-            if change.metadata is not None:
-                self._metadata.put(change.subscription_id, change.metadata)
+        self.details.follow(changes)
 
     def _remove_many(self, changes: list[Change]) -> None:
         names = [change.subscription_id for change in changes]
@@ -312,7 +327,7 @@ class Registry:
             names, lambda rows: np.array_equal(self.catalogue.columns.handle[rows], handles)
         )
         self.catalogue.remove_many(rows, [change.version for change in changes])
-        self._metadata.forget(names)
+        self.details.follow(changes)
         self.removed_count += len(rows)
         self.removed_in_base += int(np.count_nonzero(rows < self.base_rows))
 
@@ -320,7 +335,7 @@ class Registry:
         """Apply one removal; in a replay, its subscription may have been skipped."""
         if self._live.find(change.subscription_id) >= 0:
             self._remove(self._live.remove(change.subscription_id), change.version)
-            self._metadata.put(change.subscription_id, None)
+            self.details.follow((change,))
             self.live_count = len(self._live)
 
     def _remove(self, row: int, version: int) -> None:
@@ -359,14 +374,13 @@ class Registry:
         else:
             names = [text[first:stop].decode() for first, stop in bounds]
         go_on()
-        self.adopt_rows(names, snapshot.metadata, snapshot.row_version)
+        self.adopt_rows(names, snapshot.details, snapshot.row_version)
         self.start_at(snapshot.facts.version, snapshot.facts.next_handle)
 
-    def adopt_rows(self, names: Sequence[str], metadata: Mapping[str, bytes], row_version: I8) -> None:
+    def adopt_rows(self, names: Sequence[str], details: Details, row_version: I8) -> None:
         """Register the rows that the catalogue already holds, all live; only on a new registry."""
         self._live.fill(names)
-        for name, data in metadata.items():
-            self._metadata.put(name, data)
+        self.details = details
         self.live_count = len(names)
         self.row_versions.fill(row_version)
 
@@ -410,7 +424,8 @@ class Registry:
                 if last.get(change.subscription_id, change.version) != change.version:
                     continue
             try:
-                waiting.append(Staged(change, owned_form(form_of(change.expression or b""), change.owner)))
+                form = owned_form(form_of(change.expression or b""), change.owner)
+                waiting.append(Staged(change, form if change.enabled else PAUSED))
                 if len(waiting) == REPLAY_GROUP:
                     self._apply(waiting)
                     waiting = []
@@ -448,7 +463,7 @@ def _rows_of(staged: list[Staged]) -> NewRows:
     """Return the rows that changes add, one each; at least one."""
     added = [(entry.change, entry.form) for entry in staged if entry.form is not None]
     changes, forms = zip(*added, strict=True)
-    _, _, handles, names, owners, _, valid_from, valid_until, _ = zip(*changes, strict=True)
+    _, _, handles, names, owners, _, valid_from, valid_until, *_ = zip(*changes, strict=True)
     return NewRows(handles, names, owners, forms, valid_from, valid_until)
 
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
-import numpy as np
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import PubSubError, StoreError
@@ -24,6 +23,7 @@ from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.column_plan import layout_version
 from pubsub_cluster.system.fault_points import fault_point
@@ -66,14 +66,13 @@ class Snapshot(NamedTuple):
     catalogue : PackedCatalogue
     row_version : int64[rows]
         The change that made each row.
-    metadata : dict of str to bytes
-        By id, of subscriptions that have any.
+    details : Details
     """
 
     facts: SnapshotInfo
     catalogue: PackedCatalogue
     row_version: I8
-    metadata: dict[str, bytes]
+    details: Details
 
 
 def snapshot_path(data_dir: Path, version: int, lineage: str) -> Path:
@@ -87,7 +86,7 @@ def write_snapshot(
     facts: SnapshotInfo,
     catalogue: PackedCatalogue,
     row_version: I8,
-    metadata: Mapping[str, bytes],
+    details: Details,
 ) -> int:
     """Write a snapshot, keep only it and its predecessor, and return its size in bytes.
 
@@ -102,7 +101,7 @@ def write_snapshot(
         for name, column in catalogue.columns.items():
             file.add(name, column)
         file.add("row_version", row_version)
-        file.add("metadata", np.frombuffer(msgspec.msgpack.encode(dict(metadata)), np.uint8))
+        details.write(file)
         size_bytes = file.finish(
             {
                 **facts._asdict(),
@@ -180,12 +179,11 @@ def _read(file: PackedFile) -> Snapshot:
     catalogue = PackedCatalogue(
         CatalogueCounts(*facts["counts"]), {name: file.column(name) for name in names}
     )
-    metadata = msgspec.msgpack.decode(file.column("metadata").tobytes(), type=dict[str, bytes])
     return Snapshot(
         SnapshotInfo(facts["lineage"], facts["version"], facts["next_handle"], facts["schema"]),
         catalogue,
         file.column("row_version"),
-        metadata,
+        Details.read(file),
     )
 
 

@@ -21,6 +21,7 @@ from pubsub_cluster.base.errors import (
     DuplicateIdError,
     ExpressionError,
     LimitError,
+    PreconditionError,
     PubSubError,
     SegmentError,
     UnknownIdError,
@@ -35,21 +36,25 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
+    PAUSED,
     ExpressionReader,
     Form,
     compile_within_budget,
     decoded,
+    enabled_given,
     encode_metadata,
     owned_form,
     window_given,
 )
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.messages import CHANGEABLE_FIELDS
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
-from pubsub_cluster.shm.files.change_groups import ADDED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
+from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
-_SUBSCRIBE_KEYS = frozenset({"id", "expr", "owner", "valid_from", "valid_until", "metadata"})
-_UPDATE_KEYS = _SUBSCRIBE_KEYS - {"owner"}
+_SUBSCRIBE_KEYS = CHANGEABLE_FIELDS | {"id", "owner"}
+_UPDATE_KEYS = CHANGEABLE_FIELDS | {"id", "if_revision"}
+_UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 
@@ -141,7 +146,22 @@ class LiveSubscription(NamedTuple):
     owner: str
     valid_from: int | None
     valid_until: int | None
-    metadata: bytes | None = None
+    metadata: bytes | None
+    enabled: bool
+    member: tuple[str, int] | None
+
+    def described(self) -> dict[str, Any]:
+        """Return the fields that `describe` reports, with the metadata still encoded."""
+        fields = self._asdict()
+        del fields["member"]
+        return fields | {"set": self.member and self.member[0]}
+
+
+class Compiled(NamedTuple):
+    """A valid expression, and its JSON as the change log stores it."""
+
+    form: Form
+    expression: bytes
 
 
 class Staged(msgspec.Struct, gc=False):
@@ -165,6 +185,8 @@ class Staging:
         Returns the handles and owners of rows.
     live_of : callable
         Returns the `LiveSubscription` for a row and id.
+    revision_of, expression_of : callable
+        Return the version of the change that made a row, and the expression of that change.
     ensure_capacity : callable
         Raises unless the catalogue can hold the given additional items.
     count_live : callable
@@ -189,6 +211,8 @@ class Staging:
         find_rows: Callable[[Sequence[str]], list[int]],
         named: Callable[[Sequence[int]], tuple[list[int], list[str]]],
         live_of: Callable[[int, str], LiveSubscription],
+        revision_of: Callable[[int], int],
+        expression_of: Callable[[int], bytes],
         ensure_capacity: Callable[[CatalogueCounts], None],
         count_live: Callable[[], int],
         make_reader: Callable[[Schema, Limits], ExpressionReader] = ExpressionReader,
@@ -206,6 +230,7 @@ class Staging:
         self._find_rows = find_rows
         self._named = named
         self._live_of = live_of
+        self._revision_of, self._expression_of = revision_of, expression_of
         self._ensure_capacity = ensure_capacity
         self._count_live, self._staged_live = count_live, 0  # applied; net staged
         self._overlay: dict[str, Change] = {}  # by id: the last staged change
@@ -313,7 +338,7 @@ class Staging:
         until_s = time.monotonic() + self.pace.pass_s
         for item in items:
             form, expression = None, b""
-            if type(item) is ChangeItem:
+            if type(item) is ChangeItem and item.if_revision is msgspec.UNSET:
                 name, owner = item.id, item.owner
                 usual = type(name) is str and name.isascii() and len(name) <= size_bytes_max
                 if usual and (
@@ -373,16 +398,22 @@ class Staging:
             valid_from, valid_until = window_given(or_none(item.valid_from), or_none(item.valid_until))
         if item.metadata is not msgspec.UNSET:
             metadata = encode_metadata(item.metadata, self.limits)
+        enabled = item.enabled is msgspec.UNSET or enabled_given(item.enabled)
         handle = self.next_handle
         self.next_handle = handle + 1
         change = Change(
-            self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata
-        )
-        self._stage(change, form)
+            self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
+            enabled,
+        )  # fmt: skip
+        self._stage(change, form if enabled else PAUSED)
         return change, self.answer_of(change, form)
 
-    def subscribe(self, item: Any) -> tuple[Change, Answer]:
+    def subscribe(
+        self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
+    ) -> tuple[Change, Answer]:
         """Stage a new subscription; return its change and the answer for its sender.
+
+        `compiled` is its expression, if `compile` has seen it already; `member` is as in `Change`.
 
         Raises
         ------
@@ -396,48 +427,54 @@ class Staging:
         subscription_id = self._new_id(body.get("id"), handle, owner)
         window = window_given(body.get("valid_from"), body.get("valid_until"))
         metadata = encode_metadata(body.get("metadata"), self.limits)
-        form, expression = self._form(body)
-        stored = owned_form(form, owner)
+        enabled = "enabled" not in body or enabled_given(body["enabled"])
+        form, expression = compiled or self.compile(body)
         change = Change(
-            self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata
-        )
-        reserved = self._reserve(change, stored)
+            self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata,
+            enabled, member,
+        )  # fmt: skip
+        answer = self._stage_row(change, form)
         self.next_handle += 1
-        self._stage(change, stored, reserved)
-        return change, self.answer_of(change, form)
+        return change, answer
 
-    def update(self, item: Any) -> tuple[Change, Answer]:
-        """Stage a new expression (and window) for a live subscription; it keeps its handle."""
+    def update(
+        self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
+    ) -> tuple[Change, Answer]:
+        """Stage new values for some fields of a live subscription; it keeps its handle, owner and set."""
         body = body_of(item, _UPDATE_KEYS)
-        subscription_id, live = self._known(body.get("id"))
+        name, live = self._known(body.get("id"), body.get("if_revision"))
         window = window_given(
             body.get("valid_from", live.valid_from), body.get("valid_until", live.valid_until)
         )
         metadata = live.metadata
         if "metadata" in body:
             metadata = encode_metadata(body["metadata"], self.limits)
-        form, expression = self._form(body)
-        stored = owned_form(form, live.owner)
+        enabled = enabled_given(body.get("enabled", live.enabled))
+        if "expr" not in body and not CHANGEABLE_FIELDS.isdisjoint(body):
+            body = {"expr": msgspec.Raw(self._expression(name))}
+        form, expression = compiled or self.compile(body)
+        if member is None and live.member is not None:
+            member = live.member[0], EDITED
         change = Change(
-            self.next_version,
-            UPDATE,
-            live.handle,
-            subscription_id,
-            live.owner,
-            expression,
-            *window,
-            metadata,
-        )
-        reserved = self._reserve(change, stored)
-        self._stage(change, stored, reserved)
-        return change, self.answer_of(change, form)
+            self.next_version, UPDATE, live.handle, name, live.owner, expression, *window, metadata, enabled,
+            member,
+        )  # fmt: skip
+        return change, self._stage_row(change, form)
 
-    def unsubscribe(self, subscription_id: Any) -> tuple[Change, Answer]:
-        """Stage the removal of a live subscription."""
-        name, live = self._known(subscription_id)
+    def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
+        """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
+        body = body_of(item, _UNSUBSCRIBE_KEYS) if isinstance(item, dict) else {"id": item}
+        name, live = self._known(body.get("id"), body.get("if_revision"))
         change = Change(self.next_version, UNSUBSCRIBE, live.handle, name, live.owner, None, None, None)
         self._stage(change, None)
         return change, {"ok": True, "id": name, "handle": live.handle}
+
+    def _stage_row(self, change: Change, form: Form) -> Answer:
+        stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
+        if not change.enabled:
+            stored = PAUSED
+        self._stage(change, stored, self._reserve(change, stored))
+        return self.answer_of(change, form)
 
     def _stage(self, change: Change, form: Form | None, reserved: CatalogueCounts = NO_COUNTS) -> None:
         if self.guard is not None:
@@ -464,25 +501,40 @@ class Staging:
             )
         return name
 
-    def _known(self, given: Any) -> tuple[str, LiveSubscription]:
+    def _known(self, given: Any, if_revision: Any = None) -> tuple[str, LiveSubscription]:
         name = check_name(given, what="subscription id", limits=self.limits)
         live = self._find(name)
         if live is None:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
+        if if_revision is not None:
+            self._check_revision(name, if_revision)
         return name, live
+
+    def _check_revision(self, name: str, expected: Any) -> None:
+        if type(expected) is not int:
+            raise ExpressionError("`if_revision` must be a `revision` from `describe`", seen=expected)
+        change = self._overlay.get(name)
+        if expected != (self._revision_of(self._find_row(name)) if change is None else change.version):
+            raise PreconditionError(
+                "the subscription has changed since this revision", seen=expected, remedy="Read it again."
+            )
+
+    def _expression(self, name: str) -> bytes:
+        change = self._overlay.get(name)
+        return self._expression_of(self._find_row(name)) if change is None else change.expression or b""
 
     def _find(self, name: str) -> LiveSubscription | None:
         change = self._overlay.get(name)
         if change is not None:
             if change.operation == UNSUBSCRIBE:
                 return None
-            return LiveSubscription(
-                change.handle, change.owner, change.valid_from, change.valid_until, change.metadata
-            )
+            _, _, handle, _, owner, _, *fields = change
+            return LiveSubscription._make((handle, owner, *fields))
         row = self._find_row(name)
         return None if row < 0 else self._live_of(row, name)
 
-    def _form(self, body: dict[str, Any]) -> tuple[Form, bytes]:
+    def compile(self, body: dict[str, Any]) -> Compiled:
+        """Compile an item's expression; raises `CallerError`, or `NotQuick` as the pace says."""
         if "expr" not in body:
             raise ExpressionError("the expression is missing", seen=sorted(body), remedy='Give it as "expr".')
         given = body["expr"]
@@ -493,10 +545,11 @@ class Staging:
             raise
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
-                return QuickBudget(self.limits).run(self._quick_form, given, expression), expression
+                return Compiled(QuickBudget(self.limits).run(self._quick_form, given, expression), expression)
             except NotQuick:
                 pass
-        return self.expressions.supported(self.pace.compile(expression, self.schema, self.limits)), expression
+        form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
+        return Compiled(form, expression)
 
     def _quick_form(self, given: Any, expression: bytes) -> Form:
         reader = self.expressions

@@ -5,7 +5,8 @@ A group is a row of the change log, or a column of a packed file in a backup or 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ SUBSCRIBE, UPDATE, UNSUBSCRIBE = 1, 2, 3
 ADDED = {SUBSCRIBE: 1, UPDATE: 0, UNSUBSCRIBE: -1}  # subscriptions, by operation
 GROUP_CHANGES = 1_000
 """Changes per group; writing one blocks other writers for a few milliseconds."""
+EDITED = 0  # equals no digest, so the next apply restores the subscription
+SEARCHED_MAX = 32  # for more changes of one group, decoding all is faster than searching for each
 _GROUP = "changes-"
 
 
@@ -39,6 +42,10 @@ class Change(NamedTuple):
         Microseconds since the epoch.
     metadata : bytes or None
         JSON; None if absent, as in older logs.
+    enabled : bool
+        False while the subscription is paused. Its catalogue row then has no clauses.
+    member : (str, int) or None
+        The name of its set, and the digest that it was applied with; `EDITED` after any other update.
     """
 
     version: int
@@ -50,15 +57,19 @@ class Change(NamedTuple):
     valid_from: int | None
     valid_until: int | None
     metadata: bytes | None = None
+    enabled: bool = True
+    member: tuple[str, int] | None = None
 
 
 encode_changes = msgspec.msgpack.Encoder().encode
 NO_CHANGES = encode_changes([])
 _decode = msgspec.msgpack.Decoder(list[Change]).decode
+_decode_one = msgspec.msgpack.Decoder(Change).decode
+_split = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
-def decode_changes(body: bytes, path: Path) -> list[Change]:
-    """Decode a group of changes.
+def decode_changes(body: bytes, path: Path, versions: Sequence[int] | None = None) -> list[Change]:
+    """Decode a group of changes, or only those with the given ascending `versions`.
 
     Raises
     ------
@@ -66,13 +77,24 @@ def decode_changes(body: bytes, path: Path) -> list[Change]:
         The group is damaged.
     """
     try:
-        return _decode(body)
+        return _decode(body) if versions is None else _picked(body, versions)
     except (ValueError, msgspec.MsgspecError) as error:
         raise StoreError(
             "a group of changes cannot be read",
             seen=f"{error} ({path})",
             remedy="The file is damaged: restore it from a backup.",
         ) from error
+
+
+def _picked(body: bytes, versions: Sequence[int]) -> list[Change]:
+    wanted = set(versions)
+    if len(versions) <= SEARCHED_MAX:
+        parts = _split(body)
+        places = {bisect_left(parts, one, key=lambda part: _decode_one(part).version) for one in versions}
+        changes = [_decode_one(parts[place]) for place in sorted(places) if place < len(parts)]
+    else:
+        changes = _decode(body)
+    return [change for change in changes if change.version in wanted]
 
 
 def write_groups(file: PackedWriter, groups: Iterable[list[Change]]) -> None:

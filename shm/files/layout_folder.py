@@ -21,8 +21,6 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import msgspec
-import numpy as np
 import orjson
 
 from pubsub_cluster.base.arrays import U8
@@ -33,6 +31,7 @@ from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.holds import remove_unless_held
 from pubsub_cluster.shm.files.packed_file import (
     PackedFile,
@@ -156,13 +155,12 @@ class MappedChanges(NamedTuple):
         As in a change log.
     handle : uint64[n]
         Of each change.
-    metadata : dict of str to bytes
-        By id, of subscriptions that have any.
+    details : Details
     """
 
     groups: Iterator[tuple[bytes, list[Change]]]
     handle: U8
-    metadata: dict[str, bytes]
+    details: Details
 
 
 def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> PartInfo:
@@ -209,14 +207,12 @@ def map_part(path: Path) -> MappedPart:
         return MappedPart(CatalogueReader.over(packed), layout)
 
 
-def write_changes(
-    path: Path, groups: Iterable[list[Change]], handle: U8, metadata: dict[str, bytes]
-) -> ChangesInfo:
+def write_changes(path: Path, groups: Iterable[list[Change]], handle: U8, details: Details) -> ChangesInfo:
     """Write the changes that make subscriptions; parameters as in `MappedChanges`."""
     with PackedWriter(path, CHANGES_KIND) as file:
         write_groups(file, groups)
         file.add("handle", handle)
-        file.add("metadata", np.frombuffer(msgspec.msgpack.encode(metadata), np.uint8))
+        details.write(file)
         size_bytes = file.finish({"subscriptions": len(handle)})
     return ChangesInfo(path.name, len(handle), size_bytes)
 
@@ -224,8 +220,7 @@ def write_changes(
 def map_changes(path: Path) -> MappedChanges:
     """Map a change file; a damaged group raises `StoreError` when it is iterated."""
     with opened(path, CHANGES_KIND) as file:
-        metadata = msgspec.msgpack.decode(file.column("metadata").tobytes(), type=dict[str, bytes])
-        return MappedChanges(read_groups(file), file.column("handle"), metadata)
+        return MappedChanges(read_groups(file), file.column("handle"), Details.read(file))
 
 
 def part_tests_any_attribute(path: Path) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.language.subscription import PAUSED, ExpressionReader
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.files.change_groups import Change
@@ -19,7 +19,7 @@ def recompile(groups: Iterable[list[Change]], row_count: int, schema: Schema) ->
     writer = CatalogueWriter.in_memory(max(row_count, CAPACITY_ROWS_MIN))
     reader = ExpressionReader(schema)
     for changes in groups:
-        _, _, handles, ids, owners, expressions, valid_from, valid_until, _ = zip(*changes, strict=True)
-        forms = list(map(reader.form_of, expressions))
+        _, _, handles, ids, owners, _, valid_from, valid_until, *_ = zip(*changes, strict=True)
+        forms = [reader.form_of(one.expression or b"") if one.enabled else PAUSED for one in changes]
         writer.append_rows(NewRows(handles, ids, owners, forms, valid_from, valid_until))
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)

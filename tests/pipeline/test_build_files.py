@@ -155,7 +155,9 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
         mapped = map_changes(folder / "changes.packed")
         mine = [change for _, group in mapped.groups for change in group]
         assert facts.subscriptions == len(mine) and mapped.handle.tolist() == [c.handle for c in mine]
-        assert mapped.metadata == {c.subscription_id: c.metadata for c in mine if c.metadata is not None}
+        assert mapped.details.metadata == {
+            c.subscription_id: c.metadata for c in mine if c.metadata is not None
+        }
         changes += mine
     by_id = sorted(rows, key=lambda row: row["id"].encode())
     assert [change._asdict() for change in changes] == [

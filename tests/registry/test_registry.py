@@ -223,6 +223,9 @@ def test_metadata_follows_a_subscription() -> None:
     assert described(registry, "a")["error"]["code"] == "unknown_id"
     registry.apply(3)
     assert described(registry, "a") == {
+        "enabled": True,
+        "revision": 2,
+        "set": None,
         "ok": True, "id": "a", "handle": 1, "owner": "default", "valid_from": None, "valid_until": None,
         "metadata": {"title": "T", "tags": ["x"]},
     }  # fmt: skip

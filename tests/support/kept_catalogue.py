@@ -102,7 +102,7 @@ def snapshot_of(registry: Registry, store: ChangeLog, data_dir: Path) -> None:
     packed = pack_catalogue(registry.catalogue.columns, registry.catalogue.counts(), registry.version)
     facts = SnapshotInfo(store.lineage, registry.version, registry.next_handle, SCHEMA)
     row_version = found.version_of(packed.columns["handle"])
-    write_snapshot(data_dir, facts, packed, row_version, found.metadata)
+    write_snapshot(data_dir, facts, packed, row_version, found.details)
 
 
 def task_for(data_dir: Path, registry: Registry, path: Path, **changes: Any) -> MaintenanceTask:

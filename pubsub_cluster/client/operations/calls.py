@@ -84,6 +84,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
         valid_from: Validity | None = None,
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
+        enabled: bool = True,
         retained: int = RETAINED_DEFAULT,
     ) -> Subscription:
         """Create a subscription. On return it is durable and applies to every later batch.
@@ -102,6 +103,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
             Validity window [from, until). A time needs a zone; an int counts microseconds since the epoch.
         metadata : mapping, optional
             A JSON object returned by `describe_many`. It does not affect matching.
+        enabled : bool
+            False creates it paused: it matches nothing until `update` enables it.
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.
 
@@ -121,6 +124,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
             "expr": in_dialect(expression, dialect),
             **{k: v for k, v in optional.items() if v is not None},
         }
+        if enabled is not True:
+            item["enabled"] = enabled
         return _raised((await self.subscribe_many([item], retained=retained))[0])
 
     async def subscribe_many(
@@ -136,7 +141,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
         ----------
         items : iterable of mapping
             Each has ``expr`` and optionally ``id``, ``owner``, ``valid_from``, ``valid_until``,
-            ``metadata`` and ``dialect``. They are read lazily, a few thousand at a time.
+            ``metadata``, ``enabled`` and ``dialect``. They are read lazily, a few thousand at a time.
         on_progress : callable, optional
             Called with the number of items completed, about once per 2,000.
         retained : int
@@ -165,42 +170,57 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
     async def update(
         self,
         id: str,
-        expression: Any,
+        expression: Any = KEEP,
         *,
         dialect: str | None = None,
         valid_from: Validity | Keep | None = KEEP,
         valid_until: Validity | Keep | None = KEEP,
         metadata: Mapping[str, Any] | Keep | None = KEEP,
+        enabled: bool | Keep = KEEP,
+        if_revision: int | None = None,
     ) -> Subscription:
-        """Atomically replace a subscription's expression and, if given, its window and metadata.
+        """Atomically replace those fields of a subscription that are given.
 
         None removes a validity bound or the metadata. `dialect` is that of the new expression.
+        ``enabled=False`` pauses the subscription, and True resumes it.
 
         Raises
         ------
         UnknownIdError
             No subscription has this id. Other errors are those of `subscribe`.
+        PreconditionError
+            `if_revision` is given, and is no longer the ``revision`` that `describe_many` reports.
         """
-        optional = {"valid_from": valid_from, "valid_until": valid_until, "metadata": metadata}
-        expression = in_dialect(expression, dialect)
-        item = {"id": id, "expr": expression, **{k: v for k, v in optional.items() if v is not KEEP}}
-        return _raised((await self.update_many([item]))[0])
+        item = {
+            "id": id,
+            "expr": KEEP if expression is KEEP else in_dialect(expression, dialect),
+            "valid_from": valid_from,
+            "valid_until": valid_until,
+            "metadata": metadata,
+            "enabled": enabled,
+            "if_revision": KEEP if if_revision is None else if_revision,
+        }
+        return _raised((await self.update_many([{k: v for k, v in item.items() if v is not KEEP}]))[0])
 
     async def update_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
     ) -> list[Subscription | PubSubError]:
-        """Replace many subscriptions; items as in `subscribe_many`, with ``id`` and without ``owner``."""
+        """Update many subscriptions; an item has ``id``, and ``expr`` or other arguments of `update`."""
         return await _collected(self._catalogue.update(items), on_progress)
 
-    async def unsubscribe(self, id: str) -> None:
+    async def unsubscribe(self, id: str, *, if_revision: int | None = None) -> None:
         """Remove a subscription; no later batch sees it.
 
         Raises
         ------
         UnknownIdError
             No live subscription has this id.
+        PreconditionError
+            As for `update`.
         """
-        error = (await self.unsubscribe_many([id]))[0]
+        [error] = await self._catalogue.remove(
+            [id if if_revision is None else {"id": id, "if_revision": if_revision}]
+        )
         if error is not None:
             raise error
 
@@ -208,35 +228,42 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
         """Remove many subscriptions; the result has an error or None for each id."""
         return await self._catalogue.remove(ids)
 
+    async def unsubscribe_owner(self, owner: str) -> int:
+        """Remove all subscriptions of an owner, a page at a time; return their number."""
+        return await self._catalogue.remove_owner(owner)
+
     async def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False
     ) -> list[dict[str, Any] | PubSubError]:
-        """Return ``id handle owner valid_from valid_until metadata`` for each subscription.
+        """Return ``id handle owner valid_from valid_until metadata enabled set revision`` for each id.
 
         `expressions` adds ``expr`` as it was submitted. An unknown id gives an `UnknownIdError` in the list.
         Only committed changes are visible.
         """
         return await self._catalogue.describe(ids, expressions)
 
-    async def subscriptions(self) -> AsyncGenerator[Listed, None]:
-        """Yield all subscriptions, oldest first, fetching one page at a time.
+    async def subscriptions(self, *, owner: str | None = None) -> AsyncGenerator[Listed, None]:
+        """Yield all subscriptions, or those of one owner, oldest first, fetching one page at a time.
 
         A subscription that exists throughout is yielded exactly once, with an expression it had during the
         iteration. One added or removed meanwhile may or may not appear.
         """
-        async with aclosing(self._catalogue.every()) as found:
-            async for listed in found:
-                yield listed
+        async with aclosing(self._catalogue.pages(owner)) as pages:
+            async for items in pages:
+                for listed in _listed(items):
+                    yield listed
 
-    async def subscription_page(self, after: int = 0, limit: int = 1_000) -> tuple[list[Listed], int | None]:
+    async def subscription_page(
+        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None
+    ) -> tuple[list[Listed], int | None]:
         """Return one page of `subscriptions`, and the `after` of the next page; None after the last.
 
         A page may be short or empty without being the last.
         """
         if limit < 1:
             raise CallerError("`limit` must be at least 1", seen=limit)
-        listed, following = await self._catalogue.page({"after": after})
-        return listed[:limit], listed[limit].handle if len(listed) > limit else following
+        items, following = await self._catalogue.page(after, limit, owner)
+        return _listed(items), following
 
     # -- events ------------------------------------------------------------------------------------
 
@@ -490,6 +517,10 @@ async def _collected(
         if part and on_progress is not None:
             on_progress(len(results))
     return results
+
+
+def _listed(items: list[dict[str, Any]]) -> list[Listed]:
+    return [Listed(item["id"], item["handle"], item["expr"]) for item in items]
 
 
 def _raised(result: Subscription | PubSubError) -> Subscription:

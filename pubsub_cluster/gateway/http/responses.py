@@ -22,6 +22,7 @@ STATUS_BY_CODE = {
     "unknown_queue": 404,
     "duplicate_id": 409,
     "schema_conflict": 409,
+    "precondition_failed": 412,
     "poison_batch": 422,  # a 5xx would invite retries
     "busy": 429,
     "no_reply": 504,

@@ -25,6 +25,7 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
+    PAUSED,
     ExpressionReader,
     Form,
     encode_metadata,
@@ -35,6 +36,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, Catal
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
 
 FRAGMENT_KIND = "fragment"
@@ -53,6 +55,7 @@ COLUMNS = {
     "valid_from": pa.int64(),
     "valid_until": pa.int64(),
     "metadata": pa.string(),
+    "enabled": pa.bool_(),
     "handle": pa.int64(),
     "file": pa.string(),
     "error": pa.string(),
@@ -74,15 +77,14 @@ class Fragment(NamedTuple):
     expression_start : int64[rows + 1]
     expression : uint8[]
         Concatenated JSON.
-    metadata : dict of str to bytes
-        By subscription id, where present.
+    details : Details
     """
 
     catalogue: PackedCatalogue
     handle: U8
     expression_start: I8
     expression: U1
-    metadata: dict[str, bytes]
+    details: Details
 
 
 class WrittenFile(NamedTuple):
@@ -153,7 +155,7 @@ class FragmentWriter:
         self._writer = CatalogueWriter.in_memory(CAPACITY_ROWS)
         self._expressions: list[bytes] = []
         self._expression_bytes = 0
-        self._metadata: dict[str, bytes] = {}
+        self._details = Details()
         self._handles: list[int] = []
 
     def add(self, batch: pa.RecordBatch) -> Iterator[WrittenFile]:
@@ -187,16 +189,13 @@ class FragmentWriter:
                 self._refused.add((*fields, file), str(error) or repr(error), code)
         if not rows:
             return
-        names, owners, forms, valid_from, valid_until, expressions, metadata, handles = zip(
-            *rows, strict=True
-        )
+        names, owners, forms, valid_from, valid_until, expressions, handles = zip(*rows, strict=True)
         count = self._writer.counts().rows
         positions = range(count, count + len(rows))
         self._writer.append_rows(NewRows(positions, names, owners, forms, valid_from, valid_until))
         self._expressions += expressions
         self._expression_bytes += sum(map(len, expressions))
         self._handles += handles
-        self._metadata |= {name: one for name, one in zip(names, metadata, strict=True) if one is not None}
 
     def _validate_row(
         self,
@@ -206,9 +205,10 @@ class FragmentWriter:
         valid_from: int | None,
         valid_until: int | None,
         metadata: str | None,
+        enabled: bool | None,
         handle: int | None,
-    ) -> tuple[str, str, Form, int | None, int | None, bytes, bytes | None, int | None]:
-        """Validate a row and return its stored form; raises `CallerError`."""
+    ) -> tuple[str, str, Form, int | None, int | None, bytes, int | None]:
+        """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
         if name is None:
             raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
         name = check_name(name, what="subscription id", limits=self._limits)
@@ -231,7 +231,12 @@ class FragmentWriter:
         for code, message in self._linter.check(form, expression, valid_from, valid_until):
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
-        return name, owner, form, valid_from, valid_until, expression, kept, handle
+        if kept is not None:
+            self._details.metadata[name] = kept
+        if enabled is False:
+            self._details.paused.add(name)
+            form = PAUSED
+        return name, owner, form, valid_from, valid_until, expression, handle
 
     def _write(self) -> WrittenFile:
         counts = self._writer.counts()
@@ -246,7 +251,7 @@ class FragmentWriter:
             out.add("given_handle", handles)
             out.add("expression_start", start)
             out.add("expression", np.frombuffer(b"".join(self._expressions), np.uint8))
-            out.add("metadata", np.frombuffer(msgspec.msgpack.encode(self._metadata), np.uint8))
+            self._details.write(out)
             out.finish({"counts": list(packed.counts)})
         self._number += 1
         findings, self._findings = self._findings, {}
@@ -328,7 +333,7 @@ def map_fragment(path: Path) -> Fragment:
             file.column("given_handle"),
             file.column("expression_start"),
             file.column("expression"),
-            msgspec.msgpack.decode(file.column("metadata").tobytes(), type=dict[str, bytes]),
+            Details.read(file),
         )
 
 
@@ -361,7 +366,7 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
             strict=True,
         )
     }
-    unbounded = (None, None)
+    unbounded, metadata, paused = (None, None), fragment.details.metadata, fragment.details.paused
     for first in range(0, rows, GROUP_CHANGES):
         stop = min(first + GROUP_CHANGES, rows)
         names = _cut(columns.id_text, columns.id_start[first : stop + 1])
@@ -377,7 +382,16 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
         ):
             name = text.decode()
             since, until = windows.get(row, unbounded)
-            change = (handle, name, owners[owner], expression, since, until, fragment.metadata.get(name))
+            change = (
+                handle,
+                name,
+                owners[owner],
+                expression,
+                since,
+                until,
+                metadata.get(name),
+                name not in paused,
+            )
             group.append(Change(first_version + row, SUBSCRIBE, *change))
         yield group
 

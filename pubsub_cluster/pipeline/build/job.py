@@ -26,7 +26,7 @@ from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession, Window
 from pyspark.sql import functions as F
 
-from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -86,7 +86,8 @@ def build(
     ----------
     subscriptions : DataFrame
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
-        ``valid_until`` (microseconds), ``metadata`` (JSON), ``handle``, and ``file``, where a row is from.
+        ``valid_until`` (microseconds), ``metadata`` (JSON), ``enabled``, ``handle``, and ``file``, where a
+        row is from.
     root : path or URI
         The layout folder; created if missing. A plain path must be mounted on every host.
     schema : Schema
@@ -246,6 +247,13 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
             remedy="Prepare them: pubsub-cluster pipeline prepare",
         )
     subscriptions = with_dialect(subscriptions)
+    if "enabled" in known:  # a plain cast could turn a misspelt "false" into null, which means true
+        enabled = F.expr("try_cast(enabled AS boolean)")
+        is_invalid = enabled.isNull() & F.col("enabled").isNotNull()
+        for name, text in (("error", "`enabled` must be true or false"), ("code", ExpressionError.code)):
+            other = F.col(name) if name in known else F.lit(None)
+            subscriptions = subscriptions.withColumn(name, F.when(is_invalid, text).otherwise(other))
+        subscriptions, known = subscriptions.withColumn("enabled", enabled), known | {"error", "code"}
     wanted = []
     for name, kind in COLUMNS.items():
         column = F.col(name) if name in known else F.lit(None)

@@ -154,7 +154,7 @@ def make_changes(work: Path, placed: PlacedFragment, path: Path) -> ChangesInfo:
     fragment = map_fragment(work / placed.file)
     handles = handles_of(fragment, placed.first + 1)
     groups = changes_of(fragment, handles, placed.first + 1)
-    return write_changes(path, groups, handles, fragment.metadata)
+    return write_changes(path, groups, handles, fragment.details)
 
 
 def write_sample(path: Path, events: pa.Table) -> None:

@@ -21,6 +21,7 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.language.dialects.exports import RULE_LIST
+from pubsub_cluster.language.subscription import enabled_given
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute
@@ -31,7 +32,7 @@ from pubsub_cluster.readers.formats.json_text import is_documents
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
 COMPRESSED_ENDINGS = (".gz", ".bz2", ".zst")
-SPARK_TYPES = {pa.string(): "string", pa.int64(): "long"}
+SPARK_TYPES = {pa.string(): "string", pa.int64(): "long", pa.bool_(): "boolean"}
 LINE_COLUMNS = {name: kind for name, kind in COLUMNS.items() if name != "handle"}
 DIGEST_BYTES = 12
 _LINE_TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in LINE_COLUMNS.items())
@@ -190,6 +191,7 @@ def _row_of_item(item: dict[str, Any], line: bytes) -> dict[str, Any]:
     row = {name: item.get(name) for name in ("id", "owner", "valid_from", "valid_until")}
     row["expr"] = msgspec.json.encode(expression).decode()
     row["metadata"] = None if metadata is None else msgspec.json.encode(metadata).decode()
+    row["enabled"] = enabled_given(item.get("enabled", True))
     if row["id"] is None:
         row["id"] = hashlib.blake2b(line.strip(), digest_size=DIGEST_BYTES).hexdigest()
     return row

@@ -27,6 +27,7 @@ from pubsub_cluster.language.subscription import (
     DEFAULT_OWNER,
     ExpressionReader,
     Form,
+    enabled_given,
     encode_metadata,
     window_given,
 )
@@ -50,12 +51,12 @@ PARTS_CACHED_MAX, PART_SIZE_BYTES_MAX = 32_768, 512
 PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
 PREPARED = [
     ("id", pa.string()), ("owner", pa.string()), ("expr", pa.string()), ("valid_from", pa.int64()),
-    ("valid_until", pa.int64()), ("metadata", pa.string()),
+    ("valid_until", pa.int64()), ("metadata", pa.string()), ("enabled", pa.bool_()),
 ]  # fmt: skip
 REFUSED = [("line", pa.string()), ("error", pa.string()), ("code", pa.string())]
 _WARNINGS = ("warnings", pa.string())  # JSON; only summarised, never written
 _ARROW = pa.schema([*PLACES, *PREPARED, *REFUSED, _WARNINGS])
-_SPARK_TYPES = {pa.string(): "string", pa.int64(): "long"}
+_SPARK_TYPES = {pa.string(): "string", pa.int64(): "long", pa.bool_(): "boolean"}
 _SPARK = ", ".join(f"{name} {_SPARK_TYPES[kind]}" for name, kind in [*PLACES, *PREPARED, *REFUSED, _WARNINGS])
 REJECTS = ("file", "row", "line", "error", "code")
 
@@ -132,6 +133,7 @@ class SubscriptionPreparer:
         return {
             "id": name, "owner": owner, "expr": stored.decode(), "valid_from": valid_from,
             "valid_until": valid_until, "metadata": None if metadata is None else metadata.decode(),
+            "enabled": enabled_given(item.get("enabled", True)),
             **({"warnings": msgspec.json.encode(found).decode()} if found else {}),
         }  # fmt: skip
 

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import ProtocolError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.client.blocking import each
-from pubsub_cluster.client.catalogue import CatalogueCalls
+from pubsub_cluster.client.operations.calls import Calls
 from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.storage import change_log
@@ -229,7 +229,7 @@ def test_listing_has_each_surviving_subscription_once(monkeypatch: pytest.Monkey
             for handle, version in catalogue.live.values()
         }
         session: Any = catalogue
-        listed = list(each(CatalogueCalls(session).every()))
+        listed = list(each(Calls(session, None).subscriptions()))
         handles = [one.handle for one in listed]
         assert len(set(handles)) == len(handles)
         assert before & {handle for handle, _ in catalogue.live.values()} <= set(handles)

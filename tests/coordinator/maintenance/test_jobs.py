@@ -34,6 +34,7 @@ from pubsub_cluster.registry.snapshots import (
 )
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.packed_file import PACKED_FORMAT, PackedWriter, opened
 from tests.support.kept_catalogue import (
     SCHEMA,
@@ -183,7 +184,7 @@ def test_snapshot_from_before_a_schema_extension_is_used(tmp_path: Path) -> None
         data_dir.mkdir()
         facts = SnapshotInfo("e" * 32, 0, 1, made_under)
         packed = pack_catalogue(registry.catalogue.columns, registry.catalogue.counts(), 0)
-        write_snapshot(data_dir, facts, packed, packed.columns["handle"].astype("i8"), {})
+        write_snapshot(data_dir, facts, packed, packed.columns["handle"].astype("i8"), Details())
         with newest_snapshot(data_dir, "e" * 32, now, 0) as found:
             assert (found is not None) is is_taken
 

@@ -1,0 +1,127 @@
+"""What subscriptions have besides their catalogue rows: metadata, whether they are paused, and their set.
+
+The change log is the source of all three. Snapshots and layout folders store a copy, so that a start need not
+read the whole log.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from typing import Self
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.base.tenants import prefix_of, qualified, tenant_of, unqualified
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
+
+
+class Members(msgspec.Struct):
+    """The subscriptions of a named set.
+
+    Attributes
+    ----------
+    digests : dict of str to int
+        By id, without the tenant.
+    checksum : int
+        The exclusive or of all digests.
+    """
+
+    digests: dict[str, int] = {}
+    checksum: int = 0
+
+
+class Details:
+    """The details of the live subscriptions that have any, by id.
+
+    Attributes
+    ----------
+    metadata : dict of str to bytes
+        JSON.
+    paused : set of str
+    sets : dict of str to Members
+        By qualified name. A set exists while it has members.
+    set_of : dict of str to str
+        The name of each member's set, without the tenant.
+    """
+
+    def __init__(self) -> None:
+        self.metadata: dict[str, bytes] = {}
+        self.paused: set[str] = set()
+        self.sets: dict[str, Members] = {}
+        self.set_of: dict[str, str] = {}
+
+    def follow(self, changes: Iterable[Change]) -> None:
+        """Apply changes of any kind, in order."""
+        metadata, paused, set_of = self.metadata, self.paused, self.set_of
+        for change in changes:
+            name = change.subscription_id
+            if change.metadata is not None:
+                metadata[name] = change.metadata
+            elif metadata:
+                metadata.pop(name, None)
+            if not change.enabled:
+                paused.add(name)
+            elif paused:
+                paused.discard(name)
+            if name in set_of:
+                self._leave(name)
+            if change.member is not None:
+                self._join(name, *change.member)
+
+    def _join(self, name: str, set_name: str, digest: int) -> None:
+        key = qualified(tenant_of(name), set_name)
+        members = self.sets.get(key) or self.sets.setdefault(key, Members())
+        members.digests[unqualified(name)] = digest
+        members.checksum ^= digest
+        self.set_of[name] = sys.intern(set_name)
+
+    def _leave(self, name: str) -> None:
+        key = qualified(tenant_of(name), self.set_of.pop(name))
+        members = self.sets[key]
+        members.checksum ^= members.digests.pop(unqualified(name))
+        if not members.digests:
+            del self.sets[key]
+
+    def member(self, name: str) -> tuple[str, int] | None:
+        """Return `Change.member` of a subscription."""
+        if (set_name := self.set_of.get(name)) is None:
+            return None
+        return set_name, self.sets[qualified(tenant_of(name), set_name)].digests[unqualified(name)]
+
+    def add(self, other: Details) -> None:
+        """Add a copy of the details of other subscriptions."""
+        self.metadata |= other.metadata
+        self.paused |= other.paused
+        self._add_sets(other.sets)
+
+    def _add_sets(self, sets: dict[str, Members]) -> None:
+        for key, members in sets.items():
+            prefix, set_name = prefix_of(tenant_of(key)), unqualified(key)
+            mine = self.sets.setdefault(key, Members())
+            mine.digests |= members.digests
+            mine.checksum ^= members.checksum
+            self.set_of |= dict.fromkeys([prefix + name for name in members.digests], set_name)
+
+    def copy(self) -> Details:
+        """Return an independent copy."""
+        copied = Details()
+        copied.add(self)
+        return copied
+
+    def write(self, file: PackedWriter) -> None:
+        """Add the details to a packed file."""
+        for name, value in (("metadata", self.metadata), ("paused", self.paused), ("sets", self.sets)):
+            file.add(name, np.frombuffer(msgspec.msgpack.encode(value), np.uint8))
+
+    @classmethod
+    def read(cls, file: PackedFile) -> Self:
+        """Return the details in a packed file; one of version 1 has only metadata."""
+        details = cls()
+        details.metadata = msgspec.msgpack.decode(file.column("metadata").data, type=dict[str, bytes])
+        if "paused" in file.names():
+            details.paused = msgspec.msgpack.decode(file.column("paused").data, type=set[str])
+            details._add_sets(msgspec.msgpack.decode(file.column("sets").data, type=dict[str, Members]))
+        return details
