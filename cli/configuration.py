@@ -35,6 +35,7 @@ OPTIONS: Final = {
     "http": "--http",
     "http_cert": "--http-cert",
     "http_key": "--http-key",
+    "cors_allow": "--cors-allow",
     "webhook_allow": "--webhook-allow",
 }
 KINDS: Final = {

@@ -115,6 +115,8 @@ class ClusterConfig:
         Address of the HTTP API and web console, ``host:port``. Port 0 picks a free one.
     http_cert, http_key : str or None
         PEM files with the certificate chain and private key for HTTPS. The key may be in the first file.
+    cors_allow : sequence of str
+        Origins, such as ``https://app.example.com``, whose pages may call the HTTP API; ``*`` allows all.
     webhook_allow : sequence of str
         Networks, addresses and host names that webhooks may reach besides public addresses.
     engine : str
@@ -158,6 +160,7 @@ class ClusterConfig:
     http_key: str | None = None
     queues_max: int = 100_000
     webhook_allow: Sequence[str] = ()
+    cors_allow: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:
@@ -177,6 +180,7 @@ class ClusterConfig:
             raise StartError("incomplete HTTPS settings", remedy="Give --http, --http-cert and --http-key.")
         self._check_engine()
         self._check_webhook_allow()
+        self._check_cors_allow()
         for name in MINIMUMS:
             check_bounds(name, getattr(self, name))
         if self.limits.events_per_batch_max > EVENTS_PER_BATCH_CEILING:
@@ -215,6 +219,15 @@ class ClusterConfig:
             )
         AddressPolicy(self.webhook_allow)
         object.__setattr__(self, "webhook_allow", tuple(self.webhook_allow))  # JSON and TOML give a list
+
+    def _check_cors_allow(self) -> None:
+        if not isinstance(self.cors_allow, list | tuple):
+            raise StartError(
+                "the setting `cors_allow` is not a list",
+                seen=self.cors_allow,
+                remedy='For example: ["https://app.example.com"].',
+            )
+        object.__setattr__(self, "cors_allow", tuple(map(_origin, self.cors_allow)))
 
     @property
     def workers(self) -> int:
@@ -258,6 +271,25 @@ def http_address(address: str) -> tuple[str, int]:
     if found is None or int(found[2]) > 65_535:
         raise StartError("invalid HTTP address", seen=address, limit="HOST:PORT, such as 127.0.0.1:8080")
     return (found[1] or "127.0.0.1").strip("[]"), int(found[2])
+
+
+def _origin(entry: object) -> str:
+    """Return an entry of `cors_allow` as a browser would send it in ``Origin``."""
+    if entry == "*":
+        return "*"
+    pattern = r"([a-z][a-z\d+.-]*)://([\w.-]+|\[[\da-f:]+\])(?::(\d{1,5}))?/?"
+    found = re.fullmatch(pattern, str(entry).lower(), re.ASCII)
+    if found is None or int(found[3] or 0) > 65_535:
+        raise StartError(
+            "invalid origin in `cors_allow`",
+            seen=entry,
+            limit="SCHEME://HOST[:PORT], such as https://app.example.com, or * alone",
+            remedy="List each origin in ASCII, without a path or wildcard.",
+        )
+    scheme, host, port = found.groups()
+    if port is None or (scheme, int(port)) in (("http", 80), ("https", 443)):
+        return f"{scheme}://{host}"
+    return f"{scheme}://{host}:{int(port)}"
 
 
 def _check_listen(endpoint: str) -> None:

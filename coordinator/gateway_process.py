@@ -41,6 +41,7 @@ class GatewayProcess:
                 "--http needs FastAPI, uvicorn, httptools and uvloop", remedy=install_advice("http")
             )
         self._arguments = [f"--data={config.data_dir}", *_tls_arguments(config)]
+        self._arguments += [f"--cors-allow={origin}" for origin in config.cors_allow]
         host, port = http_address(address)
         self._socket = _listen(host, port)
         bound, port = self._socket.getsockname()[:2]

@@ -77,6 +77,13 @@ LOG_TAIL_LINES = 8
 @click.option("--http-cert", metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
 @click.option("--http-key", metavar="FILE", help="The certificate's private key, if it is in another file.")
 @click.option(
+    "--cors-allow",
+    metavar="ORIGIN",
+    multiple=True,
+    callback=lambda context, option, given: given or None,
+    help="Let pages of this origin, such as https://app.example.com, call the HTTP API; repeatable.",
+)
+@click.option(
     "--webhook-allow",
     metavar="NETWORK|HOST",
     multiple=True,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Any, get_origin
 
@@ -23,14 +23,15 @@ from pubsub_cluster.gateway.api import (
     operations,
     queue_models,
     queues,
+    reply_models,
     subscriptions,
 )
 from pubsub_cluster.gateway.api.listening import Feeds
 from pubsub_cluster.gateway.api.long_polls import LongPolls
-from pubsub_cluster.gateway.api.models import Problem
 from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.admissions import Admissions
 from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.cors import CorsPolicy
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
@@ -48,12 +49,12 @@ class _Application(FastAPI):
         document = super().openapi()
         document["security"] = [{"token": []}]
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
-        document["components"]["schemas"]["Problem"] = Problem.model_json_schema()
+        document["components"]["schemas"].update(reply_models.stream_schemas())  # includes `Problem`
         document["components"]["schemas"].update(queue_models.schemas())
         return document
 
 
-def create_app(data_dir: Path) -> FastAPI:
+def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     """Return the gateway of the cluster on a data directory."""
     app = _Application(
         title="pubsub-cluster",
@@ -70,11 +71,14 @@ def create_app(data_dir: Path) -> FastAPI:
     app.state.data_dir = data_dir
     app.state.callers = Callers(data_dir)
     app.state.admissions = Admissions()
+    app.state.cors = CorsPolicy(cors_allow)
     app.state.feeds = Feeds()
     app.state.drain = Drain()
     app.state.long_polls = LongPolls(app.state.drain)
     app.state.evaluation_lock = asyncio.Lock()
-    app.add_middleware(GatewayMiddleware, callers=app.state.callers, drain=app.state.drain)
+    app.add_middleware(
+        GatewayMiddleware, callers=app.state.callers, drain=app.state.drain, cors=app.state.cors
+    )
     for kind in (HTTPException, RequestValidationError):
         app.add_exception_handler(kind, handle_framework_error)
     for module in (events, subscriptions, notifications, queues, checks, operations):
@@ -109,5 +113,6 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     # This client has every right, so it must never carry a caller's request.
     async with AsyncClient(app.state.data_dir) as app.state.owner_client:
         app.state.readiness = operations.Readiness(app.state.owner_client)
-        yield {"admissions": app.state.admissions}  # uvicorn passes this to each connection
+        # uvicorn passes this to each connection.
+        yield {"admissions": app.state.admissions, "cors": app.state.cors}
         await app.state.callers.close()

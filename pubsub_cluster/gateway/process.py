@@ -22,7 +22,9 @@ HEARTBEAT_S = 1
 SWITCH_INTERVAL_S = 0.0005  # how long a preview's thread may keep the event loop waiting
 
 
-def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | None) -> None:
+def serve(
+    data_dir: Path, listener: socket.socket, cert: str | None, key: str | None, cors_allow: list[str]
+) -> None:
     """Serve until SIGTERM."""
     # Imported late: until the process is tied to its parent, it could outlive it and keep the port.
     import uvicorn
@@ -33,7 +35,7 @@ def serve(data_dir: Path, listener: socket.socket, cert: str | None, key: str | 
     from pubsub_cluster.system.memory import keep_memory
 
     keep_memory()
-    app = create_app(data_dir)
+    app = create_app(data_dir, cors_allow)
 
     class Server(uvicorn.Server):
         async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
@@ -75,6 +77,7 @@ def main() -> None:
     parser.add_argument("--parent", type=int, required=True)
     parser.add_argument("--cert")
     parser.add_argument("--key")
+    parser.add_argument("--cors-allow", action="append", default=[])
     options = parser.parse_args()
     tie_to_parent(options.parent)
     configure_logging("gateway")
@@ -83,7 +86,9 @@ def main() -> None:
     _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    serve(options.data, socket.socket(fileno=options.socket_fd), options.cert, options.key)
+    serve(
+        options.data, socket.socket(fileno=options.socket_fd), options.cert, options.key, options.cors_allow
+    )
 
 
 if __name__ == "__main__":

@@ -8,12 +8,12 @@ import httpx
 import pytest
 
 from pubsub_cluster import Cluster
-from tests.support.gateways import tenant_client
+from tests.support.gateways import ORIGIN, tenant_client
 
 
 @pytest.fixture(scope="module")
 def served() -> Iterator[Cluster]:
-    with Cluster(http="127.0.0.1:0", pin=False) as cluster:
+    with Cluster(http="127.0.0.1:0", pin=False, cors_allow=[ORIGIN], webhook_allow=["127.0.0.1"]) as cluster:
         yield cluster
 
 

@@ -21,7 +21,7 @@ EVENT = b'{"n": 1}'
 
 @pytest.fixture
 def app(served: Cluster) -> FastAPI:
-    return create_app(served.data_dir)
+    return create_app(served.data_dir, ["https://a.test", "https://b.test"])
 
 
 @pytest.fixture
@@ -55,6 +55,22 @@ async def test_a_repeated_post_skips_the_framework(wire: Wire, peer: Peer, token
     assert (wire.call_count, response_count(200) - count_before) == (4, 8)
     last = await peer.ask(post(EVENT, token, "Connection: close"))
     assert (last.headers["connection"], await peer.reader.read(), wire.call_count) == ("close", b"", 4)
+
+
+@on_wire
+async def test_the_short_path_answers_each_origin_with_its_own_headers(
+    wire: Wire, peer: Peer, token: str
+) -> None:
+    request = post(EVENT, token, "Origin: https://a.test")
+    first = await peer.ask(request)
+    assert (first.headers["access-control-allow-origin"], first) == (
+        "https://a.test",
+        await peer.ask(request),
+    )
+    for origin, allowed in (("https://b.test", "https://b.test"), ("https://c.test", None)):
+        response = await peer.ask(post(EVENT, token, f"Origin: {origin}"))
+        assert response.headers.get("access-control-allow-origin") == allowed
+    assert wire.call_count == 1
 
 
 @on_wire

@@ -36,7 +36,8 @@ def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None
     subprocess.run(make_certificate.split(), cwd=tmp_path, check=True, capture_output=True)
     trust = ssl.create_default_context(cafile=tmp_path / "cert")
     tls = f"--http-cert={tmp_path}/cert", f"--http-key={tmp_path}/key"
-    ready = command("start", "--detach", "--shards=1", "--http=127.0.0.1:0", *tls)
+    origins = "--cors-allow=https://a.test", "--cors-allow=https://b.test"
+    ready = command("start", "--detach", "--shards=1", "--http=127.0.0.1:0", *tls, *origins)
     try:
         with httpx.Client(base_url=ready["http"], verify=trust, timeout=90, trust_env=False) as http:
             tokens = [command("login", "--token")["token"]]
@@ -47,6 +48,8 @@ def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None
             for token in tokens:
                 http.headers["Authorization"] = f"Bearer {token}"
                 assert http.get("/v1/status").json()["http"]["url"].startswith("https://")
+            for origin in ("https://a.test", "https://b.test"):
+                assert http.get("/healthz", headers={"Origin": origin}).headers["access-control-allow-origin"]
             assert not (tmp_data_dir / "server.key").exists()  # so --listen would stay open
             with listening(http, owner="ann") as events:
                 command("stop")

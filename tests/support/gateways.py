@@ -16,6 +16,7 @@ from pubsub_cluster import Cluster
 from tests.support.clusters import wait_until
 
 ALL_ROLES = ("publisher", "subscriber", "operator")
+ORIGIN = "https://app.test"
 
 
 class ServerEvent(NamedTuple):

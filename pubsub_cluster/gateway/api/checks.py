@@ -15,6 +15,7 @@ from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import BusyError, CallerError, EventError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.gateway.api.models import Dialect, Expression, RequestBody
+from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.responses import json_response
@@ -50,7 +51,7 @@ class ExplainRequest(RequestBody):
     dialect: Dialect = None
 
 
-@router.post("/preview", response_model=dict[str, Any])
+@router.post("/preview", response_model=Preview)
 async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest) -> Response:
     """Report an expression's warnings, match rate and cost, without subscribing."""
     async with evaluation_turn(request):
@@ -63,7 +64,7 @@ async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest)
     return json_response(found.to_json())
 
 
-@router.post("/explain", response_model=dict[str, Any])
+@router.post("/explain", response_model=Explanation)
 async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest) -> Response:
     """Show why an event satisfies an expression or not, as a tree. The event is not published."""
     if (body.id is None) == (body.expr is None):

@@ -12,6 +12,7 @@ from starlette.types import Send
 
 from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.gateway.api import listening
+from pubsub_cluster.gateway.api.reply_models import STREAM_RESPONSE
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.protocol.messages import WINDOW_DEFAULT
 
@@ -38,7 +39,7 @@ class EventStream(StreamingResponse):
             await super().stream_response(send)
 
 
-@router.get("", response_class=EventStream)
+@router.get("", response_class=EventStream, responses={200: STREAM_RESPONSE})
 async def listen(
     request: Request,
     caller: CurrentCaller,

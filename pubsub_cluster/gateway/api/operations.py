@@ -14,7 +14,9 @@ from pydantic import Field
 from pubsub_cluster.base.errors import CallerError, ClusterError, PubSubError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.api import reply_models as replies
 from pubsub_cluster.gateway.api.models import RequestBody
+from pubsub_cluster.gateway.api.times import queue_with_times, time_text, with_times
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.metrics import REGISTRY
 from pubsub_cluster.gateway.http.responses import json_response
@@ -85,27 +87,28 @@ async def readyz(request: Request) -> dict[str, bool]:
     return {"ready": True}
 
 
-@router.post("/v1/login", openapi_extra=OPEN)
-async def login(request: Request, body: LoginRequest) -> dict[str, Any]:
+@router.post("/v1/login", response_model=replies.Login, openapi_extra=OPEN)
+async def login(request: Request, body: LoginRequest) -> Response:
     """Exchange a one-time code for a `token` with all roles, valid until `expires_at`."""
     redeem(request.app.state.data_dir, body.code)
     made = await request.app.state.owner_client.temporary_token()
-    return {name: made[name] for name in ("token", "name", "expires_at")}
+    shown = {name: made[name] for name in ("token", "name", "expires_at")}
+    return json_response(shown | {"expires_at_time": time_text(round(made["expires_at"] * 1e6))})
 
 
-@router.get("/v1/whoami")
-async def whoami(caller: CurrentCaller) -> dict[str, Any]:
+@router.get("/v1/whoami", response_model=replies.Identity)
+async def whoami(caller: CurrentCaller) -> Response:
     """Return the token's `account`, `tenant`, `owner` and `roles`."""
-    return caller.identity
+    return json_response(caller.identity)
 
 
-@router.get("/v1/status", response_model=dict[str, Any])
+@router.get("/v1/status", response_model=replies.ClusterStatus | replies.TenantStatus)
 async def status(caller: CurrentCaller) -> Response:
     """Return the cluster's state; a named tenant gets its own usage and quotas."""
-    return json_response(await caller.client.status())
+    return _status_response(await caller.client.status())
 
 
-@router.get("/v1/stats/{kind}", response_model=dict[str, Any])
+@router.get("/v1/stats/{kind}", response_model=replies.Stats)
 async def stats(
     caller: CurrentCaller,
     kind: Literal["subscription", "owner"],
@@ -113,7 +116,8 @@ async def stats(
     top: Annotated[int, Query(ge=1, le=1_000)] = 20,
 ) -> Response:
     """Return the counters of the named subscriptions or owners, or of the `top` ones."""
-    return json_response({"items": await caller.client.stats(kind, name or None, top=top)})
+    items = await caller.client.stats(kind, name or None, top=top)
+    return json_response({"items": [with_times(item, "last_match") for item in items]})
 
 
 @router.get("/metrics", response_class=PlainTextResponse)
@@ -125,19 +129,22 @@ async def metrics(caller: CurrentCaller) -> Response:
     return Response(text, media_type="text/plain; version=0.0.4")
 
 
-@router.post("/v1/resize", response_model=dict[str, Any])
+@router.post("/v1/resize", response_model=replies.ClusterStatus)
 async def resize(caller: CurrentCaller, body: ResizeRequest) -> Response:
     """Change the number of workers, and return the status."""
-    return json_response(await caller.client.resize(body.shards, body.replicas, wait=body.wait))
+    return _status_response(await caller.client.resize(body.shards, body.replicas, wait=body.wait))
 
 
-@router.get("/v1/tune", response_model=dict[str, Any])
+@router.get("/v1/tune", response_model=replies.Tuner)
 async def show_tuner(caller: CurrentCaller) -> Response:
     """Return the tuner's settings, layout and history."""
-    return json_response(await caller.client.tune_show())
+    found = await caller.client.tune_show()
+    if imported := found["statistics"]:
+        found["statistics"] = with_times(imported, "made_us", "imported_us")
+    return json_response(found)
 
 
-@router.post("/v1/tune", response_model=dict[str, Any])
+@router.post("/v1/tune", response_model=replies.RebuildRequested | replies.TunerSettings)
 async def tune(caller: CurrentCaller, body: TuneRequest) -> Response:
     """Request a rebuild, change a setting, or freeze or thaw the tuner."""
     arguments = {"name", "value"} if body.action == "set" else set()
@@ -148,3 +155,9 @@ async def tune(caller: CurrentCaller, body: TuneRequest) -> Response:
     if body.action == "set":
         return json_response({"settings": await caller.client.tune_set(body.name or "", body.value)})
     return json_response({"settings": await caller.client.tune_freeze(body.action == "freeze")})
+
+
+def _status_response(found: dict[str, Any]) -> Response:
+    totals = found["delivery_queues"]
+    totals["queues"] = [queue_with_times(queue) for queue in totals["queues"]]
+    return json_response(found)

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from pubsub_cluster.client.queue_items import QueueItem
+from pubsub_cluster.client import queue_items
 from pubsub_cluster.protocol.queues import (
     DELAY_S_MAX,
     LEASE_S_DEFAULT,
@@ -15,7 +15,8 @@ from pubsub_cluster.protocol.queues import (
     Receive,
 )
 
-_REFERENCE = "#/components/schemas/{name}"
+REFERENCE = "#/components/schemas/{name}"
+_TimeText = Annotated[str | None, Meta(description="The same instant in RFC 3339.")]
 
 
 class ReceiveRequest(Receive, frozen=True, forbid_unknown_fields=True):
@@ -52,8 +53,27 @@ class DeadLetterSelection(Struct, forbid_unknown_fields=True):
     sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)] | None = None
 
 
+class LastError(Struct):
+    """The latest failed delivery."""
+
+    at: Annotated[int, Meta(description="Microseconds since the epoch.")]
+    at_time: _TimeText
+    message: str
+
+
+class ShownWebhook(Struct):
+    """A webhook's settings, with only the names of its `headers`."""
+
+    url: str
+    body: Literal["notification", "event"]
+    batch_max: int
+    headers: list[str]
+    timeout_s: float
+    concurrency: int
+
+
 class QueueSummary(Struct, kw_only=True):
-    """A queue's settings and figures. A webhook's `headers` are only names."""
+    """A queue's settings and figures."""
 
     tenant: str
     name: str
@@ -63,7 +83,7 @@ class QueueSummary(Struct, kw_only=True):
     on_full: Literal["refuse", "drop_oldest"]
     backlog_max: int
     digest_s: float
-    webhook: dict[str, Any] | None
+    webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
     leased: int
@@ -79,7 +99,7 @@ class QueueSummary(Struct, kw_only=True):
     refused: Annotated[int, Meta(description="Publications refused because it was full.")]
     queued_per_s: float
     acknowledged_per_s: float
-    last_error: Annotated[dict[str, Any] | None, Meta(description="`at`, in microseconds, and `message`.")]
+    last_error: LastError | None
 
 
 class ListedQueue(QueueSummary, kw_only=True):
@@ -105,6 +125,12 @@ class QueueList(Struct):
     """All queues, oldest first."""
 
     items: list[ListedQueue]
+
+
+class QueueItem(queue_items.QueueItem, kw_only=True):
+    """One event and the subscriptions of one owner that it matched. Dead letters have no `receipt`."""
+
+    matched_at_time: _TimeText
 
 
 class Received(Struct):
@@ -154,9 +180,9 @@ def documented(
 
 def schemas() -> dict[str, Any]:
     """Return the schemas that `documented` has referred to."""
-    return msgspec.json.schema_components(_documented, ref_template=_REFERENCE)[1]
+    return msgspec.json.schema_components(_documented, ref_template=REFERENCE)[1]
 
 
 def _content(kind: type[Struct]) -> dict[str, Any]:
     _documented.append(kind)
-    return {"application/json": {"schema": {"$ref": _REFERENCE.format(name=kind.__name__)}}}
+    return {"application/json": {"schema": {"$ref": REFERENCE.format(name=kind.__name__)}}}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import groupby
+from operator import attrgetter
 from typing import Annotated, Any, TypeVar
 
 import msgspec
@@ -9,8 +11,10 @@ from fastapi import APIRouter, Query, Request, Response
 
 from pubsub_cluster.base.errors import CallerError, UnknownQueueError
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.client.queue_items import QueueItems
 from pubsub_cluster.gateway.api import queue_models as models
 from pubsub_cluster.gateway.api.queue_models import documented
+from pubsub_cluster.gateway.api.times import queue_with_times, time_text
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.responses import json_response
@@ -29,7 +33,7 @@ router = APIRouter(prefix="/v1/queues", tags=["queues"])
 @router.get("", **documented(None, models.QueueList))
 async def list_queues(caller: CurrentCaller) -> Response:
     """Return the queues that the token may see."""
-    return json_response({"items": await caller.client.queue_list()})
+    return json_response({"items": [queue_with_times(one) for one in await caller.client.queue_list()]})
 
 
 @router.put("/{name}", **documented(QueueSettings, models.StoredQueue, (200, 201)))
@@ -43,13 +47,13 @@ async def put_queue(
         settings = {key: value for key, value in settings.items() if value is not None or key not in names}
     read_fields(settings, QueueSettings, "queue settings")
     stored = await caller.client.queue_put(name, **settings)
-    return json_response(stored, 201 if stored["created"] else 200)
+    return json_response(queue_with_times(stored), 201 if stored["created"] else 200)
 
 
 @router.get("/{name}", **documented(None, models.Queue))
 async def get_queue(caller: CurrentCaller, name: str) -> Response:
     """Return a queue's settings and figures."""
-    return json_response(await caller.client.queue_get(name))
+    return json_response(queue_with_times(await caller.client.queue_get(name)))
 
 
 @router.delete("/{name}", status_code=204)
@@ -64,9 +68,8 @@ async def delete_queue(caller: CurrentCaller, name: str, idempotency_key: Idempo
 async def receive(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Lease notifications. Their owners get no others until these are settled or their leases end."""
     options = await _body(request, models.ReceiveRequest)
-    return json_response(
-        {"items": await request.app.state.long_polls.receive(request, caller, name, options)}
-    )
+    items = await request.app.state.long_polls.receive(request, caller, name, options)
+    return json_response({"items": _with_times(items)})
 
 
 @router.post("/{name}/ack", **documented(models.AckRequest, models.Settled))
@@ -108,7 +111,7 @@ async def list_dead_letters(
 ) -> Response:
     """Return a page of dead letters. The last page is empty."""
     items = await caller.client.queue_dead_letters(name, after=after, max=limit, raw=True)
-    return json_response({"items": items, "next": items[-1].sequence if items else None})
+    return json_response({"items": _with_times(items), "next": items[-1].sequence if items else None})
 
 
 @router.post("/{name}/replay", **documented(models.DeadLetterSelection, models.Counted))
@@ -138,7 +141,16 @@ async def rotate_secret(caller: CurrentCaller, name: str, idempotency_key: Idemp
 @router.post("/{name}/resume", **documented(None, models.Queue))
 async def resume(caller: CurrentCaller, name: str) -> Response:
     """End a webhook's suspension and all retry delays."""
-    return json_response(await caller.client.queue_resume(name))
+    return json_response(queue_with_times(await caller.client.queue_resume(name)))
+
+
+def _with_times(items: QueueItems) -> list[models.QueueItem]:
+    """Add `matched_at_time`. The items of a batch share it, so it is formatted once for each run of them."""
+    timed: list[models.QueueItem] = []
+    for instant_us, run in groupby(items, attrgetter("matched_at")):
+        text = time_text(instant_us)
+        timed += [models.QueueItem(*msgspec.structs.astuple(item), matched_at_time=text) for item in run]
+    return timed
 
 
 async def _json(request: Request) -> Any:

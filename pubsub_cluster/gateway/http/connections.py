@@ -20,6 +20,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.admissions import Admissions, Handler, Started, key_of
 from pubsub_cluster.gateway.http.asgi import CLOSE, AsgiCall, head_of
+from pubsub_cluster.gateway.http.cors import CorsPolicy, Headers
 from pubsub_cluster.gateway.http.parsing import Incoming, RequestParser
 from pubsub_cluster.gateway.http.responses import SECURITY_HEADERS
 
@@ -51,6 +52,7 @@ class LimitedProtocol(asyncio.Protocol):
         self._app, self._server = config.loaded_app, server_state
         self._connections: set[Any] = server_state.connections
         self._admissions: Admissions = app_state.get("admissions", Admissions())
+        self._cors: CorsPolicy = app_state.get("cors") or CorsPolicy()
         self._loop = _loop or asyncio.get_running_loop()
         self._parser = RequestParser()
         self._requests = self._parser.requests
@@ -170,7 +172,8 @@ class LimitedProtocol(asyncio.Protocol):
             return
         metrics.RESPONSES.add(self._handler.route_name, 200, time.monotonic() - request.received_s)
         if not self.transport.is_closing():
-            head = _json_head(request.keeps_alive, *self._server.default_headers)
+            cors_headers = self._cors.headers_for(request.fields.get(b"origin"))
+            head = _json_head(request.keeps_alive, cors_headers, *self._server.default_headers)
             self.transport.write(b"%bcontent-length: %d\r\n\r\n%b" % (head, len(body), body))
         self.end_response()
 
@@ -207,7 +210,7 @@ class LimitedProtocol(asyncio.Protocol):
         self.transport.abort()
 
 
-@functools.lru_cache(maxsize=2)
-def _json_head(keeps_alive: bool, *defaults: tuple[bytes, bytes]) -> bytes:
-    headers = [*defaults, (b"content-type", b"application/json"), *SECURITY_HEADERS]
+@functools.lru_cache(maxsize=16)
+def _json_head(keeps_alive: bool, cors_headers: Headers, *defaults: tuple[bytes, bytes]) -> bytes:
+    headers = [*defaults, (b"content-type", b"application/json"), *SECURITY_HEADERS, *cors_headers]
     return head_of(200, headers if keeps_alive else [*headers, CLOSE])

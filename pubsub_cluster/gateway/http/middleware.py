@@ -19,6 +19,7 @@ from pubsub_cluster.base.errors import AuthenticationError, CallerError, Cluster
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.bodies import BodyBudget, Exchange
 from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.cors import CorsPolicy, is_preflight
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.idempotency import ResponseCache
 from pubsub_cluster.gateway.http.responses import (
@@ -42,8 +43,8 @@ log = logging.getLogger("pubsub_cluster.gateway")
 class GatewayMiddleware:
     """ASGI middleware; routes find their caller in ``request.state``."""
 
-    def __init__(self, app: ASGIApp, callers: Callers, drain: Drain) -> None:
-        self._app, self._callers, self._drain = app, callers, drain
+    def __init__(self, app: ASGIApp, callers: Callers, drain: Drain, cors: CorsPolicy) -> None:
+        self._app, self._callers, self._drain, self._cors = app, callers, drain, cors
         self._budget = BodyBudget()
         self._responses = ResponseCache()
         metrics.BUFFERED.labels("bodies").set_function(lambda: self._budget.used_bytes)
@@ -55,12 +56,13 @@ class GatewayMiddleware:
         started_s, has_responded = scope.get("received_s", time.monotonic()), False
         scope = _normalised(scope)
         upload = Upload(scope, receive, send)
+        cors_headers = self._cors.headers_for(dict(scope["headers"]).get(b"origin"))
 
         async def respond(message: Message) -> None:
             nonlocal has_responded
             if message["type"] == "http.response.start":
                 has_responded = True
-                message = {**message, "headers": [*message["headers"], *SECURITY_HEADERS]}
+                message = {**message, "headers": [*message["headers"], *SECURITY_HEADERS, *cors_headers]}
                 route = getattr(scope.get("route"), "name", None) or scope.get("route_name", "none")
                 metrics.RESPONSES.add(route, message["status"], time.monotonic() - started_s)
             await exchange.write(upload.send, message)
@@ -86,6 +88,9 @@ class GatewayMiddleware:
         if (started := request.scope.get("started")) is not None:  # admitted, and already sent
             await request.receive()  # an unread body would close the connection
             await (await started.response())(request.scope, request.receive, send)
+            return
+        if is_preflight(request):
+            await self._cors.answer_preflight(request)(request.scope, request.receive, send)
             return
         _check_url(request.scope["raw_path"] + b"?" + request.scope["query_string"])
         path = request.scope["path"]

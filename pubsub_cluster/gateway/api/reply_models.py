@@ -1,0 +1,242 @@
+"""The responses of the checks, the operations and the notification stream. They are only documented."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+from pydantic.json_schema import models_json_schema
+
+from pubsub_cluster.gateway.api.models import Finding, Problem
+from pubsub_cluster.gateway.api.queue_models import REFERENCE
+
+Microseconds = Annotated[int | None, Field(description="Microseconds since the epoch.")]
+TimeText = Annotated[str | None, Field(description="The same instant in RFC 3339.")]
+
+
+class Notification(BaseModel):
+    """One event and the subscriptions of one owner that it matched."""
+
+    owner: str
+    publisher: str
+    batch_id: str
+    event_index: int = Field(description="With `owner`, `publisher` and `batch_id`, it identifies a repeat.")
+    handles: list[int]
+    ids: list[str]
+    event: Any
+    sequence: int
+    dropped: int = Field(description="Notifications lost in the cluster just before this one.")
+
+
+class Ready(BaseModel):
+    """The listener is registered."""
+
+
+class Gap(BaseModel):
+    """Notifications are no longer buffered."""
+
+    missed: int | None = Field(description="Null if their number is unknown.")
+
+
+class Reconnect(BaseModel):
+    """The stream ends normally."""
+
+    detail: str
+
+
+STREAM_EVENTS: dict[str, type[BaseModel]] = {
+    "message": Notification,
+    "ready": Ready,
+    "gap": Gap,
+    "reconnect": Reconnect,
+    "problem": Problem,
+}
+# OpenAPI 3.1 has no keyword for the items of a stream.
+STREAM_RESPONSE: dict[str, Any] = {
+    "description": "Server-Sent Events. `x-events` has the schema of each event's JSON data.",
+    "x-events": {
+        event: {"$ref": REFERENCE.format(name=model.__name__)} for event, model in STREAM_EVENTS.items()
+    },
+}
+
+
+def stream_schemas() -> dict[str, Any]:
+    """Return the schemas that `STREAM_RESPONSE` refers to."""
+    _, found = models_json_schema([(model, "validation") for model in STREAM_EVENTS.values()])
+    return dict(found["$defs"])
+
+
+class Condition(BaseModel):
+    """An operand of the outermost AND or OR."""
+
+    text: str
+    match_count: int
+
+
+class Preview(BaseModel):
+    """How a subscription would behave."""
+
+    event_count: int = Field(description="Valid events tested.")
+    match_count: int
+    match_rate: float | None = Field(description="Null without events.")
+    refused_count: int
+    complete: bool = Field(description="False if the time limit left events untested.")
+    examples: list[dict[str, Any]] = Field(description="The first matching events.")
+    conditions: list[Condition]
+    attributes: dict[str, dict[str, int]] = Field(
+        description="For each attribute, the events with a `string`, `number` or `boolean` in it."
+    )
+    warnings: list[Finding]
+    clauses: int
+    cost_ns: float = Field(description="The estimated matching time per event.")
+
+
+class ExplanationNode(BaseModel):
+    """A part of an expression: a `connective` with `children`, or a `predicate`."""
+
+    holds: bool
+    misses: int = Field(description="How many predicates would have to change for it to hold.")
+    connective: Literal["and", "or", "not"] | None = None
+    predicate: str | None = None
+    seen: dict[str, list[Any]] | None = Field(None, description="The event's values, by attribute.")
+    hint: str | None = None
+    quantifier: Literal["any", "all"] | None = None
+    children: list[ExplanationNode] | None = None
+
+
+class Explanation(ExplanationNode):
+    """Why an event satisfies an expression or not."""
+
+    id: str | None = None
+    valid_now: bool | None = Field(None, description="With `id`: whether its validity includes the present.")
+
+
+class SubscriptionStats(BaseModel):
+    """A subscription's counters."""
+
+    id: str
+    handle: int
+    owner: str
+    matches: int
+    last_match: Microseconds
+    last_match_time: TimeText
+
+
+class OwnerStats(BaseModel):
+    """An owner's counters."""
+
+    owner: str
+    subscriptions: int
+    matches: int
+    last_match: Microseconds
+    last_match_time: TimeText
+    notifications: int = Field(description="Sent to the owner's listeners.")
+    dropped: int
+    bytes_sent: int
+    receipts: int = Field(description="Multicast messages received.")
+    wasted_receipts: int = Field(description="Those without a match for this owner.")
+
+
+class Stats(BaseModel):
+    """Counters since the cluster started."""
+
+    items: list[SubscriptionStats] | list[OwnerStats]
+
+
+class Login(BaseModel):
+    """A temporary token with all roles."""
+
+    token: str
+    name: str
+    expires_at: float = Field(description="Seconds since the epoch.")
+    expires_at_time: TimeText
+
+
+class Identity(BaseModel):
+    """What a token may do."""
+
+    account: str
+    tenant: str
+    owner: str | None = Field(description="The only owner that it may act for.")
+    roles: list[str]
+
+
+class _Report(BaseModel):
+    model_config = ConfigDict(extra="allow")
+
+
+class WorkerStatus(_Report):
+    """A worker process. Further members are diagnostic and may change."""
+
+    worker: int
+    pid: int | None
+    shard: int
+    replica: int
+    ready: bool
+    restarts: int
+
+
+class QueueTotals(_Report):
+    """The figures of all queues. Further members are diagnostic and may change."""
+
+    count: int
+    suspended: int
+    backlog: int
+    leased: int
+    dead_letters: int
+    dropped: int
+    refused: int
+    size_bytes: int
+    oldest_age_s: float | None
+
+
+class ClusterStatus(_Report):
+    """The status for the default tenant. Further members are diagnostic and may change."""
+
+    cluster_id: str
+    engine: str
+    shards: int
+    replicas: int
+    version: int = Field(description="Grows with each change of the subscriptions.")
+    generation: int = Field(description="Grows with each rebuild of the index.")
+    subscriptions: int
+    listeners: int
+    uptime_s: float
+    counters: dict[str, int]
+    workers: list[WorkerStatus]
+    delivery_queues: QueueTotals
+
+
+class TenantStatus(_Report):
+    """The status for a named tenant. Further members are diagnostic and may change."""
+
+    tenant: str
+    subscriptions: int
+    quotas: dict[str, float | None]
+    usage: dict[str, float | None]
+    delivery_queues: QueueTotals
+
+
+class Tuner(_Report):
+    """The tuner's state. Further members are diagnostic and may change."""
+
+    generation: int
+    base_rows: int = Field(description="Rows in the index.")
+    delta_rows: int = Field(description="Rows added since it was built.")
+    sampled_events: int
+    settings: dict[str, Any]
+    layout: dict[str, Any]
+    history: list[dict[str, Any]]
+
+
+class RebuildRequested(BaseModel):
+    """The result of the action `now`."""
+
+    asked: bool
+    generation: int = Field(description="The one that the rebuild will replace.")
+
+
+class TunerSettings(BaseModel):
+    """The result of the other actions."""
+
+    settings: dict[str, Any]
