@@ -18,6 +18,7 @@ from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.resize import resize
 from pubsub_cluster.coordinator.handlers.search import search
+from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
@@ -25,7 +26,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
 
-WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE)
+WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY)
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -84,7 +85,7 @@ class RequestRouter:
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):
-            case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE as op:
+            case Op.SUBSCRIBE | Op.UPDATE | Op.UNSUBSCRIBE | Op.APPLY as op:
                 return parts.change_handler.submit(identity, message, op, who)
             case Op.LISTEN | Op.UNLISTEN | Op.ACKNOWLEDGE | Op.FORGET as op:
                 return parts.listen_handler.answer(identity, message, op, who)
@@ -98,6 +99,8 @@ class RequestRouter:
             case Op.LIST:
                 scope, limit = who.narrowed(header.get("owner")), header.get("limit")
                 return Reply(list_page(parts.registry, parts.store, header.get("after"), scope, limit))
+            case Op.SETS:
+                return Reply({"result": sets(parts.registry.details, header.get("name"), who.scope.tenant)})
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(parts.resources, parts.registry.schema))

@@ -9,6 +9,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from pubsub_cluster.api.plans import Plan
     from pubsub_cluster.base.errors import (
         AuthenticationError,
         BusyError,
@@ -75,6 +76,7 @@ __all__ = [
     "Matches",
     "Notification",
     "Pending",
+    "Plan",
     "PoisonBatchError",
     "PreconditionError",
     "Preview",
@@ -145,6 +147,7 @@ _HOMES = {
     "SubscriptionWarning": "base.user_warnings",
     "TextSyntaxError": "base.errors",
     "UnknownIdError": "base.errors",
+    "Plan": "api.plans",
     "PreconditionError": "base.errors",
     "UnknownQueueError": "base.errors",
     "WindowError": "base.errors",

@@ -28,15 +28,25 @@ LINE_KEYS = ("id", "owner", "dialect", "expr", *OPTIONAL_KEYS[2:])
 @click.command("list")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--owner", help="List only this owner's subscriptions.")
+@click.option(
+    "--set", "set_name", metavar="SET", help="List only the subscriptions of this set (see `apply`)."
+)
 @cluster_options
 @json_option
-def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None, as_json: bool) -> None:
+def list_(
+    connect: Callable[[], Client],
+    ids: tuple[str, ...],
+    owner: str | None,
+    set_name: str | None,
+    as_json: bool,
+) -> None:
     """Print subscriptions, one per line.
 
     Lists all subscriptions, oldest first, or those with the given ids. With or without --json, each line is
     a JSON object that `load` accepts: id, owner, dialect, expr (as written), valid_from and valid_until
-    (microseconds since the epoch) and metadata. Unset fields are omitted. An unknown id is reported on
-    standard error, with --json also as an object with "id" and "error", and the exit code is 1.
+    (microseconds since the epoch), metadata, and enabled if it is false. Unset fields are omitted. An unknown
+    id is reported on standard error, with --json also as an object with "id" and "error", and the exit code
+    is 1.
 
     Concurrent changes may or may not appear. Use `backup` for a consistent snapshot.
 
@@ -48,12 +58,16 @@ def list_(connect: Callable[[], Client], ids: tuple[str, ...], owner: str | None
     """
     is_complete = True
     with connect() as client:
-        asked = ids or (listed.id for listed in client.subscriptions())
+        asked: Iterable[str] = ids
+        if not ids and set_name is not None:
+            asked = client.set_members(set_name)
+        elif not ids:
+            asked = (listed.id for listed in client.subscriptions(owner=owner or None))
         for found in described(client, asked):
             lines = []
             for name, description in found:
                 if not isinstance(description, PubSubError):
-                    if owner is None or description["owner"] == owner:
+                    if owner in (None, description["owner"]) and set_name in (None, description["set"]):
                         lines.append(line_of(description))
                 elif ids or not isinstance(
                     description, UnknownIdError
@@ -81,4 +95,6 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
 def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
     fields = description | item_fields(description["expr"])
+    if fields["enabled"]:
+        del fields["enabled"]
     return {key: fields[key] for key in LINE_KEYS if fields.get(key) is not None}

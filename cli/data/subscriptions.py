@@ -1,4 +1,4 @@
-"""``subscribe``, ``update`` and ``unsubscribe``: single subscriptions from the command line."""
+"""``subscribe``, ``update``, ``pause``, ``resume`` and ``unsubscribe``: single subscriptions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from pubsub_cluster.client import Client, Subscription
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 @click.option("--metadata", metavar="JSON", help="A JSON object to store with the subscription.")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
+@click.option("--paused", is_flag=True, help="Create it paused (see `resume`).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
               show_default=True, help="Maximum number of matching retained events to print.")  # fmt: skip
 @cluster_options
@@ -48,6 +49,7 @@ def subscribe(
     metadata: str | None,
     valid_from: str | None,
     valid_until: str | None,
+    paused: bool,
     retained: int,
     as_json: bool,
 ) -> None:
@@ -74,6 +76,7 @@ def subscribe(
             valid_from=parse_timestamp("--valid-from", valid_from),
             valid_until=parse_timestamp("--valid-until", valid_until),
             metadata=stored,
+            enabled=not paused,
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
@@ -81,7 +84,7 @@ def subscribe(
 
 @click.command()
 @click.argument("subscription_id", metavar="ID")
-@click.argument("expression")
+@click.argument("expression", required=False)
 @dialect_option
 @click.option(
     "--metadata", metavar="JSON", help="A JSON object that replaces the metadata; `none` clears it."
@@ -93,23 +96,22 @@ def subscribe(
 def update(
     connect: Callable[[], Client],
     subscription_id: str,
-    expression: str,
+    expression: str | None,
     dialect: str | None,
     metadata: str | None,
     valid_from: str | None,
     valid_until: str | None,
     as_json: bool,
 ) -> None:
-    """Replace the expression of a subscription.
+    """Change the expression, metadata or validity of a subscription.
 
-    The update is atomic: each event sees either the old or the new expression. The owner and the handle
-    are unchanged, as are the metadata and validity bounds unless you give them. EXPRESSION and timestamps
-    are as for `subscribe`.
+    The update is atomic: each event sees either the old or the new version. The owner and the handle are
+    unchanged, as is whatever you omit. EXPRESSION and timestamps are as for `subscribe`.
 
     \b
     Example:
       pubsub-cluster update high-price 'price > 200'
-      pubsub-cluster update high-price 'price > 200' --valid-until none
+      pubsub-cluster update high-price --valid-until none
     """
     window = {"valid_from": ("--valid-from", valid_from), "valid_until": ("--valid-until", valid_until)}
     given: dict[str, Any] = {
@@ -119,9 +121,49 @@ def update(
     }
     if metadata is not None:
         given["metadata"] = None if metadata == "none" else _parse_metadata(metadata)
+    if expression is not None:
+        given["expression"] = parse_expression(expression, dialect)
+    elif dialect or not given:
+        raise click.UsageError("Missing argument 'EXPRESSION'.")
     with connect() as client:
-        made = client.update(subscription_id, parse_expression(expression, dialect), **given)
+        made = client.update(subscription_id, **given)
     _print_made("Updated", made, as_json)
+
+
+@click.command()
+@click.argument("ids", nargs=-1, required=True, metavar="ID...")
+@cluster_options
+@json_option
+def pause(connect: Callable[[], Client], ids: tuple[str, ...], as_json: bool) -> None:
+    """Stop subscriptions from matching until they are resumed.
+
+    If an id is unknown, the others are still paused and the exit code is 1.
+
+    \b
+    Example:
+      pubsub-cluster pause high-price
+    """
+    with connect() as client:
+        results = client.update_many([{"id": name, "enabled": False} for name in ids])
+    _print_results(ids, results, "paused", "Paused", as_json)
+
+
+@click.command()
+@click.argument("ids", nargs=-1, required=True, metavar="ID...")
+@cluster_options
+@json_option
+def resume(connect: Callable[[], Client], ids: tuple[str, ...], as_json: bool) -> None:
+    """Let paused subscriptions match again.
+
+    They match only later events. If an id is unknown, the others are still resumed and the exit code is 1.
+
+    \b
+    Example:
+      pubsub-cluster resume high-price
+    """
+    with connect() as client:
+        results = client.update_many([{"id": name, "enabled": True} for name in ids])
+    _print_results(ids, results, "resumed", "Resumed", as_json)
 
 
 def _parse_metadata(text: str) -> dict[str, Any]:
@@ -165,10 +207,15 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--file", "files", type=click.File("rb"), multiple=True,
               help="File with one id per line; repeatable, - is standard input.")  # fmt: skip
+@click.option("--all-of", "owner", metavar="OWNER", help="Remove all subscriptions of this owner instead.")
 @cluster_options
 @json_option
 def unsubscribe(
-    connect: Callable[[], Client], ids: tuple[str, ...], files: tuple[BinaryIO, ...], as_json: bool
+    connect: Callable[[], Client],
+    ids: tuple[str, ...],
+    files: tuple[BinaryIO, ...],
+    owner: str | None,
+    as_json: bool,
 ) -> None:
     """Remove subscriptions by their ids.
 
@@ -178,23 +225,38 @@ def unsubscribe(
     \b
     Example:
       pubsub-cluster unsubscribe high-price alert-17
-      pubsub-cluster list --owner ann | jq -r .id | pubsub-cluster unsubscribe --file -
+      pubsub-cluster list --set shop | jq -r .id | pubsub-cluster unsubscribe --file -
+      pubsub-cluster unsubscribe --all-of ann
     """
+    if owner is not None:
+        if ids or files:
+            raise click.UsageError("--all-of cannot be combined with ids.")
+        with connect() as client:
+            count = client.unsubscribe_owner(owner)
+        if as_json:
+            emit_json({"removed_count": count})
+        else:
+            click.echo(f"Removed {counted(count, 'subscription')} of {printable(owner)}.")
+        return
     if not ids and not files:
         raise click.UsageError("Specify an ID or --file.")
     for file in files:
         ids = (*ids, *read_ids(file))
     with connect() as client:
         results = client.unsubscribe_many(list(ids))
+    _print_results(ids, results, "removed", "Unsubscribed", as_json)
+
+
+def _print_results(ids: Sequence[str], results: Sequence[object], key: str, verb: str, as_json: bool) -> None:
     refused = {
         name: found for name, found in zip(ids, results, strict=True) if isinstance(found, PubSubError)
     }
-    removed = [name for name in ids if name not in refused]
+    done = [name for name in ids if name not in refused]
     if as_json:
-        emit_json({"removed": removed, "refused": {name: error.to_dict() for name, error in refused.items()}})
+        emit_json({key: done, "refused": {name: error.to_dict() for name, error in refused.items()}})
     else:
-        for name in removed:
-            click.echo(f"Unsubscribed {printable(name)}.")
+        for name in done:
+            click.echo(f"{verb} {printable(name)}.")
     for name, error in refused.items():
         note(error_text(error, title=f"Error: {name}"))
     if refused:

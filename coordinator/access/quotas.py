@@ -55,6 +55,14 @@ class SubscriptionQuotas:
             _check(limits, "bytes", ledger.size_bytes + after - before, "Unsubscribe some")
         ledger.put(change.handle, after)
 
+    def refund(self, tenant: str, discarded: list[Change]) -> None:
+        """Undo `charge` for changes that were the only staged ones."""
+        if (ledger := self._ledgers.get(tenant)) is not None:
+            for change in discarded:
+                ledger.put(change.handle, 0)
+            rows = self._registry.rows_of([change.subscription_id for change in discarded])
+            self._read_rows(ledger, [row for row in rows if row >= 0])
+
     def usage(self, tenant: str) -> dict[str, int | None]:
         """Return what counts against the quotas; bytes are measured only for a tenant that has one."""
         size_bytes = self._ledger(tenant).size_bytes if self.applies_to(tenant) else None
@@ -68,17 +76,20 @@ class SubscriptionQuotas:
 
     def _read_ledger(self, tenant: str) -> _Ledger:
         registry = self._registry
-        ledger, reader = _Ledger(registry.rollbacks), CatalogueReader.of(registry.catalogue)
-        rows = registry.live_rows(Scope(tenant)).tolist()
+        ledger = _Ledger(registry.rollbacks)
+        self._read_rows(ledger, registry.live_rows(Scope(tenant)).tolist())
+        for change in registry.staged_changes():
+            if tenant_of(change.owner) == tenant:
+                ledger.put(change.handle, _size_after(change))
+        return ledger
+
+    def _read_rows(self, ledger: _Ledger, rows: list[int]) -> None:
+        registry, reader = self._registry, CatalogueReader.of(self._registry.catalogue)
         versions = [registry.row_versions.version_of(row) for row in rows]
         expressions = self._store.expressions(versions)
         for row, version in zip(rows, versions, strict=True):
             name, _, live = registry.live(reader.subscription_id(row))
             ledger.put(live.handle, _size(name, live.owner, expressions.get(version), live.metadata))
-        for change in registry.staged_changes():
-            if tenant_of(change.owner) == tenant:
-                ledger.put(change.handle, _size_after(change))
-        return ledger
 
 
 class PublishQuotas:

@@ -83,6 +83,8 @@ RULES: dict[str, Rule] = {
     Op.SUBSCRIBE: _SUBSCRIBER,
     Op.UPDATE: _SUBSCRIBER,
     Op.UNSUBSCRIBE: _SUBSCRIBER,
+    Op.APPLY: _SUBSCRIBER._replace(all_owners=True),
+    Op.SETS: _READER._replace(all_owners=True),
     Op.LISTEN: _SUBSCRIBER,
     Op.UNLISTEN: _SUBSCRIBER,
     Op.ACKNOWLEDGE: _SUBSCRIBER,

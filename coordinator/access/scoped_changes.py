@@ -33,7 +33,7 @@ class ScopedChanges:
     def stage_many(self, op: Op, items: Sequence[Any]) -> list[tuple[Change, Answer] | Exception]:
         """Qualify the items' names and stage them; return a result or an exception for each."""
         scope = self.who.scope
-        guard = self._admit if scope.owner is not None or self.quotas.applies_to(scope.tenant) else None
+        guard = self.admit if scope.owner is not None or self.quotas.applies_to(scope.tenant) else None
         if scope == DEFAULT_SCOPE and _are_unmarked(items):
             return self.registry.stage_many(op, items, guard)
         named = [self._qualified(op, item) for item in items]
@@ -61,7 +61,8 @@ class ScopedChanges:
             return error.detached()
         return msgspec.structs.replace(item, **names) if type(item) is ChangeItem else body | names
 
-    def _admit(self, change: Change) -> None:
+    def admit(self, change: Change) -> None:
+        """Count a change against the quotas; raise if they or the principal's rights forbid it."""
         try:
             self.who.check_owner(change.owner)
         except ForbiddenError as error:

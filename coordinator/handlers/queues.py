@@ -43,7 +43,10 @@ from pubsub_cluster.protocol.queues import (
 )
 from pubsub_cluster.system.log_setup import event
 
-ACTIONS = ("put", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend", "watch")
+ACTIONS = (
+    "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
+    "watch",
+)  # fmt: skip
 LISTED_MAX = 500
 PREVIOUS_SECRET_S = 86_400.0
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -83,6 +86,8 @@ class QueueHandler:
         match action:
             case "get":
                 result = describe(self.durable, self._find(header, scope), now_s, with_owners=True)
+            case "check":
+                result = {"change": self._change_by_put(header, scope)}
             case "list":
                 result = self._list(scope, page.after, now_s)
             case "dead":
@@ -107,6 +112,13 @@ class QueueHandler:
                 f"the queue `{name}` serves other owners", limit=scope.owner, remedy="Choose another name."
             )
         return queue
+
+    def _change_by_put(self, header: dict[str, Any], scope: Scope) -> str | None:
+        """Validate a ``put``, and return what it would do to the queue."""
+        settings = self._settings(header, scope)
+        if self.durable.outbox.queues.named(scope.tenant, check_label(header.get("name"), "queue")) is None:
+            return "added"
+        return None if settings == self._find(header, scope).defined.settings else "changed"
 
     def _list(self, scope: Scope, after: int, now_s: float) -> dict[str, Any]:
         queues = self.durable.outbox.queues.of_tenant(scope.tenant)

@@ -1,4 +1,4 @@
-"""The `subscribe`, `update` and `unsubscribe` requests, made idempotent by their request id."""
+"""The `subscribe`, `update`, `unsubscribe` and `apply` requests, made idempotent by their request id."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified, tenant_of
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, check_label, qualified, tenant_of
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
@@ -17,10 +17,13 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
+from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
+from pubsub_cluster.protocol.queues import read_fields
+from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.histogram import LatencyHistogram
 
@@ -68,11 +71,15 @@ class ChangeHandler:
             return None
         self._received_s[key] = time.monotonic()
         try:
-            items = message.header["ids" if op is Op.UNSUBSCRIBE else "items"]
-            stage = ScopedChanges(who, self.registry, self.quotas, self.audit).stage_many
-            self.queue.submit(
-                identity, key, op, items, message.header.get("retained", RETAINED_DEFAULT), stage
-            )
+            scoped, header = ScopedChanges(who, self.registry, self.quotas, self.audit), message.header
+            if op is Op.APPLY:
+                fields = read_fields(header, ApplyFields, "fields of `apply`")
+                check_label(fields.name, "set")
+                self.queue.submit_set(identity, key, SetChange(scoped, fields, message.buffers))
+            else:
+                items = header["ids" if op is Op.UNSUBSCRIBE else "items"]
+                retained = header.get("retained", RETAINED_DEFAULT)
+                self.queue.submit(identity, key, op, items, retained, scoped.stage_many)
         except Exception:
             self._received_s.pop(key, None)
             self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
@@ -82,6 +89,9 @@ class ChangeHandler:
     def answer(self, key: Key, fields: dict[str, Any]) -> None:
         """Send the answer of a finished request."""
         self.latency.add(time.monotonic() - self._received_s.pop(key))
+        if key[1] is Op.APPLY:
+            self._answer_apply(key, fields)
+            return
         # Cache the reply if any item took effect, so that a retry is not applied twice.
         kept = any(result["ok"] or result["error"]["code"] not in NOT_KEPT for result in fields["results"])
         if tenant_of(key[-1]) != DEFAULT_TENANT:
@@ -92,4 +102,12 @@ class ChangeHandler:
         for error in errors:
             self.refusals.add("changes", error["code"], error["condition"])
         self.resources.count.add("changes_applied", len(fields["results"]) - len(errors))
+        self.frontend.send(identity, reply.frames(request))
+
+    def _answer_apply(self, key: Key, fields: dict[str, Any]) -> None:
+        self.resources.count.add("changes_applied", fields.pop("applied_count"))
+        if (error := fields.pop("error")) is not None:
+            self.refusals.add("requests", error.code, error.condition)
+        reply = Reply(fields, error=error)
+        identity, request = self.reply_cache.finish(key, reply, keep=error is None)
         self.frontend.send(identity, reply.frames(request))

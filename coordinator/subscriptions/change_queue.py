@@ -4,6 +4,8 @@ A request may have thousands of items. They are staged in short slices, round-ro
 event loop stays responsive. Each slice is committed as a group and applied once durable, and the reply
 follows the last group. An invalid item fails alone. A refusal that depends on an uncommitted change (a
 duplicate id, say) is reported only if that change commits.
+
+An `apply` request is one group. While it is staged, other requests wait and no other group is in flight.
 """
 
 from __future__ import annotations
@@ -28,22 +30,25 @@ from pubsub_cluster.base.errors import (
     StoreError,
     UnknownIdError,
 )
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
 from pubsub_cluster.coordinator.subscriptions.backpressure import Backpressure
 from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
+from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
 from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.coordinator.transport.reply_cache import defect
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
+from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Pace
 from pubsub_cluster.shm.files.change_groups import Change
 
 SLICE_S = 0.0025  # target staging time per slice; applying it takes about as long
+SET_SLICE_S = 0.001  # these slices have no fixed cost to spread
 SLICE_ITEMS_LEAST, SLICE_ITEMS_MOST = 256, 1_024
 HELD_SLICE_ITEMS_LEAST = 32  # under backpressure, a short slice matters more than its fixed cost
 PASS_S_MAX = 0.01  # cuts short a slice of unusually slow items
@@ -77,6 +82,8 @@ class ChangeRequest:
     compilation: Compilation | None = None  # of the next item
     slice_items_max: int = SLICE_ITEMS_MOST
     received_s: float = 0.0
+    set_change: SetChange | None = None  # instead of items
+    error: PubSubError | None = None  # of the whole set change
 
     @property
     def is_compiling(self) -> bool:
@@ -136,6 +143,8 @@ class ChangeQueue:
         self._reports: deque[Committed] = deque()
         self._failed = False
         self._current: ChangeRequest | None = None  # while it is staged
+        self._exclusive: bytes | None = None  # the connection whose set change is being staged
+        self._set_size_bytes = 0  # of the queued set changes
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
@@ -192,9 +201,22 @@ class ChangeQueue:
                 remedy="Split the request.",
                 limit_name="subscriptions_per_request_max",
             )
+        self._enqueue(identity, ChangeRequest(key, op, items, retained_max=retained_max, stage=stage))
+
+    def submit_set(self, identity: bytes, key: tuple[str, ...], change: SetChange) -> None:
+        """Queue an `apply` request; raises `LimitError` or `BusyError`."""
+        what, remedy = "bytes of changed rules", "Split the set, or apply it in several steps."
+        check_limit("apply_size_bytes_max", change.size_bytes, APPLY_SIZE_BYTES_MAX, what, remedy)
+        self._enqueue(identity, ChangeRequest(key, Op.APPLY, [], set_change=change), change.size_bytes)
+
+    def _enqueue(self, identity: bytes, request: ChangeRequest, set_size_bytes: int = 0) -> None:
         waiting = len(self._queues.get(identity, ()))
-        full = self._request_count >= REQUESTS_MAX or self._item_count + len(items) > ITEMS_WAITING_MAX
-        if full or waiting >= REQUESTS_PER_CONNECTION_MAX:
+        if (
+            waiting >= REQUESTS_PER_CONNECTION_MAX
+            or self._request_count >= REQUESTS_MAX
+            or self._item_count + len(request.items) > ITEMS_WAITING_MAX
+            or self._set_size_bytes + set_size_bytes > APPLY_SIZE_BYTES_MAX
+        ):
             raise BusyError(
                 "too many subscription change requests are queued",
                 seen=max(waiting, self._request_count),
@@ -202,11 +224,24 @@ class ChangeQueue:
                 remedy="Retry after `retry_after_s`, with fewer requests in flight.",
                 retry_after_s=RETRY_AFTER_S,
             )
-        self._queues.setdefault(identity, deque()).append(
-            ChangeRequest(key, op, items, retained_max=retained_max, stage=stage, received_s=time.monotonic())
-        )
+        request.received_s = time.monotonic()
+        self._queues.setdefault(identity, deque()).append(request)
         self._request_count += 1
-        self._item_count += len(items)
+        self._item_count += len(request.items)
+        self._set_size_bytes += set_size_bytes
+
+    def _dequeue(self, identity: bytes) -> None:
+        queue = self._queues[identity]
+        request = queue.popleft()
+        self._request_count -= 1
+        self._item_count -= len(request.items)
+        if request.set_change is not None:
+            self._set_size_bytes -= request.set_change.size_bytes
+            self._exclusive = None
+        if not queue:
+            del self._queues[identity]
+        if request.finished:
+            self._finish(request)
 
     @property
     def item_count(self) -> int:
@@ -224,6 +259,8 @@ class ChangeQueue:
         is_full = len(self._groups) >= GROUPS_OUTSTANDING_MAX or self._change_count >= CHANGES_OUTSTANDING_MAX
         if not self._queues or self._failed or is_full:
             return False
+        if self._exclusive is not None:
+            return not self._groups
         return not all(queue[0].is_compiling for queue in self._queues.values())
 
     def is_due(self, now_s: float, others_wait: bool) -> bool:
@@ -248,9 +285,14 @@ class ChangeQueue:
             self.backpressure.worked(self._throttle.end(), time.monotonic())
 
     def _work(self) -> None:
-        identity, queue = next(entry for entry in self._queues.items() if not entry[1][0].is_compiling)
+        identity = self._exclusive
+        if identity is None:
+            identity = next(key for key, queue in self._queues.items() if not queue[0].is_compiling)
         self._queues.move_to_end(identity)
-        request = queue[0]
+        request = self._queues[identity][0]
+        if request.set_change is not None:
+            self._work_on_set(identity, request, request.set_change)
+            return
         if not self._recall_slice(request):
             begin_s, first = time.thread_time(), request.position
             self._current = request
@@ -262,13 +304,37 @@ class ChangeQueue:
             if request.position - first == self._slice_items[request.op] or took_s > SLICE_S:
                 self._fit_slices(request.op, took_s)
         if request.position == len(request.items):
-            queue.popleft()
-            self._request_count -= 1
-            self._item_count -= len(request.items)
-            if not queue:
-                del self._queues[identity]
-            if request.finished:
-                self._finish(request)
+            self._dequeue(identity)
+
+    def _work_on_set(self, identity: bytes, request: ChangeRequest, change: SetChange) -> None:
+        """Compile or stage for one slice; after the last, commit or roll back everything."""
+        is_staging, until_s = self._exclusive is not None, time.monotonic() + SET_SLICE_S
+        step, self._current = change.stage_next if is_staging else change.compile_next, request
+        try:
+            while not (change.is_staged if is_staging else change.is_compiled):
+                if time.monotonic() > until_s:
+                    return
+                step()
+            if not is_staging:
+                self._exclusive = identity
+                return
+            if change.may_commit():
+                group = _Group(request, 0, 0, len(change.changes))
+                self._groups[self._store.commit(change.changes)] = group
+                self._change_count += group.change_count
+                request.outstanding += 1
+        except NotQuick:
+            return
+        except PubSubError as error:
+            request.error = error.detached()
+        except Exception as error:
+            log.exception("a set change failed")
+            request.error = defect("the change failed", error).error
+        finally:
+            self._current = None
+        if is_staging and not request.outstanding:
+            change.discard()
+        self._dequeue(identity)
 
     def _recall_slice(self, request: ChangeRequest) -> bool:
         """Reuse the results of a slice committed before the restart; return whether there was one."""
@@ -307,6 +373,8 @@ class ChangeQueue:
             if isinstance(staged, tuple):
                 change, result = staged
                 changes.append(change)
+                if change.expression is not None:
+                    result["revision"] = change.version
                 if request.retained_max and request.op is Op.SUBSCRIBE and change.enabled:
                     request.made.append((len(request.results), change))
             elif isinstance(staged, PubSubError):
@@ -389,12 +457,16 @@ class ChangeQueue:
         return reports
 
     def _refuse(self, group: _Group, error: StoreError) -> None:
-        results = group.request.results
+        results, group.request.error = group.request.results, error
         for idx in range(group.first_result, group.first_result + group.result_count):
             if results[idx]["ok"]:
                 results[idx] = {"ok": False, "error": error.to_dict()}
 
     def _finish(self, request: ChangeRequest) -> None:
+        if (change := request.set_change) is not None:
+            outcome = {"error": request.error, "applied_count": 0 if request.error else len(change.changes)}
+            self._answer(request.key, {**change.report(), **outcome, "version": self._registry.version})
+            return
         fields = {"results": request.results, "version": self._registry.version}
         if request.made and self._retained is not None and self._retained.active:
             answer = functools.partial(self._answer, request.key, fields)

@@ -89,6 +89,8 @@ class Subscription:
         Events that were accepted before it was made and are still valid; always none after an update.
     warnings : tuple of Finding
         Likely mistakes. They are also issued as `SubscriptionWarning`, once per kind and call.
+    revision : int
+        For the ``if_revision`` of a later change; 0 from an `Engine`.
     """
 
     id: str
@@ -97,6 +99,7 @@ class Subscription:
     never: bool
     retained: Retained = field(default=NOTHING_RETAINED, compare=False, repr=False)
     warnings: tuple[Finding, ...] = field(default=(), compare=False, repr=False)
+    revision: int = field(default=0, compare=False, repr=False)
 
 
 def expression_json(expression: Any) -> bytes:
@@ -237,9 +240,8 @@ def subscription_from(result: Mapping[str, Any]) -> Subscription:
     try:
         made = (result["id"], result["handle"], result["clauses"], result["never"])
         retained = _retained(result["retained"]) if "retained" in result else NOTHING_RETAINED
-        return Subscription(
-            *made, retained, findings_from_json(result["warnings"]) if "warnings" in result else ()
-        )
+        warnings = findings_from_json(result["warnings"]) if "warnings" in result else ()
+        return Subscription(*made, retained, warnings, result.get("revision", 0))
     except KeyError as error:
         raise ProtocolError("a result lacks a field", seen=sorted(result), limit=str(error)) from None
 

@@ -164,6 +164,9 @@ class Client:
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)
     subscriptions = _iterating(Calls.subscriptions)
+    apply = _bulk(_blocking(Calls.apply))
+    sets = _blocking(Calls.sets)
+    set_members = _blocking(Calls.set_members)
 
     publish = _blocking(Calls.publish)
     publish_stream = _bulk(_iterating(Calls.publish_stream))

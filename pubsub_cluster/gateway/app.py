@@ -24,6 +24,7 @@ from pubsub_cluster.gateway.api import (
     queue_models,
     queues,
     reply_models,
+    sets,
     subscriptions,
 )
 from pubsub_cluster.gateway.api.listening import Feeds
@@ -81,7 +82,7 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     )
     for kind in (HTTPException, RequestValidationError):
         app.add_exception_handler(kind, handle_framework_error)
-    for module in (events, subscriptions, notifications, queues, checks, operations):
+    for module in (events, subscriptions, sets, notifications, queues, checks, operations):
         app.include_router(module.router)
     app.include_router(console_router)
     app.add_api_route("/", _index, name="index", include_in_schema=False)

@@ -6,7 +6,7 @@ The coordinator and offline catalogue builds share these checks.
 from __future__ import annotations
 
 import math
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 import msgspec
 import orjson
@@ -25,6 +25,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 
 DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction
+State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 PAUSED = NormalForm((), ())
 """What the catalogue holds of a paused subscription: it never matches and costs no time."""
 _AND_OF_TWO = -4  # in `NormalForm.program`
@@ -104,6 +105,15 @@ def window_given(valid_from: Any, valid_until: Any) -> tuple[int | None, int | N
             remedy="Swap them.",
         )
     return valid_from, valid_until
+
+
+def state_of(enabled: bool, valid_from: int | None, valid_until: int | None, now_us: int) -> State:
+    """Return whether a subscription can match at a time and, if not, why."""
+    if valid_until is not None and valid_until <= now_us:
+        return "expired"
+    if not enabled:
+        return "paused"
+    return "pending" if valid_from is not None and now_us < valid_from else "active"
 
 
 def enabled_given(value: Any) -> bool:

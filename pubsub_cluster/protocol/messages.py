@@ -65,6 +65,8 @@ class Op(enum.StrEnum):
     QUEUE = "queue"
     RECEIVE = "receive"
     SETTLE = "settle"
+    APPLY = "apply"
+    SETS = "sets"
 
 
 class Answer(enum.StrEnum):
@@ -136,6 +138,8 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.SETTLE: Fields(
         frozenset({"action", "name", "receipts"}), frozenset({"tenant", "delay_s", "lease_s", "error"})
     ),
+    Op.APPLY: Fields(frozenset({"name", "size", "checksum"}), frozenset({"dry_run", "adopt"})),
+    Op.SETS: Fields(optional=frozenset({"name"})),
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
@@ -171,6 +175,8 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include"}),
     Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
     Op.SETTLE: frozenset({"settled", "late"}),
+    Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),
+    Op.SETS: frozenset({"result"}),
 }
 CHANGEABLE_FIELDS = frozenset({"expr", "valid_from", "valid_until", "metadata", "enabled"})
 SUBSCRIBE_ITEM_FIELDS = Fields(frozenset({"expr"}), CHANGEABLE_FIELDS - {"expr"} | {"id", "owner"})

@@ -61,6 +61,7 @@ class Registry:
 
     Attributes
     ----------
+    staging : Staging
     details : Details
         Of the applied subscriptions.
     expression_of : callable
@@ -92,11 +93,11 @@ class Registry:
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
         self.details = Details()
         self.row_versions = RowVersions()
-        self._staging = Staging(
+        self.staging = Staging(
             schema,
             limits,
             self._live.find,
-            self._rows_of,
+            self.rows_of,
             self._named,
             self._live_row,
             self.row_versions.version_of,
@@ -114,42 +115,42 @@ class Registry:
         CallerError
             When the item is not well formed or its id exists; nothing is changed.
         """
-        return self._staging.subscribe(item)
+        return self.staging.subscribe(item)
 
     def stage_many(
         self, op: Op, items: Sequence[Any], guard: Callable[[Change], None] | None = None
     ) -> list[tuple[Change, Answer] | Exception]:
         """Stage a request's items; return a result or an exception for each that the pace allows."""
-        self._staging.guard = guard
+        self.staging.guard = guard
         try:
             if op is Op.SUBSCRIBE:
-                return self._staging.subscribe_many(items)
+                return self.staging.subscribe_many(items)
             if op is Op.UNSUBSCRIBE:
-                return self._staging.unsubscribe_many(items)
-            return self._staging.each(self._staging.update, items)
+                return self.staging.unsubscribe_many(items)
+            return self.staging.each(self.staging.update, items)
         finally:
-            self._staging.guard = None
+            self.staging.guard = None
 
     def staged_changes(self) -> list[Change]:
         """Return the changes that are not applied yet, in version order."""
-        return self._staging.changes()
+        return self.staging.changes()
 
     @property
     def linter(self) -> Linter:
         """Finds the warnings in the results of changes."""
-        return self._staging.linter
+        return self.staging.linter
 
     def set_pace(self, pace: Pace) -> None:
         """Bound the time that `stage_many` takes."""
-        self._staging.pace = pace
+        self.staging.pace = pace
 
     def stage_update(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage new values for some fields of a live subscription."""
-        return self._staging.update(item)
+        return self.staging.update(item)
 
     def stage_unsubscribe(self, subscription_id: Any) -> tuple[Change, dict[str, Any]]:
         """Stage the removal of a live subscription."""
-        return self._staging.unsubscribe(subscription_id)
+        return self.staging.unsubscribe(subscription_id)
 
     def live(self, subscription_id: Any) -> tuple[str, int, LiveSubscription]:
         """Return id, row and what is known of a live subscription, as batches see it now.
@@ -184,7 +185,7 @@ class Registry:
     def take_schema(self, schema: Schema) -> None:
         """Switch to an extended schema."""
         self.schema = schema
-        self._staging.take_schema(schema)
+        self.staging.take_schema(schema)
         if self.on_change is not None:
             self.on_change()
 
@@ -192,7 +193,8 @@ class Registry:
         """Reconstruct the result of a committed change."""
         answer: Answer = {"ok": True, "id": change.subscription_id, "handle": change.handle}
         if change.expression is not None:
-            answer = self._staging.answer_of(change, self._staging.expressions.form_of(change.expression))
+            answer = self.staging.answer_of(change, self.staging.expressions.form_of(change.expression))
+            answer["revision"] = change.version
         return answer
 
     @property
@@ -212,7 +214,7 @@ class Registry:
         LimitError, SegmentError
             There is not enough space; the old catalogue stays active.
         """
-        move.new.ensure_capacity(self._staging.reserved)
+        move.new.ensure_capacity(self.staging.reserved)
 
     def finish_move(self, move: CatalogueCutover) -> None:
         """Switch to the compacted copy.
@@ -238,7 +240,8 @@ class Registry:
     def _ensure_capacity(self, needed: CatalogueCounts) -> None:
         self.catalogue.ensure_capacity(needed)
 
-    def _rows_of(self, names: Sequence[str]) -> list[int]:
+    def rows_of(self, names: Sequence[str]) -> list[int]:
+        """Return the row of each applied subscription; -1 for an unknown id."""
         return self._live.find_many(names, self._reader.subscription_ids)
 
     def _named(self, rows: Sequence[int]) -> tuple[list[int], list[str]]:
@@ -262,7 +265,7 @@ class Registry:
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
         """Make the next `change_count` staged changes visible: they are durable."""
-        staged = self._staging.take(change_count)
+        staged = self.staging.take(change_count)
         if change_count == 1:
             self._apply_single(staged)
         else:
@@ -279,7 +282,7 @@ class Registry:
             _, _, handle, name, owner, _, valid_from, valid_until, _, _, _ = change
             self._apply_one(change, self.catalogue.append(handle, name, owner, form, valid_from, valid_until))
         self.version = change.version
-        self._staging.settle(staged)
+        self.staging.settle(staged)
         self.live_count = len(self._live)
 
     def _apply(self, staged: list[Staged]) -> None:
@@ -291,7 +294,7 @@ class Registry:
             else:
                 self._append(entries, changes)
             self.version = changes[-1].version
-            self._staging.settle(entries)
+            self.staging.settle(entries)
             self.live_count = len(self._live)
 
     def _append(self, staged: list[Staged], changes: list[Change]) -> None:
@@ -346,7 +349,7 @@ class Registry:
     def rollback(self) -> None:
         """Discard all staged changes after a failed commit."""
         self.rollbacks += 1
-        self._staging.forget(self.version)
+        self.staging.forget(self.version)
 
     @fault_point("snapshot.take_over")
     def take_over(self, snapshot: Snapshot, go_on: Callable[[], bool] = lambda: True) -> None:
@@ -387,13 +390,13 @@ class Registry:
     def start_at(self, version: int, next_handle: int) -> None:
         """Set the current version, and prevent reuse of earlier versions and handles."""
         self.version = version
-        self._staging.next_version = max(self._staging.next_version, version + 1)
-        self._staging.next_handle = max(self._staging.next_handle, next_handle)
+        self.staging.next_version = max(self.staging.next_version, version + 1)
+        self.staging.next_handle = max(self.staging.next_handle, next_handle)
 
     @property
     def next_handle(self) -> int:
         """The handle of the next new subscription."""
-        return self._staging.next_handle
+        return self.staging.next_handle
 
     @fault_point("store.replay")
     def replay(
@@ -414,7 +417,7 @@ class Registry:
             A subscription is incompatible with the schema or limits.
         """
         last = self._changed_again(changes())
-        form_of = self._staging.expressions.form_of
+        form_of = self.staging.expressions.form_of
         waiting: list[Staged] = []
         for change in changes():
             if last:
@@ -439,12 +442,12 @@ class Registry:
             raise StartError(
                 f"the stored subscriptions do not fit: {error.condition}", seen=error.seen
             ) from error
-        self.version = self._staging.next_version - 1
-        self._staging.forget(self.version)
+        self.version = self.staging.next_version - 1
+        self.staging.forget(self.version)
 
     def _changed_again(self, changes: Iterable[Change]) -> dict[str, int]:
         """Advance the version and handle counters; return the last version of each id changed again."""
-        staging, all_changes = self._staging, iter(changes)
+        staging, all_changes = self.staging, iter(changes)
         last: dict[str, int] = {}
         while group := list(itertools.islice(all_changes, REPLAY_GROUP)):
             staging.next_handle = max(staging.next_handle, max(map(_handle_of, group)) + 1)

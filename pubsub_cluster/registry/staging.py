@@ -491,11 +491,11 @@ class Staging:
     def _new_id(self, given: Any, handle: int, owner: str = DEFAULT_OWNER) -> str:
         if given is None:
             name = qualified(tenant_of(owner), f"s{handle}")
-            while self._find(name) is not None:
+            while self.find(name) is not None:
                 name += "'"
             return name
         name = check_name(given, what="subscription id", limits=self.limits)
-        if self._find(name) is not None:
+        if self.find(name) is not None:
             raise DuplicateIdError(
                 "a subscription with this id exists", seen=name, remedy="Use update, or another id."
             )
@@ -503,7 +503,7 @@ class Staging:
 
     def _known(self, given: Any, if_revision: Any = None) -> tuple[str, LiveSubscription]:
         name = check_name(given, what="subscription id", limits=self.limits)
-        live = self._find(name)
+        live = self.find(name)
         if live is None:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
         if if_revision is not None:
@@ -523,7 +523,8 @@ class Staging:
         change = self._overlay.get(name)
         return self._expression_of(self._find_row(name)) if change is None else change.expression or b""
 
-    def _find(self, name: str) -> LiveSubscription | None:
+    def find(self, name: str) -> LiveSubscription | None:
+        """Return a subscription as it is after the staged changes; None if there is none."""
         change = self._overlay.get(name)
         if change is not None:
             if change.operation == UNSUBSCRIBE:

@@ -76,7 +76,17 @@ def check_subscriptions(call: Checked) -> None:
     loaded = call("load_subscriptions", [{"expr": "n > 1 AND n < 0"}, {"expr": "n >"}])
     assert loaded["errors"] and loaded["warnings"]
     call("get_subscription", at="s")
+    call("patch_subscription", {"metadata": {"b": 2}}, at="s")
     call("list_subscriptions")
+    call("delete_subscriptions", owner="nobody")
+    rules = {"rules": [{"expr": "n > 1 AND n < 0"}], "queues": {"declared": {}}}
+    planned = call("apply_set", rules, at="set", dry_run=True)
+    assert planned["warnings"] and planned["effects"] and planned["queues"]
+    call("apply_set", {"rules": rules["rules"]}, at="set")
+    call("apply_set", {"rules": [{"expr": "n >"}]}, at="set", status=422)
+    call("list_sets")
+    call("get_set", at="set")
+    call("delete_set", at="set")
     call("delete_subscription", at=loaded["assigned"][0]["id"], status=204)
     call("get_subscription", at="unknown", status=404)
 

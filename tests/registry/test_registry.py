@@ -107,7 +107,7 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     one.apply(changes)
     many.apply(changes)
     assert content(many) == content(one)
-    assert many._staging.reserved == NO_COUNTS
+    assert many.staging.reserved == NO_COUNTS
     updates = [{**item, "id": "a"} for item in ITEMS]
     expected = decoded([staged_alone(one, item, "update") for item in updates])
     assert decoded(many.stage_many(Op.UPDATE, as_received(Op.UPDATE, updates))) == expected
@@ -134,7 +134,7 @@ def test_refused_items_use_no_capacity() -> None:
     (refused,) = registry.stage_many(Op.SUBSCRIBE, items)
     assert isinstance(refused, DuplicateIdError)
     registry.apply(1)
-    assert registry._staging.reserved == NO_COUNTS
+    assert registry.staging.reserved == NO_COUNTS
 
 
 def test_items_that_do_not_fit_together_are_staged_one_by_one() -> None:
@@ -353,4 +353,4 @@ def test_catalogue_is_full_exactly_at_its_limit() -> None:
         registry.stage_subscribe({"expr": EXPR})
     registry.apply(1)
     assert registry.catalogue.counts().rows == 200
-    assert not registry._staging._overlay
+    assert not registry.staging._overlay

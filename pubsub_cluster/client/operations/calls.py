@@ -31,9 +31,8 @@ from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, pu
 from pubsub_cluster.client.operations.accounts import AccountCalls
 from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.inspection import InspectionCalls
-from pubsub_cluster.client.operations.preview import PreviewCalls
-from pubsub_cluster.client.operations.queues import QueueCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
+from pubsub_cluster.client.operations.sets import SetCalls
 from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
@@ -51,7 +50,7 @@ _Pending = TypeVar("_Pending")
 _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 
-class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls, SchemaCalls):
+class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
     def __init__(self, session: Session, publisher: str | None) -> None:
@@ -193,7 +192,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, PreviewCalls, QueueCalls,
         """
         item = {
             "id": id,
-            "expr": KEEP if expression is KEEP else in_dialect(expression, dialect),
+            "expr": expression,
+            "dialect": KEEP if dialect is None else dialect,
             "valid_from": valid_from,
             "valid_until": valid_until,
             "metadata": metadata,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.api.encoding import Batch
@@ -16,7 +16,10 @@ from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import Op
 
 if TYPE_CHECKING:
+    from pubsub_cluster.preview.effects import Item
     from pubsub_cluster.preview.report import Preview
+
+T = TypeVar("T")
 
 
 class PreviewCalls:
@@ -73,6 +76,15 @@ class PreviewCalls:
         limits = Limits(**hello["limits"], values_per_event_max=hello["values_per_event_max"])
         return Schema.from_json(reply.header["schema"]), limits, decode_sample(reply.buffers[0])
 
-    async def _compute(self, work: Callable[[], Preview]) -> Preview:
+    async def _effects(
+        self, versions: Mapping[str, tuple[Item, Item]]
+    ) -> tuple[dict[str, dict[str, int]], int]:
+        """Return the effects of changes on recent events, and the number of those."""
+        from pubsub_cluster.preview.effects import effects
+
+        schema, limits, sample = await self.sample()
+        return await self._compute(lambda: effects(versions, sample, schema, limits))
+
+    async def _compute(self, work: Callable[[], T]) -> T:
         """Run `work`; `AsyncClient` moves it to a thread."""
         return work()

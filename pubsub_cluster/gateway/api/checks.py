@@ -76,6 +76,7 @@ async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest)
         about = {
             "id": body.id,
             "valid_now": (start is None or start <= now_us) and (end is None or now_us < end),
+            "enabled": found["enabled"],
         }
     async with evaluation_turn(request):
         schema, limits, _ = await caller.client.sample()

@@ -14,6 +14,7 @@ from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
     ForbiddenError,
+    PreconditionError,
     PubSubError,
     UnknownIdError,
     error_from_dict,
@@ -21,19 +22,26 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.documents import documents_of
+from pubsub_cluster.gateway.http.preconditions import Preconditions
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.batch.payload import json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item
 
-ATTEMPTS_MAX = 3
+ATTEMPTS_MAX = 10
 INVALID_EXCESS_MAX = 20_000
 """A load stops once it has this many more invalid items than others: it is probably the wrong file."""
-_CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata"))
+_CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata")) | {"enabled": True}
+CONFLICTS = DuplicateIdError, UnknownIdError, PreconditionError
+"""The errors of a change whose subscription was created, removed or changed since it was read."""
 
 
 async def store(
-    client: AsyncClient, items: Sequence[dict[str, Any]], replaceable: Set[str], retained: int = 0
+    client: AsyncClient,
+    items: Sequence[dict[str, Any]],
+    replaceable: Set[str],
+    retained: int = 0,
+    conditions: Preconditions | None = None,
 ) -> list[tuple[Subscription | PubSubError, bool]]:
     """Create items, or replace those with a `replaceable` id; return each result and whether it existed."""
     results: dict[int, tuple[Subscription | PubSubError, bool]] = {}
@@ -46,12 +54,17 @@ async def store(
         found = dict(zip(named, await client.describe_many(ids[at] for at in named), strict=True))
         new, updates = {}, {}
         for at in pending:
-            if isinstance(old := found.get(at), ForbiddenError):
+            old = found.get(at)
+            if conditions is not None and not isinstance(old, ForbiddenError):
+                conditions.check(old["revision"] if isinstance(old, dict) else None)
+            if isinstance(old, ForbiddenError):
                 results[at] = old, True
             elif not isinstance(old, dict):
                 new[at] = items[at]
             elif items[at].get("owner") in (None, old["owner"]):
                 updates[at] = _CLEARED | {name: value for name, value in items[at].items() if name != "owner"}
+                if conditions is not None:
+                    updates[at]["if_revision"] = old["revision"]
             else:
                 remedy = "An owner cannot be changed: delete the subscription first."
                 results[at] = (
@@ -63,8 +76,8 @@ async def store(
         pending = []
         for at, result in zip([*new, *updates], made, strict=True):
             results[at] = result, at in updates
-            if at in ids and isinstance(result, DuplicateIdError | UnknownIdError):
-                pending.append(at)  # created or removed since it was looked up
+            if at in ids and isinstance(result, CONFLICTS):
+                pending.append(at)
         if not pending:
             break
     return [results[at] for at in range(len(items))]

@@ -7,12 +7,14 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from pubsub_cluster.language.dialects import DIALECTS
+from pubsub_cluster.language.subscription import State
 
 Expression = Annotated[
     str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
 ]
 Dialect = Annotated[str | None, Field(description=f"The language of `expr`: {', '.join(DIALECTS)}.")]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
+_IGNORED = Field(description="Ignored, so that the result of a GET can be sent back.")
 
 
 class RequestBody(BaseModel):
@@ -40,7 +42,43 @@ class SubscriptionItem(RequestBody):
     valid_from: Time = None
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
-    handle: int | None = Field(None, description="Ignored, so that the result of a GET can be sent back.")
+    enabled: bool | None = Field(None, description="False pauses it.")
+    handle: Annotated[int | None, _IGNORED] = None
+    revision: Annotated[int | None, _IGNORED] = None
+    set: Annotated[str | None, _IGNORED] = None
+    state: Annotated[str | None, _IGNORED] = None
+    valid_from_time: Annotated[str | None, Field(description="Must agree with `valid_from`.")] = None
+    valid_until_time: Annotated[str | None, Field(description="Must agree with `valid_until`.")] = None
+
+
+class SubscriptionPatch(RequestBody):
+    """A JSON merge patch (RFC 7396): null removes a member, and `metadata` is merged. `expr` is replaced."""
+
+    expr: Expression = Field(default_factory=str)
+    dialect: Dialect = None
+    valid_from: Time = None
+    valid_until: Time = None
+    metadata: dict[str, Any] | None = None
+    enabled: bool | None = Field(None, description="False pauses it, and true resumes it.")
+
+
+class Subscription(BaseModel):
+    """A stored subscription, with its expression as it was written."""
+
+    id: str
+    handle: int
+    owner: str
+    expr: Expression
+    dialect: Dialect = None
+    valid_from: int | None = Field(description="Microseconds since the epoch.")
+    valid_from_time: str | None = Field(description="The same instant in RFC 3339.")
+    valid_until: int | None = Field(description="Microseconds since the epoch.")
+    valid_until_time: str | None = Field(description="The same instant in RFC 3339.")
+    metadata: dict[str, Any] | None
+    enabled: bool
+    state: State = Field(description="Only an `active` one matches; a `pending` one is not yet valid.")
+    revision: int = Field(description="Grows with each change. In quotes, it is the ETag.")
+    set: str | None = Field(description="The named set that it belongs to.")
 
 
 class Problem(BaseModel):
@@ -65,16 +103,29 @@ class Stored(BaseModel):
 
     id: str
     handle: int
+    revision: int
     clauses: int
     never: bool = Field(description="It cannot match any event.")
     warnings: list[Finding]
     retained: dict[str, Any] | None = Field(None, description="`count` and `events`, or `error`.")
 
 
+class Patched(Subscription):
+    """A subscription after a change, which is now durable."""
+
+    warnings: list[Finding]
+
+
+class Removed(BaseModel):
+    """The number of subscriptions that were removed."""
+
+    removed: int
+
+
 class SubscriptionPage(BaseModel):
     """Subscriptions, oldest first. A page may be short or empty without being the last."""
 
-    items: list[SubscriptionItem]
+    items: list[Subscription]
     next: int | None = Field(description="Pass it as `after`; null on the last page.")
 
 

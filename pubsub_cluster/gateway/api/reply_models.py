@@ -109,6 +109,7 @@ class Explanation(ExplanationNode):
 
     id: str | None = None
     valid_now: bool | None = Field(None, description="With `id`: whether its validity includes the present.")
+    enabled: bool | None = Field(None, description="With `id`: false while it is paused.")
 
 
 class SubscriptionStats(BaseModel):

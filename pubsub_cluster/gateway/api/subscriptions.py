@@ -2,22 +2,49 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+import time
+from collections.abc import Awaitable, Callable
+from typing import Annotated, Any, TypeVar
 
 from fastapi import APIRouter, Query, Request, Response
 from starlette.convertors import PathConvertor, register_url_convertor
 
-from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import (
+    BusyError,
+    CallerError,
+    ForbiddenError,
+    PreconditionError,
+    PubSubError,
+    UnknownIdError,
+)
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.api.loading import load_body, store
-from pubsub_cluster.gateway.api.models import Loaded, Stored, SubscriptionItem, SubscriptionPage, raw_body
+from pubsub_cluster.gateway.api.loading import ATTEMPTS_MAX, load_body, store
+from pubsub_cluster.gateway.api.models import (
+    Loaded,
+    Patched,
+    Removed,
+    Stored,
+    Subscription,
+    SubscriptionItem,
+    SubscriptionPage,
+    SubscriptionPatch,
+    raw_body,
+)
+from pubsub_cluster.gateway.api.times import time_text, with_times
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
+from pubsub_cluster.gateway.http.preconditions import Conditions, Preconditions, entity_tag
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
-from pubsub_cluster.language.dialects import item_fields
+from pubsub_cluster.language.dialects import in_dialect, item_fields
 from pubsub_cluster.language.lint.findings import findings_to_json
+from pubsub_cluster.language.subscription import state_of
+from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
+from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS
+
+T = TypeVar("T")
+WINDOW = ("valid_from", "valid_until")
 
 
 class _AnyText(PathConvertor):
@@ -33,16 +60,28 @@ async def list_subscriptions(
     caller: CurrentCaller,
     after: Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")] = 0,
     limit: Annotated[int, Query(ge=1, le=LISTED_MAX)] = 100,
+    owner: Annotated[str | None, Query(min_length=1, description="Only this owner's.")] = None,
 ) -> Response:
     """Return a page of subscriptions. One that exists throughout is on exactly one page."""
-    listed, following = await caller.client.subscription_page(after, limit)
-    details = await caller.client.describe_many([one.id for one in listed])
-    items = [
-        _without_status(found) | item_fields(one.expression)
-        for one, found in zip(listed, details, strict=True)
-        if not isinstance(found, PubSubError)  # removed meanwhile
-    ]
+    listed, following = await caller.client.subscription_page(after, limit, owner=owner)
+    items = []
+    # The expressions are read again, so that each belongs to the revision beside it.
+    for found in await caller.client.describe_many([one.id for one in listed], expressions=True):
+        if isinstance(found, UnknownIdError | ForbiddenError):  # removed meanwhile
+            continue
+        if isinstance(found, PubSubError):
+            raise found
+        if owner in (None, found["owner"]):
+            items.append(representation(found))
     return json_response({"items": items, "next": following})
+
+
+@router.delete("", response_model=Removed)
+async def delete_subscriptions(
+    caller: CurrentCaller, owner: Annotated[str, Query(min_length=1)], idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Remove all subscriptions of an owner. After an error, some may be left: repeat the request."""
+    return json_response({"removed": await caller.client.unsubscribe_owner(owner)})
 
 
 @router.post(
@@ -71,38 +110,81 @@ async def put_subscription(
     caller: CurrentCaller,
     id: str,
     item: SubscriptionItem,
+    conditions: Conditions,
     retained: Annotated[int, Query(ge=0, le=RETAINED_PER_REPLY_MAX)] = RETAINED_DEFAULT,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Create a subscription (201), or replace all of it but its owner (200)."""
     if item.id not in (None, id):
         raise CallerError("the ids in the body and the path differ", seen=item.id, limit=id)
-    fields = {name: value for name, value in item if value is not None and name != "handle"}
-    [(made, existed)] = await store(caller.client, [{**fields, "id": id}], {id}, retained)
+    for name in WINDOW:  # an edit of only the text would be lost
+        text, instant_us = getattr(item, f"{name}_time"), validity_us(name, getattr(item, name))
+        if text is not None and text != time_text(instant_us) and validity_us(name, text) != instant_us:
+            remedy = f"Give the time as `{name}`, which takes text too, and omit `{name}_time`."
+            raise CallerError(f"`{name}_time` differs from `{name}`", seen=text, remedy=remedy)
+    fields = {name: value for name, value in item if value is not None and name in ITEM_KEYS}
+    [(made, existed)] = await store(caller.client, [{**fields, "id": id}], {id}, retained, conditions)
     if isinstance(made, PubSubError):
         raise made
-    result = {name: getattr(made, name) for name in ("id", "handle", "clauses", "never")}
+    result = {name: getattr(made, name) for name in ("id", "handle", "revision", "clauses", "never")}
     result["warnings"] = findings_to_json(made.warnings)
     if made.retained.error is not None:
         result["retained"] = {"error": problem_of(made.retained.error)}
     elif made.retained.count:
-        result["retained"] = {"count": made.retained.count, "events": made.retained.events}
-    return json_response(result, 200 if existed else 201)
+        events = [with_times(one, "accepted_at", "valid_until") for one in made.retained.events]
+        result["retained"] = {"count": made.retained.count, "events": events}
+    return _tagged(result, 200 if existed else 201)
 
 
-@router.get("/{id:text}", response_model=SubscriptionItem)
-async def get_subscription(caller: CurrentCaller, id: str) -> Response:
+@router.patch("/{id:text}", response_model=Patched)
+async def patch_subscription(
+    caller: CurrentCaller,
+    id: str,
+    patch: SubscriptionPatch,
+    conditions: Conditions,
+    idempotency_key: IdempotencyKey = "",
+) -> Response:
+    """Change the given members of a subscription, and keep the others."""
+    given = {name: value for name, value in patch if name in patch.model_fields_set}
+    given |= {name: validity_us(name, given[name]) for name in WINDOW if name in given}
+    if given.get("enabled", True) is None:
+        given["enabled"] = True
+
+    async def write(found: dict[str, Any]) -> Response:
+        fields = item_fields(found["expr"]) | given
+        fields["expr"] = in_dialect(fields["expr"], fields.pop("dialect", None))
+        if "metadata" in given:
+            fields["metadata"] = _merged(found["metadata"], given["metadata"])
+        [made] = await caller.client.update_many([{**fields, "id": id, "if_revision": found["revision"]}])
+        if isinstance(made, PubSubError):
+            raise made
+        patched = representation(found | fields | {"revision": made.revision})
+        return _tagged(patched | {"warnings": findings_to_json(made.warnings)})
+
+    return await _write_as_read(caller.client, id, conditions, write)
+
+
+@router.get("/{id:text}", response_model=Subscription, responses={304: {"description": "Not modified."}})
+async def get_subscription(caller: CurrentCaller, id: str, conditions: Conditions) -> Response:
     """Return a subscription, with its expression as it was written."""
     found = await describe(caller.client, id)
-    return json_response(found | item_fields(found["expr"]))
+    if conditions is not None and conditions.is_known(found["revision"]):
+        return Response(status_code=304, headers=entity_tag(found["revision"]))
+    return _tagged(representation(found))
 
 
 @router.delete("/{id:text}", status_code=204)
 async def delete_subscription(
-    caller: CurrentCaller, id: str, idempotency_key: IdempotencyKey = ""
+    caller: CurrentCaller, id: str, conditions: Conditions, idempotency_key: IdempotencyKey = ""
 ) -> Response:
     """Remove a subscription."""
-    await caller.client.unsubscribe(id)
+    client = caller.client
+    if conditions is None:
+        await client.unsubscribe(id)
+    else:
+        await _write_as_read(
+            client, id, conditions, lambda found: client.unsubscribe(id, if_revision=found["revision"])
+        )
     return Response(status_code=204)
 
 
@@ -111,8 +193,47 @@ async def describe(client: AsyncClient, id: str) -> dict[str, Any]:
     [found] = await client.describe_many([id], expressions=True)
     if isinstance(found, PubSubError):
         raise found
-    return _without_status(found)
+    return found
 
 
-def _without_status(description: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in description.items() if name != "ok"}
+def representation(description: dict[str, Any]) -> dict[str, Any]:
+    """Return the client's description of a subscription as a `Subscription`."""
+    fields = {name: value for name, value in description.items() if name != "ok"}
+    state = state_of(fields["enabled"], fields["valid_from"], fields["valid_until"], time.time_ns() // 1_000)
+    return with_times(fields, *WINDOW) | item_fields(fields["expr"]) | {"state": state}
+
+
+async def _write_as_read(
+    client: AsyncClient,
+    id: str,
+    conditions: Preconditions | None,
+    write: Callable[[dict[str, Any]], Awaitable[T]],
+) -> T:
+    """Read a subscription and pass it to a conditional `write`; start again if it changed in between."""
+    for _ in range(ATTEMPTS_MAX):
+        found = await describe(client, id)
+        if conditions is not None:
+            conditions.check(found["revision"])
+        try:
+            return await write(found)
+        except PreconditionError:
+            continue
+    raise BusyError("other requests keep changing this subscription", seen=id, remedy="Retry.")
+
+
+def _merged(target: Any, patch: Any) -> Any:
+    if not isinstance(patch, dict):
+        return patch
+    merged = dict(target) if isinstance(target, dict) else {}
+    for name, value in patch.items():
+        if value is None:
+            merged.pop(name, None)
+        else:
+            merged[name] = _merged(merged.get(name), value)
+    return merged
+
+
+def _tagged(body: dict[str, Any], status: int = 200) -> Response:
+    response = json_response(body, status)
+    response.headers.update(entity_tag(body["revision"]))
+    return response

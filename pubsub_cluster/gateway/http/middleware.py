@@ -106,7 +106,7 @@ class GatewayMiddleware:
             if needed := needed_rights(request.method, path):
                 await check_rights(caller, needed)
                 size_bytes_max = (await caller.limits()).batch_size_bytes_max
-                if path == "/v1/subscriptions":
+                if path == "/v1/subscriptions" or path.startswith("/v1/sets/"):
                     size_bytes_max = max(size_bytes_max, BULK_BODY_BYTES_MAX)
                 body = await exchange.read(request, size_bytes_max)
             if has_key:

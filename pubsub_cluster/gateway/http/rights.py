@@ -15,12 +15,14 @@ from pubsub_cluster.coordinator.access.rules import Principal, authorise, reques
 from pubsub_cluster.gateway.http.callers import Caller
 from pubsub_cluster.protocol.messages import Op
 
-_NAMED = re.compile(r"^(/v1/subscriptions/).*|^(/v1/queues/)[^/]+", re.DOTALL)
+_NAMED = re.compile(r"^(/v1/subscriptions/).*|^(/v1/(?:queues|sets)/)[^/]+", re.DOTALL)
 _PUT_QUEUE, _REPLAY, _PURGE = (request_type(Op.QUEUE, {"action": one}) for one in ("put", "replay", "purge"))
 _NEEDED: dict[tuple[str, str], tuple[str, ...]] = {
     ("POST", "/v1/events"): (Op.PUBLISH,),
     ("POST", "/v1/subscriptions"): (Op.SUBSCRIBE,),
     ("PUT", "/v1/subscriptions/*"): (Op.SUBSCRIBE,),
+    ("PATCH", "/v1/subscriptions/*"): (Op.SUBSCRIBE,),
+    ("PUT", "/v1/sets/*"): (Op.SUBSCRIBE, Op.SETS),
     ("PUT", "/v1/queues/*"): (_PUT_QUEUE,),
     ("POST", "/v1/queues/*/receive"): (Op.RECEIVE,),
     **{("POST", f"/v1/queues/*/{action}"): (Op.SETTLE,) for action in ("ack", "nack", "release", "extend")},
@@ -40,6 +42,7 @@ _NEEDED: dict[tuple[str, str], tuple[str, ...]] = {
 _ATTEMPTS: dict[str, Callable[[AsyncClient], Awaitable[object]]] = {
     Op.PUBLISH: lambda client: client.publish([]),
     Op.SUBSCRIBE: lambda client: client.subscribe(""),
+    Op.SETS: lambda client: client.sets(),
     _PUT_QUEUE: lambda client: client.queue_put(""),
     _REPLAY: lambda client: client.queue_replay("", []),
     _PURGE: lambda client: client.queue_purge("", []),

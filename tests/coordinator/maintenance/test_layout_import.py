@@ -62,7 +62,7 @@ def test_import_writes_a_log_and_snapshot_equal_to_the_folder(tmp_path: Path, pa
         assert (live.handle, live.owner, live.metadata) == (n + 1, "default", b'{"n":2}' if n == 2 else None)
         assert registry.row_versions.version_of(row) == n + 1
         form = CatalogueReader.of(registry.catalogue).normal_form(row)
-        assert form == registry._staging.expressions.normalised(f"a = {n % 3}")
+        assert form == registry.staging.expressions.normalised(f"a = {n % 3}")
     store.close()
 
 

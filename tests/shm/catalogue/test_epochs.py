@@ -139,7 +139,7 @@ class EpochMachine(RuleBasedStateMachine):
             owner = known[1]
             _, answer = self.registry.stage_update(item)
         reference = CatalogueWriter.in_memory(1)
-        form = self.registry._staging.expressions.normalised(item["expr"])
+        form = self.registry.staging.expressions.normalised(item["expr"])
         reference.append(answer["handle"], text_id, owner, form, None, until)
         (row_content,) = row_contents(CatalogueReader.of(reference), reference.counts().windows, [0])
         self.staged.append((text_id, (answer["handle"], owner, row_content)))

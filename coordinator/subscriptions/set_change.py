@@ -1,0 +1,206 @@
+"""One `apply` request: all the changes that make a named set equal to its definition, or none.
+
+It runs in two passes, both in short steps. The first compiles the expressions, beside other requests. The
+second stages the changes, and needs the registry to itself, because one refusal discards everything staged.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from pubsub_cluster.base.errors import (
+    DuplicateIdError,
+    ExpressionError,
+    PreconditionError,
+    ProtocolError,
+    PubSubError,
+)
+from pubsub_cluster.base.tenants import qualified, unqualified
+from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
+from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart
+from pubsub_cluster.registry.staging import Compiled, LiveSubscription
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.shm.files.details import Members
+
+_CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
+_decode_part = msgspec.json.Decoder(ApplyPart).decode
+
+
+class SetChange:
+    """The state of an `apply` request.
+
+    Parameters
+    ----------
+    scoped : ScopedChanges
+    fields : ApplyFields
+    buffers : sequence of bytes-like
+
+    Attributes
+    ----------
+    changes : list of Change
+        Those that are staged.
+    """
+
+    def __init__(self, scoped: ScopedChanges, fields: ApplyFields, buffers: Sequence[Buffer]) -> None:
+        self._scoped, self._fields = scoped, fields
+        self._registry, self._tenant = scoped.registry, scoped.who.scope.tenant
+        self.size_bytes = sum(map(len, buffers))
+        self.changes: list[Change] = []
+        self._buffers = deque(buffers)
+        self._decoded: deque[tuple[int, ChangeItem]] = deque()
+        self._removals: deque[str] = deque()
+        self._compiled: deque[tuple[int, dict[str, Any], Compiled]] = deque()
+        self._size_change = self._checksum_change = 0
+        self._errors: list[dict[str, Any]] = []
+        self._error_count = 0
+        self._warnings: list[dict[str, Any]] = []
+        self._warning_counts: Counter[str] = Counter()
+
+    @property
+    def is_compiled(self) -> bool:
+        """Whether the first pass is complete."""
+        return not self._buffers and not self._decoded
+
+    @property
+    def is_staged(self) -> bool:
+        """Whether both passes are complete."""
+        return self.is_compiled and not self._removals and not self._compiled
+
+    def compile_next(self) -> None:
+        """Decode a buffer or compile an expression. After `NotQuick`, the same step must be repeated.
+
+        Raises
+        ------
+        ProtocolError
+            A buffer is malformed.
+        """
+        if not self._decoded:
+            try:
+                part = _decode_part(self._buffers.popleft())
+            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+                raise ProtocolError("a buffer of `apply` is malformed", seen=str(error)) from None
+            self._removals += part.remove
+            self._decoded += part.put
+            return
+        digest, item = self._decoded[0]
+        body = item.body()
+        try:
+            if not isinstance(item.id, str):
+                raise ExpressionError("a subscription in a set needs a text as its id", seen=body.get("id"))
+            self._compiled.append((digest, body, self._registry.staging.compile(body)))
+        except PubSubError as error:
+            self._refuse(body.get("id"), error)
+        self._decoded.popleft()
+
+    def stage_next(self) -> None:
+        """Stage the changes for one id. Removals come first, to make room within limits and quotas."""
+        staging = self._registry.staging
+        staging.guard, name = self._scoped.admit, None
+        try:
+            if self._removals:
+                self._remove(name := self._removals.popleft())
+            else:
+                digest, body, compiled = self._compiled.popleft()
+                name = body["id"]
+                self._put(digest, body, compiled)
+        except PubSubError as error:
+            self._refuse(name, error)
+        finally:
+            staging.guard = None
+
+    def _remove(self, name: str) -> None:
+        stored = qualified(self._tenant, name)
+        live = self._registry.staging.find(stored)
+        if live is not None and live.member is not None and live.member[0] == self._fields.name:
+            self._add(self._registry.staging.unsubscribe(stored)[0], live)
+
+    def _put(self, digest: int, body: dict[str, Any], compiled: Compiled) -> None:
+        staging, name, member = self._registry.staging, body["id"], (self._fields.name, digest)
+        stored, owner = (
+            qualified(self._tenant, name),
+            qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
+        )
+        live = staging.find(stored)
+        if live is not None:
+            if live.member == member:  # the request was repeated after a restart
+                return
+            self._check_claim(live, "owner" in body or owner == live.owner)
+            if owner != live.owner:  # an update cannot change it
+                self._add(staging.unsubscribe(stored)[0], live)
+                live = None
+        if live is None:
+            change, answer = staging.subscribe(body | {"id": stored, "owner": owner}, compiled, member)
+        else:
+            fields = {field: body.get(field, cleared) for field, cleared in _CLEARED.items()}
+            change, answer = staging.update({"id": stored, "expr": body["expr"], **fields}, compiled, member)
+        self._add(change, live)
+        for finding in answer.get("warnings", ()):
+            self._warning_counts[finding["code"]] += 1
+            if self._warning_counts[finding["code"]] <= REPORTED_MAX:
+                self._warnings.append({"id": name, **finding})
+
+    def _check_claim(self, live: LiveSubscription, is_owner_intended: bool) -> None:
+        """Raise `DuplicateIdError` unless the set may replace this subscription."""
+        if live.member is not None:
+            if live.member[0] != self._fields.name:
+                remedy = "Choose another id, or remove it from that set first."
+                raise DuplicateIdError("this id belongs to another set", seen=live.member[0], remedy=remedy)
+        elif not self._fields.adopt:
+            remedy = "Choose another id, or take the subscription over with `adopt` (--adopt)."
+            raise DuplicateIdError("a subscription outside the set has this id", remedy=remedy)
+        elif not is_owner_intended:
+            raise DuplicateIdError(
+                "the subscription to adopt has an owner, and the rule names none",
+                seen=unqualified(live.owner),
+                remedy="Give the rule an owner.",
+            )
+
+    def _add(self, change: Change, before: LiveSubscription | None) -> None:
+        self.changes.append(change)
+        for member, step in ((before and before.member, -1), (change.member, 1)):
+            if member:
+                self._size_change += step
+                self._checksum_change ^= member[1]
+
+    def _refuse(self, name: Any, error: PubSubError) -> None:
+        self._error_count += 1
+        if len(self._errors) < REPORTED_MAX:
+            self._errors.append({"id": name if isinstance(name, str) else None, "error": error.to_dict()})
+
+    def may_commit(self) -> bool:
+        """Return whether the staged changes are to be committed.
+
+        Raises
+        ------
+        PreconditionError
+            They do not give the set that the client expects.
+        """
+        if self._error_count:
+            return False
+        fields = self._fields
+        before = self._registry.details.sets.get(qualified(self._tenant, fields.name), Members())
+        after = len(before.digests) + self._size_change, before.checksum ^ self._checksum_change
+        if after != (fields.size, fields.checksum):
+            raise PreconditionError(
+                "the set was changed by another request", seen=fields.name, remedy="Apply it again."
+            )
+        return bool(self.changes) and not fields.dry_run
+
+    def discard(self) -> None:
+        """Undo the staging. No client has seen the new handles, so they are free again."""
+        staging = self._registry.staging
+        staging.forget(self._registry.version)
+        staging.next_handle -= sum(change.operation == SUBSCRIBE for change in self.changes)
+        self._scoped.quotas.refund(self._tenant, self.changes)
+        self.changes = []
+
+    def report(self) -> dict[str, Any]:
+        """Return the fields of the reply."""
+        return {"errors": self._errors, "error_count": self._error_count, "warnings": self._warnings}

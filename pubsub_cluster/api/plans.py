@@ -1,0 +1,180 @@
+"""Compares the rules of a named set with what a cluster holds, and describes the outcome.
+
+The cluster stores a digest with each member, so an unchanged rule is neither sent nor compiled.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import reduce
+from hashlib import blake2b
+from operator import xor
+from typing import Any
+
+import orjson
+
+from pubsub_cluster.api.changes import encode_item, parts_of
+from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
+from pubsub_cluster.base.limits import INT64_MAX, check_limit
+from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
+from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
+
+ITEMS_PER_BUFFER = 1_000
+_SHIFT = 64 - DIGEST_BITS
+# Expression trees are dataclasses, and as plain JSON an AND would equal an OR.
+_CANONICAL = orjson.OPT_SORT_KEYS | orjson.OPT_PASSTHROUGH_DATACLASS
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What `Client.apply` has changed or, in a dry run, would change. It is false if that is nothing.
+
+    Attributes
+    ----------
+    name : str
+    dry_run : bool
+    added, changed, removed : list of str
+        Ids.
+    unchanged_count : int
+    warnings : list of dict
+        ``id``, ``code`` and ``message`` for added and changed rules; the first 1,000 of each code.
+    queues : list of dict
+        ``name`` and ``change`` (``added`` or ``changed``), and the ``secret`` of a new webhook, which cannot
+        be shown again.
+    effects : dict of str to dict
+        In a dry run, by id: how many recent events the rule has ``gained`` and ``lost``. A rule is missing
+        if the time ran out before it.
+    event_count : int
+        The recent events that `effects` refers to.
+    """
+
+    name: str
+    dry_run: bool
+    added: list[str]
+    changed: list[str]
+    removed: list[str]
+    unchanged_count: int
+    warnings: list[dict[str, str]] = field(default_factory=list)
+    queues: list[dict[str, str]] = field(default_factory=list)
+    effects: dict[str, dict[str, int]] = field(default_factory=dict)
+    event_count: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.added or self.changed or self.removed or self.queues)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields as a dictionary."""
+        return {one.name: getattr(self, one.name) for one in dataclasses.fields(self)}
+
+
+class Definition:
+    """The rules that a set should have. `owner` is for those that name none.
+
+    Attributes
+    ----------
+    rules : dict of str to mapping
+    digests : dict of str to int
+        Both by id.
+    errors : list of dict
+        ``id`` and ``error`` of the rules that cannot be sent.
+    """
+
+    def __init__(self, name: str, rules: Iterable[Mapping[str, Any]], owner: str | None) -> None:
+        if isinstance(rules, str | bytes | Mapping):
+            raise ExpressionError("expected many rules, not one", seen=rules, remedy="Put it in a list.")
+        self.name = name
+        self.rules: dict[str, Mapping[str, Any]] = {}
+        self.digests: dict[str, int] = {}
+        self.errors: list[dict[str, Any]] = []
+        for rule in rules:
+            try:
+                self._add(rule, owner)
+            except PubSubError as error:
+                self._refuse(rule.get("id") if isinstance(rule, Mapping) else None, error)
+
+    def _add(self, rule: Mapping[str, Any], owner: str | None) -> None:
+        if type(rule) is not dict and not isinstance(rule, Mapping):
+            raise ExpressionError(
+                "a rule is not a mapping", seen=rule, remedy='Give {"id": ..., "expr": ...}.'
+            )
+        if owner is not None and "owner" not in rule:
+            rule = {**rule, "owner": owner}
+        id = rule.get("id")
+        is_anonymous = id is None
+        if id is None:
+            from pubsub_cluster.protocol.subscription_lines import content_id  # imports the dialects
+
+            id = f"{self.name}/{content_id(orjson.loads(_encoded(rule)))}"
+            rule = {**rule, "id": id}
+        elif not isinstance(id, str):
+            raise ExpressionError("the id is not a string", seen=id)
+        try:
+            data = orjson.dumps(rule, option=_CANONICAL)
+        except orjson.JSONEncodeError:
+            data = _encoded(rule)
+        digest = int.from_bytes(blake2b(data, digest_size=8).digest()) >> _SHIFT or 1
+        if id in self.digests and not is_anonymous:
+            raise DuplicateIdError("two rules have this id", remedy="Rename or remove one of them.")
+        self.rules[id], self.digests[id] = rule, digest
+
+    def _refuse(self, id: Any, error: PubSubError) -> None:
+        self.errors.append({"id": id if isinstance(id, str) else None, "error": error.to_dict()})
+
+    def plan(self, stored: Mapping[str, int], dry_run: bool) -> Plan:
+        """Return the differences from the `stored` digests."""
+        known = stored.get
+        differing = [id for id, digest in self.digests.items() if known(id) != digest]
+        added = [id for id in differing if id not in stored]
+        changed = [id for id in differing if id in stored]
+        is_complete = len(stored) + len(added) == len(self.digests)
+        removed = [] if is_complete else [id for id in stored if id not in self.digests]
+        return Plan(self.name, dry_run, added, changed, removed, len(self.digests) - len(differing))
+
+    def fields(self) -> dict[str, Any]:
+        """Return the header fields that describe the set."""
+        return {
+            "name": self.name,
+            "size": len(self.digests),
+            "checksum": reduce(xor, self.digests.values(), 0),
+        }
+
+    def buffers(self, plan: Plan, size_bytes_max: int) -> list[bytes]:
+        """Return the buffers of the request for a plan; rules that cannot be encoded go to `errors`."""
+        put = []
+        for id in (*plan.changed, *plan.added):
+            try:
+                item = encode_item(self.rules[id], SUBSCRIBE_ITEM_FIELDS, size_bytes_max)
+                put.append(b"[%d,%b]" % (self.digests[id], item))
+            except PubSubError as error:
+                self._refuse(id, error)
+        remove = list(map(as_json, plan.removed))
+        buffers = [*_parts(b"remove", remove, size_bytes_max), *_parts(b"put", put, size_bytes_max)]
+        size_bytes, remedy = sum(map(len, buffers)), "Split the set, or apply it in several steps."
+        check_limit(
+            "apply_size_bytes_max", size_bytes, APPLY_SIZE_BYTES_MAX, "bytes of changed rules", remedy
+        )
+        return buffers
+
+
+def _encoded(rule: Mapping[str, Any]) -> bytes:
+    return encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
+
+
+def _parts(name: bytes, encoded: Sequence[bytes], size_bytes_max: int) -> Iterator[bytes]:
+    for first, stop in parts_of(encoded, ITEMS_PER_BUFFER, size_bytes_max):
+        yield b'{"%b":[%b]}' % (name, b",".join(encoded[first:stop]))
+
+
+def refusal(errors: list[dict[str, Any]], count: int) -> PubSubError:
+    """Return the error of an apply with invalid rules: the first one's, with all as the field ``errors``."""
+    id, first = errors[0]["id"], errors[0]["error"]
+    rule = "a rule" if id is None else f"the rule {id!r}"
+    others = f" (and {count - 1:,} more)" if count > 1 else ""
+    error = error_from_dict(first)
+    refused = error_from_dict(
+        first | {"condition": f"nothing was applied, because {rule} is refused{others}: {error.condition}"}
+    )
+    refused.fields.update(errors=errors[:REPORTED_MAX], error_count=count)
+    return refused

@@ -1,0 +1,151 @@
+"""Calls for named sets of subscriptions, which a deployment manages as a whole."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from pubsub_cluster.api.plans import Definition, Plan, refusal
+from pubsub_cluster.base.errors import CallerError, LimitError, PreconditionError, PubSubError, UnknownIdError
+from pubsub_cluster.base.tenants import check_label
+from pubsub_cluster.client.catalogue import CatalogueCalls
+from pubsub_cluster.client.operations.preview import PreviewCalls
+from pubsub_cluster.client.operations.queues import QueueCalls
+from pubsub_cluster.protocol.messages import Op
+
+ATTEMPTS_MAX = 5
+WAIT_S_PER_CHANGE = 0.002
+"""Added to the client's timeout, since one request carries all changes."""
+EFFECTS_MAX = 5_000
+"""Rules that a dry run tries on recent events; more would not fit into its time limit."""
+
+
+class SetCalls(PreviewCalls, QueueCalls):
+    """Part of `Calls`."""
+
+    _catalogue: CatalogueCalls
+
+    async def apply(
+        self,
+        name: str,
+        rules: Iterable[Mapping[str, Any]],
+        *,
+        owner: str | None = None,
+        queues: Mapping[str, Mapping[str, Any]] | None = None,
+        dry_run: bool = False,
+        allow_empty: bool = False,
+        adopt: bool = False,
+    ) -> Plan:
+        """Make the named set equal to `rules`, in one atomic step: add, change and remove its subscriptions.
+
+        No event sees part of the change, and subscriptions outside the set are not touched. Repeating the
+        call changes nothing, so after an error it is safe to try again.
+
+        Parameters
+        ----------
+        name : str
+        rules : iterable of mapping
+            As for `subscribe_many`, such as from `read_subscriptions`. A rule without an id gets one from its
+            content. Omitted fields return to their defaults.
+        owner : str, optional
+            For rules that name none.
+        queues : mapping, optional
+            The arguments of `queue_put` by name. They are stored first, and never deleted.
+        dry_run : bool
+            Check everything and change nothing. The plan then has each rule's effect on recent events.
+        allow_empty : bool
+            Without it, removing all of a set's rules is refused.
+        adopt : bool
+            Take over subscriptions that have one of the ids and belong to no set.
+
+        Raises
+        ------
+        CallerError
+            A rule or queue is refused, and nothing has changed. ``fields["errors"]`` lists ``id`` and
+            ``error`` of the refused rules.
+        """
+        definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
+        queue_changes = await self._queue_changes(queues or {})
+        if dry_run or queue_changes:
+            plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)
+            if dry_run:
+                return await self._with_effects(replace(plan, queues=queue_changes), definition)
+        for change in queue_changes:  # before the rules, so that no match misses its queue
+            settings = dict((queues or {})[change["name"]])
+            stored = await self._queue_request("put", change["name"], settings=settings)
+            if "secret" in stored:
+                change["secret"] = stored["secret"]
+        return replace(await self._apply_rules(definition, False, allow_empty, adopt), queues=queue_changes)
+
+    async def sets(self) -> dict[str, int]:
+        """Return the number of subscriptions in each named set. A set exists while it has any."""
+        return dict((await self._session.ask(Op.SETS, {})).header["result"])
+
+    async def set_members(self, name: str) -> list[str]:
+        """Return the sorted ids of a set's subscriptions."""
+        return sorted(await self._digests(check_label(name, "set")))
+
+    async def _digests(self, name: str) -> dict[str, int]:
+        digests: dict[str, int] = (await self._session.ask(Op.SETS, {"name": name})).header["result"]
+        return digests
+
+    async def _queue_changes(self, queues: Mapping[str, Mapping[str, Any]]) -> list[dict[str, str]]:
+        changes = []
+        for name, settings in queues.items():
+            try:
+                given = dict(settings) if isinstance(settings, Mapping) else settings
+                if change := (await self._queue_request("check", name, settings=given))["change"]:
+                    changes.append({"name": name, "change": change})
+            except CallerError as error:
+                error.condition = (
+                    f"nothing was applied, because the queue {name!r} is refused: {error.condition}"
+                )
+                raise
+        return changes
+
+    async def _apply_rules(
+        self, definition: Definition, dry_run: bool, allow_empty: bool, adopt: bool
+    ) -> Plan:
+        for _ in range(ATTEMPTS_MAX - 1):
+            try:
+                return await self._attempt(definition, dry_run, allow_empty, adopt)
+            except PreconditionError:  # the set was changed after its digests were read
+                continue
+        return await self._attempt(definition, dry_run, allow_empty, adopt)
+
+    async def _attempt(self, definition: Definition, dry_run: bool, allow_empty: bool, adopt: bool) -> Plan:
+        plan = definition.plan(await self._digests(definition.name), dry_run)
+        if plan.removed and not (definition.rules or definition.errors or allow_empty):
+            raise CallerError(
+                f"there are no rules, so all {len(plan.removed):,} of the set would be removed",
+                seen=definition.name,
+                remedy="If that is intended, confirm it with `allow_empty` (--allow-empty).",
+                removed_count=len(plan.removed),
+            )
+        size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
+        buffers = await self._compute(partial(definition.buffers, plan, size_bytes_max))
+        errors, reply = definition.errors, {"errors": [], "error_count": 0, "warnings": []}
+        if buffers and not errors:
+            fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
+            request = await self._session.send(Op.APPLY, fields, buffers)
+            request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
+            reply = (await self._session.wait(request)).header
+        if errors or reply["errors"]:
+            raise refusal(errors or reply["errors"], len(errors) or reply["error_count"])
+        return replace(plan, warnings=reply["warnings"])
+
+    async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:
+        ids = [*plan.changed, *plan.removed, *plan.added][:EFFECTS_MAX]
+        if not ids:
+            return plan
+        versions = {}
+        for id, before in zip(ids, await self._catalogue.describe(ids, True), strict=True):
+            if isinstance(before, LimitError):  # the reply was full; each fits on its own
+                [before] = await self._catalogue.describe([id], True)
+            if isinstance(before, PubSubError) and not isinstance(before, UnknownIdError):
+                raise before
+            versions[id] = None if isinstance(before, PubSubError) else before, definition.rules.get(id)
+        effects, event_count = await self._effects(versions)
+        return replace(plan, effects=effects, event_count=event_count)

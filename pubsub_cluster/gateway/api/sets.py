@@ -1,0 +1,176 @@
+"""Named sets of subscriptions, which a deployment replaces as a whole."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Annotated, Any, Literal
+
+import msgspec
+from fastapi import APIRouter, Query, Request, Response
+from pydantic import BaseModel, Field
+
+from pubsub_cluster.api.plans import refusal
+from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownIdError, error_from_dict
+from pubsub_cluster.gateway.api.models import Finding
+from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
+from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, REPORTED_MAX, json_response, problem_of
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.subscription_lines import read_item
+
+router = APIRouter(prefix="/v1/sets", tags=["sets"])
+_BODY = {
+    "type": "object",
+    "required": ["rules"],
+    "properties": {
+        "rules": {"type": "array", "items": {"$ref": "#/components/schemas/SubscriptionItem"}},
+        "queues": {"type": "object", "additionalProperties": {"$ref": "#/components/schemas/QueueSettings"}},
+    },
+}
+
+
+class _Definition(msgspec.Struct, forbid_unknown_fields=True):
+    rules: list[msgspec.Raw]
+    queues: dict[str, dict[str, Any]] = {}
+
+
+class RuleFinding(Finding):
+    """A likely mistake in an added or changed rule, or an exported rule that is left out."""
+
+    id: str | None
+
+
+class Effect(BaseModel):
+    """Recent events that a rule matches only after the change, and only before it."""
+
+    gained: int
+    lost: int
+
+
+class QueueChange(BaseModel):
+    """A declared queue that differed."""
+
+    name: str
+    change: Literal["added", "changed"]
+    secret: str | None = Field(None, description="Of a new webhook. It cannot be shown again.")
+
+
+class Plan(BaseModel):
+    """What has changed or, in a dry run, would change."""
+
+    name: str
+    dry_run: bool
+    added: list[str]
+    changed: list[str]
+    removed: list[str]
+    unchanged_count: int
+    warnings: list[RuleFinding]
+    queues: list[QueueChange]
+    effects: dict[str, Effect] = Field(description="In a dry run, by id, for as many as the time allowed.")
+    event_count: int = Field(description="The recent events that `effects` refers to.")
+
+
+class SetSummary(BaseModel):
+    """A set and the number of its subscriptions."""
+
+    name: str
+    size: int
+
+
+class SetList(BaseModel):
+    """All sets, by name."""
+
+    items: list[SetSummary]
+
+
+class SetMembers(BaseModel):
+    """A set and the sorted ids of its subscriptions."""
+
+    name: str
+    ids: list[str]
+
+
+@router.get("", response_model=SetList)
+async def list_sets(caller: CurrentCaller) -> Response:
+    """Return the sets. A set exists while it has subscriptions."""
+    sizes = await caller.client.sets()
+    return json_response({"items": [{"name": name, "size": size} for name, size in sizes.items()]})
+
+
+@router.get("/{name}", response_model=SetMembers)
+async def get_set(caller: CurrentCaller, name: str) -> Response:
+    """Return the ids in a set."""
+    if not (ids := await caller.client.set_members(name)):
+        raise _unknown(name)
+    return json_response({"name": name, "ids": ids})
+
+
+@router.put(
+    "/{name}",
+    response_model=Plan,
+    openapi_extra={"requestBody": {"required": True, "content": {"application/json": {"schema": _BODY}}}},
+)
+async def apply_set(
+    request: Request,
+    caller: CurrentCaller,
+    name: str,
+    dry_run: Annotated[bool, Query(description="Check everything and change nothing.")] = False,
+    allow_empty: Annotated[bool, Query(description="Confirm the removal of all rules.")] = False,
+    adopt: Annotated[bool, Query(description="Take over ids that belong to no set.")] = False,
+    owner: Annotated[str, Query(description="For rules without one.")] = "",
+    dialect: Annotated[str, Query(description="For rules without one.")] = "",
+    idempotency_key: IdempotencyKey = "",
+) -> Response:
+    """Make a set equal to `rules` in one atomic step. If any is refused, the problem lists `errors`."""
+    try:
+        body = msgspec.json.decode(json_bytes(await request.body()), type=_Definition)
+    except DECODE_ERRORS as error:
+        remedy = 'Send {"rules": [...]}, and optionally "queues" by name.'
+        raise CallerError("the body is not a set's definition", seen=str(error), remedy=remedy) from None
+    skipped: list[str] = []
+    rules = _rules(body.rules, dialect or None, skipped)
+    try:
+        plan = await caller.client.apply(
+            name, rules, owner=owner or None, queues=body.queues,
+            dry_run=dry_run, allow_empty=allow_empty, adopt=adopt,
+        )  # fmt: skip
+    except CallerError as error:
+        if "errors" not in error.fields:
+            raise
+        errors = [
+            {"id": one["id"], **problem_of(error_from_dict(one["error"]))} for one in error.fields["errors"]
+        ]
+        problem = problem_of(error) | {"errors": errors}
+        return Response(json.dumps(problem) + "\n", problem["status"], media_type=PROBLEM_TYPE)
+    plan.warnings.extend({"id": None, "code": "skipped", "message": one} for one in skipped[:REPORTED_MAX])
+    return json_response(plan.to_json())
+
+
+@router.delete("/{name}", response_model=Plan)
+async def delete_set(caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = "") -> Response:
+    """Remove all subscriptions of a set in one atomic step. Its queues stay."""
+    if not (plan := await caller.client.apply(name, [], allow_empty=True)):
+        raise _unknown(name)
+    return json_response(plan.to_json())
+
+
+def _rules(documents: list[msgspec.Raw], dialect: str | None, skipped: list[str]) -> Iterator[dict[str, Any]]:
+    """Yield the items, then raise if any could not be read."""
+    errors: list[dict[str, Any]] = []
+    for index, document in enumerate(documents):
+        try:
+            if (
+                item := read_item(bytes(document), None, dialect=dialect, on_skip=skipped.append)
+            ) is not None:
+                yield item
+        except PubSubError as error:
+            errors.append({"id": None, "error": error.to_dict() | {"index": index}})
+            if len(errors) == REPORTED_MAX:
+                break
+    if errors:
+        raise refusal(errors, len(errors))
+
+
+def _unknown(name: str) -> UnknownIdError:
+    return UnknownIdError("no set has this name", seen=name, remedy="GET /v1/sets lists the sets.")
