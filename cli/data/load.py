@@ -22,7 +22,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
 )
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
-from pubsub_cluster.cli.data.subscriptions import replace_existing
+from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
@@ -39,7 +39,8 @@ from pubsub_cluster.cli.rules.sigma_options import sigma_options
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client, Subscription
     from pubsub_cluster.language.schema import Schema
-    from pubsub_cluster.readers import BadLine, Block, ReadOptions, SubscriptionReader
+    from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
+    from pubsub_cluster.readers.subscriptions import Entry
 
 RESULTS_PER_CHUNK = 20_000
 GC_THRESHOLD = 100_000
@@ -75,16 +76,22 @@ def load_items(
 ) -> None:
     """Subscribe all that `reader` yields, calling ``on_chunk(bytes_read)`` after each chunk.
 
-    With `replace`, an item whose id exists updates that subscription. `tally` is valid even if this raises.
+    With `replace`, an item whose id exists updates that subscription, and one without an id gets a stable
+    one. `tally` is valid even if this raises.
     """
     from pubsub_cluster.readers import BadLine
 
-    in_flight: deque[tuple[Block, int, dict[str, Any]]] = deque()
+    in_flight: deque[Entry] = deque()
 
     def items() -> Iterator[dict[str, Any]]:
-        for entry in reader.items(owner, as_it_is=not isinstance(client, _DryRun)):
+        entries = reader.items(owner, not isinstance(client, _DryRun), "" if replace else None)
+        for entry in _noting_repeats(entries, tally.findings) if replace else entries:
             in_flight.append(entry)
             yield entry[2]
+
+    def on_other_owner(position: int, text: str) -> None:
+        block, number, _ = entries[position]
+        tally.findings.add(block.path, number, [("owner_kept", text)])
 
     # Reading overlaps with the requests in flight, also across chunks.
     coming = client.subscribe_stream(items(), retained=0)
@@ -92,7 +99,9 @@ def load_items(
     while results := list(islice(coming, RESULTS_PER_CHUNK)):
         entries = [in_flight.popleft() for _ in results]
         if replace:
-            tally.replaced_count += replace_existing(client, [item for _, _, item in entries], results)
+            tally.replaced_count += replace_existing(
+                client, [item for _, _, item in entries], results, on_other_owner
+            )
         size_bytes = 0
         for (block, number, _), result in zip(entries, results, strict=True):
             if block is not last_block:
@@ -108,6 +117,18 @@ def load_items(
     tally.errors.sort(key=lambda bad: (bad.path, bad.line == 0, bad.line))
 
 
+def _noting_repeats(entries: Iterator[Entry], findings: FindingLog) -> Iterator[Entry]:
+    """Warn of an id that occurs twice, where the later item would silently replace the earlier."""
+    seen: set[str] = set()
+    for block, number, item in entries:
+        if isinstance(name := item["id"], str):
+            if name in seen:
+                text = f"the id {name} occurs earlier in the input, and the last one wins. Use unique ids."
+                findings.add(block.path, number, [("repeated_id", text)])
+            seen.add(name)
+        yield block, number, item
+
+
 class _DryRun:
     """Takes a client's place with an embedded engine, which checks subscriptions as a cluster does."""
 
@@ -115,7 +136,7 @@ class _DryRun:
         from pubsub_cluster.embedded import Engine
 
         self._engine = Engine(schema=schema, sampling=False)
-        self.update_many = self._engine.update_many
+        self.update_many, self.describe_many = self._engine.update_many, self._engine.describe_many
 
     def subscribe_stream(
         self, items: Iterator[dict[str, Any]], retained: int
@@ -135,7 +156,7 @@ class _DryRun:
     help="Subscriptions in any file format (lines), or Sigma rules.",
 )
 @click.option("--owner", help="Owner for rules, and for lines that specify none.")
-@click.option("--replace", is_flag=True, help="Update a subscription whose id exists; it keeps its owner.")
+@click.option("--replace", is_flag=True, help="Update a subscription whose id exists; see above.")
 @click.option("--dry-run", is_flag=True, help="Check the files without loading them; needs no cluster.")
 @click.option(
     "--logsources",
@@ -175,16 +196,20 @@ def load(
 ) -> None:
     """Load subscriptions or Sigma rules from files.
 
-    PATH is a file, archive or folder with one subscription per line, JSON documents, or a CSV or Parquet
-    table. It may also be inline JSON, or - for standard input.
+    PATH is a file, archive or folder with one subscription per line, JSON or YAML documents, or a CSV or
+    Parquet table. It may also be inline JSON, or - for standard input.
 
     A subscription is either a bare expression, in text or JSON form, or an object or row with "expr" and
-    optionally "id", "owner", "metadata" (an object), "valid_from" and "valid_until" (a date, RFC 3339 or
-    microseconds since the epoch). Lines that start with # are comments. Bad lines are skipped and reported by
-    number, and the exit code is then 1.
+    optionally "id", "owner", "metadata" (an object), "enabled", "valid_from" and "valid_until" (a date,
+    RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are skipped and
+    reported by number, and the exit code is then 1.
 
-    A "dialect" member overrides --dialect. The output of `aws events list-rules` and of
-    `aws sns get-subscription-attributes` needs neither (see docs/guides/dialects.md).
+    A "dialect" member overrides --dialect. CloudFormation and SAM templates, `terraform show -json`, Lambda
+    filter criteria and the AWS CLI's exports need neither (see docs/guides/dialects.md).
+
+    --replace changes only the members that an item gives, and never the owner; HTTP's replace=true also
+    clears the others. An item without an id gets one from its file's name or its content. Nothing is removed:
+    use `apply` to make the cluster equal to the files.
 
     With --format sigma, each PATH is a rule file, folder or zip archive. The rule's id becomes the
     subscription id; its title, level and tags become metadata. An unsupported rule is reported with the

@@ -19,7 +19,7 @@ import click
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, note
-from pubsub_cluster.cli.data.subscriptions import replace_existing
+from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, printable, table, terminal_width
 from pubsub_cluster.cli.rules.sigma_options import check_assumed, logsource_table, note_some
@@ -161,7 +161,9 @@ def load_into(
             items = [_item(rule, owner) for rule in rules]
             results = list(client.subscribe_many(items, retained=0))
             if replace:
-                replaced_count += replace_existing(client, items, results)
+                replaced_count += replace_existing(
+                    client, items, results, lambda _, text: note(printable(f"Warning: {text}"))
+                )
             refused.update(
                 (rule.id, result)
                 for rule, result in zip(rules, results, strict=True)

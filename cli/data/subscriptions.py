@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
-from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
     cluster_options,
@@ -274,16 +274,3 @@ def read_ids(file: BinaryIO) -> list[str]:
         error.remedy = "Write one id per line; nothing was removed."
         raise
     return [name for name in found if name]
-
-
-def replace_existing(
-    client: Client, items: list[dict[str, Any]], results: list[Subscription | PubSubError]
-) -> int:
-    """Retry duplicate ids as updates, patch `results` in place and return the number updated."""
-    places = [i for i, result in enumerate(results) if isinstance(result, DuplicateIdError)]
-    # An update keeps the owner, and the wire does not let it name one.
-    changed = [{name: x for name, x in items[i].items() if name != "owner"} for i in places]
-    updated = client.update_many(changed) if changed else []
-    for i, result in zip(places, updated, strict=True):
-        results[i] = result
-    return sum(not isinstance(result, PubSubError) for result in updated)

@@ -162,10 +162,10 @@ def subscriptions(
 ) -> None:
     """Validate and normalise subscriptions.
 
-    RAW are files, folders or glob patterns: NDJSON as for `load`, or Parquet with a column "expr" and
-    optionally "id", "owner", "valid_from", "valid_until", "metadata" and "enabled". Valid ones go to
-    DIR/subscriptions, with expressions in JSON form. The others go to DIR/rejects with file, row, error and
-    error code. A missing id is derived from the file name and line number. The exit code is 1 if anything
+    RAW are files, folders or glob patterns: NDJSON, JSON or YAML as for `load`, or Parquet with a column
+    "expr" and optionally "id", "owner", "valid_from", "valid_until", "metadata" and "enabled". Valid ones go
+    to DIR/subscriptions, with expressions in JSON form. The others go to DIR/rejects with file, row, error
+    and error code. A missing id is derived from the file name and line number. The exit code is 1 if anything
     is rejected.
 
     \b

@@ -35,6 +35,7 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
+from pubsub_cluster.language.dialects.exports import is_filter_criteria
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -110,6 +111,8 @@ def check(
         raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
     if all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates):
         read_options = replace(read_options, sns=True)
+    if any(is_filter_criteria(origin.get("metadata")) for origin, _ in candidates):
+        read_options = replace(read_options, lambda_records=True)
     reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
     if events:
         payloads = _payloads(reader)
@@ -142,7 +145,7 @@ def _read_candidates(
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.api.changes import expression_json
-    from pubsub_cluster.language.subscription import window_given
+    from pubsub_cluster.language.subscription import enabled_given, window_given
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader
 
@@ -160,6 +163,10 @@ def _read_candidates(
         origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
         try:
             window = window_given(item.get("valid_from"), item.get("valid_until"))
+            if not enabled_given(item.get("enabled", True)):
+                origin["enabled"] = False
+            if isinstance(metadata := item.get("metadata"), dict):
+                origin["metadata"] = metadata
             found.append((origin, Candidate(expression_json(item["expr"]), schema, limits, window)))
         except CallerError as error:
             reader.bad(BadLine(block.file, number, error, block.path))
@@ -180,6 +187,8 @@ def _print(origin: dict[str, Any], preview: Preview, as_json: bool) -> None:
     else:
         if origin:
             click.echo(printable(f"{place}{origin['id'] or origin['expr']}"))
+        if not origin.get("enabled", True):
+            click.echo("  It is paused and matches nothing. If it were enabled:")
         for line in preview.lines():
             click.echo(printable(f"  {line}" if origin else line))
     for finding in preview.warnings:

@@ -84,7 +84,7 @@ def explain(
     given.
 
     Prints the expression tree as written: + marks true nodes, - false ones, and each predicate is followed
-    by the event's values. It also reports if the subscription is outside its validity window.
+    by the event's values. It also reports if the subscription is paused or outside its validity window.
 
     --nearest lists the rules that missed by the fewest predicates, and makes RULE optional. It pages
     through a cluster's catalogue in constant memory, without pausing matching, and stops once N rules have
@@ -119,6 +119,8 @@ def explain(
         )
         if dialect == "sns" or (source is not None and source.is_sns):
             options = replace(options, sns=True)
+        if source is not None and source.has_filter_criteria:
+            options = replace(options, lambda_records=True)
         values, number = read_event(form, event_file, line, options)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
@@ -284,15 +286,19 @@ def _explain_one(
         if subject.details:
             click.echo(fields(subject.details))
     click.echo("\n".join(map(printable, tree_lines(explained, None if full else CHILDREN_SHOWN_MAX))))
-    is_valid = subject is None or subject.is_valid
-    held = "holds" if is_valid else "holds, but does not match: it is not valid now"
+    held = f"holds, but does not match: it is {subject.obstacle}" if subject and subject.obstacle else "holds"
     click.echo(held if explained.holds else _missed_by(explained.misses))
     return {}
 
 
 def _about(subject: Subject) -> dict[str, Any]:
-    """Return a rule's id, level and validity for JSON output."""
-    return {"rule_id": subject.id, "level": subject.level or None, "valid_now": subject.is_valid}
+    """Return a rule's id, level and state for JSON output."""
+    return {
+        "rule_id": subject.id,
+        "level": subject.level or None,
+        "valid_now": subject.is_valid,
+        "enabled": subject.enabled,
+    }
 
 
 def _missed_by(count: int) -> str:

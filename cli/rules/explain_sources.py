@@ -37,6 +37,8 @@ class Subject(NamedTuple):
         Anything else, by name.
     is_valid : bool
         Its window of validity has begun and not ended; outside it nothing matches, whatever holds.
+    enabled : bool
+        False for a paused subscription, which matches nothing.
     """
 
     id: str
@@ -44,11 +46,18 @@ class Subject(NamedTuple):
     level: str
     details: dict[str, Any]
     is_valid: bool = True
+    enabled: bool = True
+
+    @property
+    def obstacle(self) -> str:
+        """Why it matches nothing, whatever holds; empty if it is active."""
+        return "paused" if not self.enabled else "" if self.is_valid else "not valid now"
 
     def __str__(self) -> str:
         """Return it on one line."""
-        validity = "" if self.is_valid else "not valid now"
-        more = [part for part in (self.level, self.id if self.id != self.title else "", validity) if part]
+        more = [
+            part for part in (self.level, self.id if self.id != self.title else "", self.obstacle) if part
+        ]
         return f"{self.title}  ({', '.join(more)})" if more else self.title
 
 
@@ -71,6 +80,7 @@ class Source(Protocol):
 
     schema: Schema
     is_sns: bool
+    has_filter_criteria: bool
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events that they are written for."""
@@ -99,8 +109,11 @@ class RuleSource:
     """
 
     def __init__(self, book: RuleBook, table: Any) -> None:
-
-        self.schema, self.is_sns = book.schema, book.is_sns
+        self.schema, self.is_sns, self.has_filter_criteria = (
+            book.schema,
+            book.is_sns,
+            book.has_filter_criteria,
+        )
         self._book, self._table = book, table
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
@@ -144,7 +157,7 @@ class RuleSource:
         rules = [self._book.rules[position] for position in keys]
         now_us = time.time_ns() // 1_000
         return [
-            Subject(rule.id, rule.title, rule.level, _details(rule), rule.is_valid_at(now_us))
+            Subject(rule.id, rule.title, rule.level, _details(rule), rule.is_valid_at(now_us), rule.enabled)
             for rule in rules
         ]
 
@@ -164,7 +177,7 @@ class ClusterSource:
 
         self.schema = Schema.from_json(client.hello()["schema"])
         self._client, self._is_sigma = client, is_sigma
-        self.is_sns = False  # a cluster matches events as they are published
+        self.is_sns = self.has_filter_criteria = False  # a cluster matches events as they are published
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events as the cluster would take them."""
@@ -236,6 +249,7 @@ def _subject(description: dict[str, Any]) -> Subject:
         level if isinstance(level, str) else "",
         details,
         is_valid_at(window, time.time_ns() // 1_000),
+        description.get("enabled", True),
     )
 
 

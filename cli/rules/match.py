@@ -193,12 +193,20 @@ def match(
     book, table = read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect)
     if min_level is not None:
         book = book.at_least(min_level)
-    every, book = book, book.valid_at(time.time_ns() // 1_000)
-    invalid_count = len(every.rules) - len(book.rules)
+    enabled = book.without_paused()
+    every, book = book, enabled.valid_at(time.time_ns() // 1_000)
+    counts = {
+        "paused": len(every.rules) - len(enabled.rules),
+        "not valid now": len(enabled.rules) - len(book.rules),
+    }
+    inactive = "".join(f", {count:,} {why}" for why, count in counts.items() if count)
     options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
     if not book.is_sigma:
         options = replace(
-            options, attributes=attribute_names(book.expressions), sns=options.sns or book.is_sns
+            options,
+            attributes=attribute_names(book.expressions),
+            sns=options.sns or book.is_sns,
+            lambda_records=book.has_filter_criteria,
         )
     run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
@@ -206,7 +214,7 @@ def match(
     note_unused_sources(table, (each.logsource for each in book.not_applicable))
     if not book.rules:  # otherwise an empty result would look like a clean log
         note(
-            f"Warning: there is no rule to match with: {_unused(book)}, {invalid_count:,} not valid now. "
+            f"Warning: there is no rule to match with: {_unused(book)}{inactive}. "
             "Check --rules and --min-level."
         )
     begin = time.perf_counter()
@@ -214,7 +222,7 @@ def match(
     seconds = time.perf_counter() - begin
     if not as_json and not as_csv:
         _print_table(run)
-    _summary(run, seconds, invalid_count)
+    _summary(run, seconds, inactive)
     if run.reader.bad_count or run.has_gaps or book.refused:
         ctx.exit(EXIT_ERROR)
 
@@ -260,7 +268,7 @@ def _print_table(run: MatchRun) -> None:
         click.echo("No rule matched any event.")
 
 
-def _summary(run: MatchRun, seconds: float, invalid_count: int) -> None:
+def _summary(run: MatchRun, seconds: float, inactive: str) -> None:
     tally, book = run.detector.tally, run.book
     held = counted(len(run.totals.sorted()), "rule")
     rate = tally.event_count / seconds if seconds > 0 else 0.0
@@ -279,5 +287,4 @@ def _summary(run: MatchRun, seconds: float, invalid_count: int) -> None:
     )
     if phrases := [f"{counted(count, noun)} {why}" for count, noun, why in gaps if count]:
         note(f"{', '.join(phrases)}.")
-    invalid = f", {invalid_count:,} not valid now" if invalid_count else ""
-    note(f"{counted(len(book.rules), 'rule')} used, {_unused(book)}{invalid}.")
+    note(f"{counted(len(book.rules), 'rule')} used, {_unused(book)}{inactive}.")

@@ -15,7 +15,7 @@ import orjson
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects import dialect_of, in_dialect
-from pubsub_cluster.language.dialects.exports import exported_item, is_export
+from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem
 
@@ -39,6 +39,7 @@ def read_item(
     dialect: str | None = None,
     on_skip: Callable[[str], None] | None = None,
     on_queue: Callable[[str, dict[str, Any]], None] | None = None,
+    on_collection: Callable[[dict[str, Any]], None] | None = None,
 ) -> dict[str, Any] | None:
     """Return the subscription of one line, as `Client.subscribe_many` takes it; None if it has none.
 
@@ -50,6 +51,8 @@ def read_item(
     `dialect` applies to a line that names none; the result has it inside ``expr``. A rule or subscription
     exported from AWS is recognised, and `on_skip` is told of one that is left out. `on_queue` takes the name
     and the settings of a line that declares a queue, ``{"queue": NAME, ...}``; without it, that is left out.
+    `on_collection` takes a template or a list of rules, for `readers.rules.collections`; without it, that is
+    an error.
 
     Raises
     ------
@@ -61,7 +64,7 @@ def read_item(
         return None
     item = _plain_item(line) if as_it_is and dialect is None else None
     if item is None:
-        if (item := _any_item(line, dialect, on_skip)) is None:
+        if (item := _any_item(line, dialect, on_skip, on_collection)) is None:
             return None
         if "expr" not in item:
             name = item.pop("queue")
@@ -123,7 +126,10 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
 
 
 def _any_item(
-    line: bytes, dialect: str | None = None, on_skip: Callable[[str], None] | None = None
+    line: bytes,
+    dialect: str | None = None,
+    on_skip: Callable[[str], None] | None = None,
+    on_collection: Callable[[dict[str, Any]], None] | None = None,
 ) -> dict[str, Any] | None:
     starts_with_name = dialect == "sql" and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
     if starts_with_name or line[:1] not in (b"{", b'"', b"["):
@@ -135,6 +141,13 @@ def _any_item(
         raise ExpressionError("the line is a list", seen=item, remedy="Write one expression per line.")
     if isinstance(item.get("queue"), str) and not item.keys() & {"expr", *_EXPRESSION_SYNONYMS}:
         return item
+    if "expr" not in item and (kind := collection_of(item)):
+        if on_collection is None:
+            raise ExpressionError(
+                f"this is {kind}, not one rule", remedy="Save it as a JSON file of its own."
+            )
+        on_collection(item)
+        return None
     if "expr" not in item and is_export(item):
         return exported_item(item, on_skip)
     if "expr" not in item and "filter" in item and (dialect_of(item) or (dialect and not _is_pattern(item))):

@@ -45,6 +45,8 @@ class ReadOptions:
         Read text of no known format as events with the one field ``message``.
     sns : bool
         Convert the records that are SNS messages with `sns_event`.
+    lambda_records : bool
+        Split Lambda's deliveries and decode their payloads, as filter criteria see them. `sns` overrides it.
     member : str, optional
         Read only the files whose path ends with these components.
     expansion_max : int
@@ -64,6 +66,7 @@ class ReadOptions:
     wrappers: Sequence[str] = ()
     plain_text: bool = False
     sns: bool = False
+    lambda_records: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
 

@@ -19,9 +19,9 @@ from pubsub_cluster.readers.containers import (
     expand,
     reporting,
 )
+from pubsub_cluster.readers.deliveries import with_delivered_events
 from pubsub_cluster.readers.formats.registry import Format, choose_format, event_text_format, format_named
 from pubsub_cluster.readers.options import ReadOptions
-from pubsub_cluster.readers.sns import with_sns_events
 from pubsub_cluster.readers.source import Source
 
 Inputs: TypeAlias = Input | Iterable[Input]
@@ -132,8 +132,8 @@ class Reader:
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
                     done_bytes += block.stored_bytes
-                    if self.options.sns:
-                        yield with_sns_events(with_lines(block), source)
+                    if self.options.sns or self.options.lambda_records:
+                        yield with_delivered_events(with_lines(block), source)
                     else:
                         yield block if tables else with_lines(block)
                 if is_empty:

@@ -1,43 +1,45 @@
-"""Reads subscriptions: lines of text or JSON, JSON documents, and tables with an ``expr`` column."""
+"""Reads subscriptions: lines of text or JSON, JSON and YAML documents, and tables with an ``expr`` column."""
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 from functools import partial
-from itertools import chain, groupby, islice
 from pathlib import PurePosixPath
 from typing import Any, TypeAlias
 
-from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
 from pubsub_cluster.language.dialects import check_dialect
-from pubsub_cluster.language.dialects.exports import RULE_LIST
-from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
-from pubsub_cluster.readers.containers import UnsupportedFormatError
-from pubsub_cluster.readers.formats.csv_rows import dialect_of
-from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, refuse_markup
+from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
+from pubsub_cluster.readers.formats.registry import Format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
+from pubsub_cluster.readers.rules.collections import items_of
+from pubsub_cluster.readers.rules.file_kinds import (
+    BOOLEANS,
+    LINES,
+    YAML_SUFFIXES,
+    may_hold_rules,
+    rule_format,
+)
 from pubsub_cluster.readers.source import Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
 
-_DOCUMENT_SUFFIXES = (".json", ".yaml", ".yml")
-_BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+_DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
 _TABLES = ("csv", "parquet", "arrow")
-_LINES = NDJSON._replace(read=Source.line_blocks)
-_WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
 
 
 class LineReader(Reader):
     """Reads any text as plain lines, such as a list of ids."""
 
     def _text_format(self, source: Source) -> Format:
-        return _LINES
+        return LINES
 
 
 class SubscriptionReader(Reader):
@@ -83,14 +85,14 @@ class SubscriptionReader(Reader):
         super().bad(bad)
 
     def _with_ids(self, entries: Iterator[Entry], prefix: str) -> Iterator[Entry]:
-        for path, of_file in groupby(entries, lambda entry: entry[0].path):
-            first = list(islice(of_file, 2))
+        for path, of_file in itertools.groupby(entries, lambda entry: entry[0].path):
+            first = list(itertools.islice(of_file, 2))
             block, _, item = first[0]
             name = PurePosixPath(block.file)
             is_single = len(first) == 1 and path not in self._faulty_paths
             if is_single and item.get("id") is None and name.suffix.lower() in _DOCUMENT_SUFFIXES:
                 item["id"] = prefix + block.folder + name.stem
-            for entry in chain(first, of_file):
+            for entry in itertools.chain(first, of_file):
                 if entry[2].get("id") is None:
                     entry[2]["id"] = prefix + content_id(entry[2])
                 yield entry
@@ -101,66 +103,54 @@ class SubscriptionReader(Reader):
                 self._on_queue(block, number, name, settings)
 
         on_queue = None if self._on_queue is None else declare
+        documents: list[dict[str, Any]] = []
+        on_collection = documents.append
+        shifts: dict[str, int] = {}
         for block in self.blocks():
-            self.last_numbers[block.path] = block.numbers[-1]
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
+            shift = shifts.get(block.path, 0)
             for number, line in zip(block.numbers, block.lines, strict=True):
+                number += shift
                 try:
                     record = _row_item(line, self._dialect) if is_table else line
-                    item = read_item(record, owner, as_it_is, self._dialect, on_skip, on_queue)
+                    item = read_item(record, owner, as_it_is, self._dialect, on_skip, on_queue, on_collection)
                 except CallerError as error:
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
                     yield block, number, item
+                elif documents:
+                    step = int(
+                        block.format != "yaml"
+                    )  # the rules of a JSON document are numbered by position
+                    numbers = itertools.count(number, step)
+                    count = yield from self._collection(block, numbers, documents.pop(), owner)
+                    shift = shifts[block.path] = shift + step * (count - 1)
+            self.last_numbers[block.path] = block.numbers[-1] + shift
+
+    def _collection(
+        self, block: Block, numbers: Iterator[int], document: dict[str, Any], owner: str | None
+    ) -> Generator[Entry, None, int]:
+        """Yield the rules of a document, and return the number of its records."""
+        on_note, count = partial(self._note, block.path), 0
+        for item, number in zip(items_of(document, owner, on_note), numbers, strict=False):
+            count += 1
+            if isinstance(item, CallerError):
+                self.bad(BadLine(block.file, number, item, block.path))
+            elif item is not None:
+                yield block, number, item
+        return count
 
     def _note(self, path: str, text: str) -> None:
         self._on_note(Note(path, text))
 
     def _text_format(self, source: Source) -> Format:
-        if source.head.strip() == b"{":
-            source.wait_for_lines(4)  # a pipe may deliver an exported list line by line
-        head = source.head.lstrip()
-        if source.options.records is None and RULE_LIST.match(head):
-            source.options = replace(source.options, records="Rules")
-        if source.options.records is None and (self._dialect or not _WRAPPER.match(head)):
-            # The lists in an expression are no reason for a hint about wrappers.
-            source.options = replace(source.options, records=".")
-        if JSON.detect(head) or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip()):
-            return JSON
-        if not head or head.startswith(b"{"):
-            return NDJSON
-        if re.search(rb"(?m)^detection:\s*$", head):
-            raise UnsupportedFormatError(
-                "a Sigma rule", "Name the file *.yml, and load it with --format sigma."
-            )
-        if not head.startswith(b"--"):  # a comment, not YAML
-            refuse_markup(head)
-        if _is_expression(head.partition(b"\n")[0].decode(errors="replace")):
-            return _LINES
-        try:
-            dialect = dialect_of(source)
-        except EventError:
-            return _LINES
-        if "expr" in map(str.lower, dialect.columns) and not re.match(r"#.|--|//", dialect.columns[0]):
-            return CSV
-        if dialect.is_regular and all(re.fullmatch(r"(\w[\w.-]*( \w+)?)?", name) for name in dialect.columns):
-            kind = "TSV" if dialect.separator.isspace() else "CSV"
-            raise EventError(
-                f"this looks like {kind}, but no column is named expr",
-                seen=list(dialect.columns),
-                remedy="Rename the column that holds the expressions.",
-            )
-        return _LINES
+        return rule_format(source, self._dialect)
 
-
-def _is_expression(line: str) -> bool:
-    """Return whether a line is an expression; mere words may be a table's title or header."""
-    try:
-        parse_text(line)
-    except CallerError:
-        return False
-    return not re.fullmatch(r"[\w .:-]*", line.strip())
+    def _on_failure(self, place: Place, failure: PubSubError | UnsupportedFormatError) -> None:
+        if isinstance(failure, UnsupportedFormatError) and may_hold_rules(place.name, failure):
+            failure = failure.error
+        super()._on_failure(place, failure)
 
 
 def _row_item(line: bytes, dialect: str | None) -> bytes:
@@ -174,7 +164,7 @@ def _row_item(line: bytes, dialect: str | None) -> bytes:
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
         elif key == "enabled" and value not in ("", None):
-            item[key] = _BOOLEANS.get(str(value).lower(), value)
+            item[key] = BOOLEANS.get(str(value).lower(), value)
         elif value != "":
             item[key] = value
     if "expr" not in item:

@@ -35,11 +35,12 @@ def test_guide_examples_give_the_documented_results(monkeypatch):
     command, output = re.search(r"\$ pubsub-cluster (.*?)\n(.*?)```", GUIDE, re.DOTALL).groups()
     result = run(*command.split())
     assert (result.exit_code, result.stdout.split()) == (0, output.split())
-    assert "disabled rule old-orders" in result.stderr and "scheduled rule nightly-report" in result.stderr
+    assert "1 paused" in result.stderr and "scheduled rule nightly-report" in result.stderr
     for code in re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL):
         exec(code, {})
 
 
+@pytest.mark.filterwarnings("ignore:.*(NextToken|no rules were found)")
 def test_exported_rules_load_in_every_json_layout():
     rules = json.loads(RULES.read_text())["Rules"]
     rules[1]["EventBusName"] = "ops"
@@ -52,7 +53,8 @@ def test_exported_rules_load_in_every_json_layout():
     ):
         with pytest.warns(UserWarning, match="skipped the"):
             items = list(read_subscriptions(io.BytesIO(data)))
-        assert [item["id"] for item in items] == ["bulk-cables", "ops/instance-down"]
+        states = {item["id"]: item["enabled"] for item in items}
+        assert states == {"bulk-cables": True, "ops/instance-down": True, "old-orders": False}
         assert items[0]["expr"]["filter"] == rules[0]["EventPattern"]
 
 
@@ -125,14 +127,14 @@ def test_cluster_keeps_filters_as_written(tmp_path):
         client.update("null", pattern, dialect="eventbridge")
         printed("subscribe", '{"b": [1]}', "--dialect", "sns", "--id", "like", *data)
         printed("update", "like", selector, "--dialect", "sql", *data)
-        assert printed("load", RULES, *data)[0]["loaded"] == 2
+        assert printed("load", RULES, *data)[0]["loaded"] == 3
         listed = printed("list", *data)
         assert [(each["dialect"], each["expr"]) for each in listed[:2]] == [
             ("eventbridge", pattern),
             ("sql", selector),
         ]
         Path("listed").write_text(run("list", *data).stdout)
-        assert printed("load", "listed", "--replace", *data)[0]["replaced"] == 4
+        assert printed("load", "listed", "--replace", *data)[0]["replaced"] == 5
         client.backup(tmp_path / "backup")
         client.restore(tmp_path / "backup")
         assert printed("list", *data) == listed
@@ -142,3 +144,31 @@ def test_cluster_keeps_filters_as_written(tmp_path):
     engine.update("like", "NOT m > 1", dialect="sql")
     assert engine.match(event) == ["null"] and engine.explain("null", event).matches
     assert engine.preview(pattern, [event, {}], dialect="sns").match_count == 1
+
+
+def test_paused_rules_match_nothing_and_say_so():
+    Path("rules.yml").write_text("- {id: live, expr: a = 1}\n- {id: idle, expr: a = 1, enabled: false}\n")
+    Path("rules.csv").write_text("id,expr,enabled\nlive,a = 1,\nidle,a = 1,No\n")
+    for rules in ("rules.yml", "rules.csv"):
+        assert [each["rule_id"] for each in printed("match", "--rules", rules, '{"a": 1}')] == ["live"]
+    explained = run("explain", "--rules", "rules.yml", "idle", "--event", '{"a": 1}')
+    assert "does not match: it is paused" in explained.stdout
+    assert run("check", "rules.yml", "--events", '{"a": 1}').stdout.count("It is paused") == 1
+
+
+def test_lambda_filters_see_the_decoded_body():
+    Path("filter.json").write_text(json.dumps({"Filters": [{"Pattern": '{"body": {"a": [1]}}'}]}, indent=1))
+    event = json.dumps({"Records": [{"eventSource": "aws:sqs", "body": '{"a": 1}'}]})
+    assert len(printed("match", "--rules", "filter.json", event)) == 1
+    assert printed("check", "filter.json", "--events", event)[0]["match_count"] == 1
+    assert printed("explain", "--rules", "filter.json", "filter.json:1", "--event", event)[0]["holds"]
+
+
+def test_replace_warns_of_repeated_ids_and_ignored_owners():
+    Path("rules").write_text(
+        '{"id": "a", "expr": "x = 1"}\n{"id": "a", "expr": "x = 2", "owner": "bob"}\nx = 3\nx = 3'
+    )
+    [report] = printed("load", "rules", "--replace", "--dry-run")
+    found = sorted((each["line"], each["code"]) for each in report["warnings"])
+    assert found == [(2, "owner_kept"), (2, "repeated_id"), (4, "repeated_id")]
+    assert report["replaced"] == 2

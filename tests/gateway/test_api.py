@@ -138,6 +138,21 @@ def test_a_load_reports_the_ids_it_assigns(http: httpx.Client, headers: dict[str
     assert report["assigned"] == [{"index": 2, "id": publish(http, 2).json()["matches"][0][0]}]
 
 
+def test_a_load_takes_lists_of_rules_and_templates(http: httpx.Client) -> None:
+    rules = [
+        {"Name": state, "State": state, "EventPattern": '{"n": [1]}'} for state in ("ENABLED", "DISABLED")
+    ]
+    report = http.post("/v1/subscriptions", json={"Rules": rules, "NextToken": "more"}).json()
+    assert report["loaded"] == 2 and "NextToken" in report["warnings"][0]["message"]
+    resources = {
+        name: {"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"n": [value]}}}
+        for name, value in (("good", 1), ("bad", {"Ref": "Missing"}))
+    }
+    report = http.post("/v1/subscriptions", json={"Resources": resources}).json()
+    assert (report["loaded"], report["errors"][0]["index"]) == (1, 1)
+    assert sorted(publish(http, 1).json()["matches"][0]) == ["ENABLED", "good"]
+
+
 def test_bulk_load_is_listed_in_pages(http: httpx.Client) -> None:
     items = [{"id": f"s{n}", "expr": f"n = {n}"} for n in range(2_100)]
     lines = "\n".join(["# a comment", "n >", *map(json.dumps, items)])

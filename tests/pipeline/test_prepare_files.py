@@ -112,6 +112,25 @@ def test_json_lines_are_numbered_across_blocks(spark: SparkSession, tmp_path: Pa
     ]  # fmt: skip
 
 
+def test_yaml_and_json_documents_are_prepared_beside_lines(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    raw = tmp_path / "raw files"
+    raw.mkdir()
+    (raw / "a.json").write_text('{"id": "line", "expr": "n = 1"}\nn = 2\n')
+    (raw / "b.yaml").write_text(
+        "- {id: yaml, expr: n = 3, enabled: false}\n- {id: line, expr: n = 4}\n- word\n"
+    )
+    (raw / "c.json").write_text(json.dumps({"Rules": [{"Name": "aws", "EventPattern": '{"n": [5]}'}]}))
+    found = prepare_subscriptions(spark, [str(raw)], SCHEMA, str(tmp_path / "out"))
+    assert (found.files, found.read, found.written) == (3, 6, 4)
+    states = {row["id"]: row["enabled"] for row in rows_of(found.subscriptions)}
+    assert states == {"line": True, "a.json:2": True, "yaml": False, "aws": True}
+    places = sorted((row["file"], row["row"]) for row in rows_of(found.rejects))
+    assert places == [(str(raw / "b.yaml"), 2), (str(raw / "b.yaml"), 3)]
+    assert prepare_subscriptions(spark, [str(raw / "b.yaml")], SCHEMA, str(tmp_path / "alone")).written == 2
+
+
 def test_only_duplicate_and_bad_subscription_lines_are_dropped(spark: SparkSession, tmp_path: Path) -> None:
     from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 

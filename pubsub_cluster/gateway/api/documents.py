@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import msgspec
 import numpy as np
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers.rules.collections import items_of
 
 BLOCK_BYTES = 1 << 18
 _SPACE = b" \t\r\n"
@@ -37,6 +41,26 @@ def documents_of(body: bytes, malformed_status: int) -> Iterator[bytes]:
             ) from None
         return io.BytesIO(body)
     return _elements(body) if is_array else iter([body.strip(_SPACE)])
+
+
+def subscriptions_of(
+    body: bytes, owner: str | None, dialect: str | None, size_bytes_max: int, on_note: Callable[[str], None]
+) -> Iterator[tuple[bytes, dict[str, Any] | PubSubError | None]]:
+    """Yield each document with its item, its error or None. A template or list of rules yields each rule."""
+    collections: list[dict[str, Any]] = []
+    for document in documents_of(body, malformed_status=400):
+        found: dict[str, Any] | PubSubError | None
+        try:
+            check_limit(
+                "batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it."
+            )
+            found = read_item(document, owner, True, dialect, on_note, on_collection=collections.append)
+        except PubSubError as error:
+            found = error
+        if collections:
+            yield from ((document, each) for each in items_of(collections.pop(), owner, on_note))
+        else:
+            yield document, found
 
 
 def _elements(array: bytes) -> Iterator[bytes]:

@@ -19,14 +19,12 @@ from pubsub_cluster.base.errors import (
     UnknownIdError,
     error_from_dict,
 )
-from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.api.documents import documents_of
+from pubsub_cluster.gateway.api.documents import subscriptions_of
 from pubsub_cluster.gateway.http.preconditions import Preconditions
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.protocol.batch.payload import json_bytes
-from pubsub_cluster.protocol.subscription_lines import read_item
 
 ATTEMPTS_MAX = 10
 INVALID_EXCESS_MAX = 20_000
@@ -95,7 +93,7 @@ class LoadReport:
     assigned: list[dict[str, Any]] = field(default_factory=list)
 
     def skip(self, reason: str) -> None:
-        """Note an exported rule that is left out."""
+        """Note exported rules that are left out."""
         if len(self.warnings) < REPORTED_MAX:
             self.warnings.append({"code": "skipped", "message": reason})
 
@@ -127,19 +125,17 @@ async def load_body(
     size_bytes_max = (await client.hello())["limits"]["batch_size_bytes_max"]
     if not json_bytes(body).strip():
         raise CallerError("the body is empty", remedy="Send a JSON array, or one subscription per line.")
-    documents, duplicate_count = enumerate(documents_of(body, malformed_status=400)), 0
+    documents, duplicate_count = (
+        enumerate(subscriptions_of(body, owner, dialect, size_bytes_max, report.skip)),
+        0,
+    )
     while part := list(islice(documents, ITEMS_PER_REQUEST)):
         if report.refused - duplicate_count > report.loaded + duplicate_count + INVALID_EXCESS_MAX:
             raise _stopped(report, part[0][0])
         items, had_id, replaceable = {}, {}, set()
-        for index, document in part:
-            try:
-                check_limit(
-                    "batch_size_bytes_max", len(document), size_bytes_max, "bytes in an item", "Split it."
-                )
-                item = read_item(document, owner, as_it_is=True, dialect=dialect, on_skip=report.skip)
-            except PubSubError as error:
-                report.add(index, error)
+        for index, (document, item) in part:
+            if isinstance(item, PubSubError):
+                report.add(index, item)
                 continue
             if item is None:
                 continue

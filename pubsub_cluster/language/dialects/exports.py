@@ -1,37 +1,135 @@
-"""Converts the rules and subscriptions that the AWS CLI prints to subscription items."""
+"""Converts rules, subscriptions and filter criteria in the shapes of AWS's API to subscription items."""
 
 from __future__ import annotations
 
+import enum
+import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.dialects.pattern_json import decode_pattern
 
 SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 RULE_LIST = re.compile(rb'\s*\{\s*("NextToken"\s*:[^,]*,\s*)?"Rules"\s*:\s*\[\s*(\]|\{\s*"[A-Z])')
 """The start of the output of ``aws events list-rules``."""
+LAMBDA_MAPPING, PIPE = "AWS::Lambda::EventSourceMapping", "AWS::Pipes::Pipe"
+
+_ON = ("true", "yes", "on", "enabled", "enabled_with_all_cloudtrail_management_events", "enabling", "running")
+_OFF = ("false", "no", "off", "disabled", "disabling", "stopped")
+_IN_TRANSITION = ("creating", "updating", "deleting")
+
+_OnNote = Callable[[str], None] | None
+
+
+class Collection(enum.StrEnum):
+    """The kinds of document that hold any number of rules."""
+
+    RULES = "a list of EventBridge rules"
+    MAPPINGS = "a list of Lambda event source mappings"
+    TEMPLATE = "a CloudFormation template"
+    TERRAFORM = "Terraform's JSON"
+
+
+def collection_of(record: dict[str, Any]) -> Collection | None:
+    """Return the kind of a document that holds rules. None of these is a valid pattern."""
+    match record:
+        case {"Rules": [] | [{"Name": str()} | {"EventPattern": _}, *_]}:
+            return Collection.RULES
+        case {"EventSourceMappings": [] | [{"UUID": str()}, *_]}:
+            return Collection.MAPPINGS
+        case {"AWSTemplateFormatVersion": str()} | {"Transform": str()}:
+            return Collection.TEMPLATE
+        case {"format_version": str()} | {"terraform_version": str()}:
+            return Collection.TERRAFORM
+        case {"Resources": dict(resources)} if any(
+            name.startswith("Fn::") or (isinstance(each, dict) and isinstance(each.get("Type"), str))
+            for name, each in resources.items()
+        ):
+            return Collection.TEMPLATE
+    return None
 
 
 def is_export(record: dict[str, Any]) -> bool:
-    """Return whether a record describes a rule or a subscription. No pattern has a bare string."""
-    return _is_rule(record) or isinstance(_attributes(record).get("SubscriptionArn"), str)
+    """Return whether a record describes one rule, subscription or filter. No pattern has a bare string."""
+    has_arn = isinstance(_attributes(record).get("SubscriptionArn"), str)
+    return has_arn or _is_rule(record) or _with_criteria(record) is not None
 
 
-def exported_item(record: dict[str, Any], on_skip: Callable[[str], None] | None) -> dict[str, Any] | None:
-    """Return the item of an export, or None for a rule that receives no events; `on_skip` is told why."""
-    if not _is_rule(record):
-        return _subscription_item(_attributes(record))
-    name, bus = record.get("Name"), record.get("EventBusName") or "default"
-    is_disabled = record.get("State") == "DISABLED"
-    if is_disabled or (record.get("ScheduleExpression") and not record.get("EventPattern")):
-        if on_skip is not None:
-            on_skip(f"skipped the {'disabled' if is_disabled else 'scheduled'} rule {name}.")
+def exported_item(record: dict[str, Any], on_note: _OnNote) -> dict[str, Any] | None:
+    """Return the item of an export, or None for one that filters no events; `on_note` is told why."""
+    if _is_rule(record):
+        return rule_item(record, on_note)
+    if (found := _with_criteria(record)) is not None:
+        kind = PIPE if "SourceParameters" in record else LAMBDA_MAPPING
+        return criteria_item(found.get("UUID", found.get("Name")), found, kind, on_note)
+    return _subscription_item(_attributes(record))
+
+
+def rule_item(rule: dict[str, Any], on_note: _OnNote) -> dict[str, Any] | None:
+    """Return the item of an EventBridge rule; None if it only has a schedule."""
+    name, bus = rule.get("Name"), bus_name(rule.get("EventBusName"))
+    if not rule.get("EventPattern"):
+        if not rule.get("ScheduleExpression"):
+            raise ExpressionError("the rule has no event pattern", seen=name, remedy="Check its spelling.")
+        _tell(on_note, f"skipped the scheduled rule {name}.")
         return None
-    item = {"dialect": "eventbridge", "expr": record.get("EventPattern")}
+    item = {"dialect": "eventbridge", "expr": rule["EventPattern"]}
     if name is not None:  # names are unique only within a bus
         item["id"] = name if bus == "default" else f"{bus}/{name}"
-    return item | {"metadata": _picked(record, "Arn", "Description", "EventBusName")}
+    metadata = _picked(rule, "Arn", "Description", "EventBusName", "State", "Targets")
+    return item | _enabled(rule) | {"metadata": _fitted(name, metadata, on_note)}
+
+
+def policy_item(name: str, given: dict[str, Any], topic: Any, on_note: _OnNote) -> dict[str, Any] | None:
+    """Return the item of a declared SNS subscription; `topic` is the ARN, or None if it is unknown."""
+    if given.get("FilterPolicy") in (None, ""):
+        _tell(on_note, f"skipped the SNS subscription {name}: it has no filter policy.")
+        return None
+    if not topic:
+        _tell(on_note, f"{name} applies to all topics: the ARN of its own is known only on deployment.")
+    return {
+        "id": name,
+        "dialect": "sns",
+        "expr": _picked(given | {"TopicArn": topic or None}, *SUBSCRIPTION_KEYS),
+        "metadata": _picked(given, "TopicArn", "Protocol", "Endpoint"),
+    }
+
+
+def criteria_item(name: Any, given: dict[str, Any], kind: str, on_note: _OnNote) -> dict[str, Any] | None:
+    """Return one item for all filters of an event source mapping or a pipe; None if it has none."""
+    match given.get("FilterCriteria") or {"Filters": None}:
+        case {"Filters": None | []}:
+            _tell(on_note, f"skipped {name or 'the filter criteria'}: it has no filters.")
+            return None
+        case {"Filters": list(filters)} if all(
+            isinstance(each, dict) and each.get("Pattern") for each in filters
+        ):
+            patterns = [decode_pattern(each["Pattern"])[0] for each in filters]
+        case other:
+            limit = '{"Filters": [{"Pattern": ...}]}'
+            raise ExpressionError("the filter criteria are malformed", seen=other, limit=limit)
+    pattern = patterns[0] if len(patterns) == 1 else f'{{"$or": [{", ".join(patterns)}]}}'
+    kept = ("EventSourceArn", "FunctionName", "FunctionArn", "Source", "Target", "State", "DesiredState")
+    item = {
+        "id": name,
+        "dialect": "eventbridge",
+        "expr": pattern,
+        "metadata": {"Type": kind} | _picked(given, *kept),
+    }
+    return _picked(item, *item) | _enabled(given)
+
+
+def is_filter_criteria(metadata: Mapping[str, Any] | None) -> bool:
+    """Return whether a subscription's metadata comes from `criteria_item`."""
+    return metadata is not None and metadata.get("Type") in (LAMBDA_MAPPING, PIPE)
+
+
+def bus_name(given: Any) -> str:
+    """Return the name of an event bus that is given by name or by ARN."""
+    return re.sub(r"^arn:[^/]*/", "", given) if given and isinstance(given, str) else "default"
 
 
 def _subscription_item(attributes: dict[str, Any]) -> dict[str, Any]:
@@ -48,9 +146,45 @@ def _subscription_item(attributes: dict[str, Any]) -> dict[str, Any]:
     }
 
 
+def _enabled(record: dict[str, Any]) -> dict[str, bool]:
+    for key, state in _picked(record, "State", "DesiredState", "Enabled").items():
+        if (word := str(state).lower()) in _ON + _OFF:
+            return {"enabled": word in _ON}
+        if word not in _IN_TRANSITION:
+            raise ExpressionError(f"unknown value of {key}", seen=state)
+    return {}
+
+
+def _fitted(name: Any, metadata: dict[str, Any], on_note: _OnNote) -> dict[str, Any]:
+    """Shorten the targets if the metadata would be refused for its size."""
+    targets, size_max = metadata.get("Targets"), DEFAULT_LIMITS.metadata_size_bytes_max
+    if not isinstance(targets, list) or len(json.dumps(metadata)) <= size_max:
+        return metadata
+    short = metadata | {"Targets": [_picked(each, "Id", "Arn") for each in targets if isinstance(each, dict)]}
+    fits = len(json.dumps(short)) <= size_max
+    kept = "only their Id and Arn are" if fits else "they are not"
+    _tell(on_note, f"the targets of {name} exceed {size_max:,} bytes of metadata, so {kept} kept.")
+    return short if fits else _picked(metadata | {"Targets": None}, *metadata)
+
+
 def _is_rule(record: dict[str, Any]) -> bool:
     keys = record.keys() & {"EventPattern", "ScheduleExpression"}
     return bool(keys) and any(isinstance(record.get(key), str) for key in (*keys, "Name", "State"))
+
+
+def _with_criteria(record: dict[str, Any]) -> dict[str, Any] | None:
+    """Return a mapping, a pipe or bare criteria with the member ``FilterCriteria``; None for others."""
+    match record:
+        case {"Filters": [] | [{"Pattern": str() | dict()}, *_]}:
+            return {"FilterCriteria": record}
+        case {"FilterCriteria": {"Filters": [] | [{"Pattern": _}, *_]}} | {
+            "UUID": str(),
+            "FunctionArn": str(),
+        }:
+            return record
+        case {"Name": str(), "SourceParameters": dict(parameters)}:
+            return record | {"FilterCriteria": parameters.get("FilterCriteria")}
+    return None
 
 
 def _attributes(record: dict[str, Any]) -> dict[str, Any]:
@@ -64,3 +198,8 @@ def _attributes(record: dict[str, Any]) -> dict[str, Any]:
 
 def _picked(record: dict[str, Any], *keys: str) -> dict[str, Any]:
     return {key: record[key] for key in keys if record.get(key) is not None}
+
+
+def _tell(on_note: _OnNote, text: str) -> None:
+    if on_note is not None:
+        on_note(text)

@@ -2,14 +2,14 @@
 
 Lines use the ``load`` format (`protocol.subscription_lines`) and the cluster's validation. For duplicate ids
 the first in file and line order is kept, or the last with `replace`, as ``load`` does. A missing id defaults
-to the file name and line number.
+to the file name and line number. Files that have no line per rule, such as YAML, are read on the driver.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
-from typing import Any, NamedTuple, TypeAlias
+from typing import IO, Any, NamedTuple, TypeAlias
 
 import msgspec
 import pyarrow as pa
@@ -37,13 +37,15 @@ from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
-from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad_files
+from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
+from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
+from pubsub_cluster.readers import BadLine, SubscriptionReader
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
 LINE_SHOWN_MAX = 4_096
@@ -174,6 +176,22 @@ class SubscriptionPreparer:
             for row, file, number in zip(rows, _given(batch, FILE), _given(batch, ROW), strict=True)
         )
 
+    def document(self, file: IO[bytes], on_note: Callable[[str], None]) -> list[dict[str, Any]]:
+        """Prepare the rules of a whole file, in any format that ``load`` reads."""
+        refused: list[dict[str, Any]] = []
+
+        def on_bad(bad: BadLine) -> None:
+            refused.append(
+                {FILE: file.name, ROW: bad.line or None, "error": str(bad.error), "code": bad.error.code}
+            )
+
+        reader = SubscriptionReader(file, on_bad=on_bad, on_note=lambda note: on_note(str(note)))
+        rows = self._table(
+            (file.name, number, msgspec.json.encode(item), item.copy)
+            for _, number, item in reader.items(self._owner)
+        )
+        return [*rows.to_pylist(), *refused]
+
     def _item(self, row: dict[str, Any]) -> dict[str, Any]:
         """Return a row of a table as a subscription."""
         if row["expr"] is None:
@@ -254,6 +272,16 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     return table.select(*known, FILE, ROW)
 
 
+def _prepared_documents(
+    spark: SparkSession, files: list[str], mine: SubscriptionPreparer, on_note: Callable[[str], None]
+) -> list[DataFrame]:
+    """Return the prepared rows of files that are read whole: one DataFrame, or none without files."""
+    if not files:
+        return []
+    rows = (row for file in opened(spark, files) for row in mine.document(file, on_note))
+    return [spark.createDataFrame([tuple(map(row.get, _ARROW.names)) for row in rows], _SPARK)]
+
+
 def _warning_summaries(outcome: DataFrame) -> list[str]:
     """Return the first finding of each kind, with the number of such findings."""
     found = outcome.select(
@@ -319,15 +347,23 @@ def prepare_subscriptions(
     """
     on_stage("listing files")
     listing = list_input(spark, paths, form)
+    has_yaml = any(map(DOCUMENT_NAME.fullmatch, listing.files))
+    if form is None and has_yaml and not named_formats(listing.files):  # otherwise taken for Parquet
+        listing = list_input(spark, paths, "ndjson")
     form = listing.format
     if form not in ("ndjson", "parquet"):
         raise CallerError(
             "subscriptions cannot be read in this format", seen=form, limit=["ndjson", "parquet"]
         )
-    # Subscriptions in a file of another name must not be lost without a reject.
-    listing = listing.without([BadFile(file, f"it is not named as {form}") for file in listing.ignored])
     output = absolute(output)
     check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else listing.places, spark)
+    documents = document_files(spark, [*listing.files, *listing.ignored]) if form == "ndjson" else []
+    # Subscriptions in a file of another name must not be lost without a reject.
+    foreign = sorted(set(listing.ignored) - set(documents))
+    listing = listing.without([BadFile(file, f"it is not named as {form}") for file in foreign])
+    split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
+    listing = listing._replace(files=split, ignored=(*foreign, *documents))
+    on_driver = _prepared_documents(spark, documents, SubscriptionPreparer(schema, limits, owner), on_warning)
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     work = preparer(schema, limits, owner, form)
     mode = "overwrite" if overwrite else "error"
@@ -336,10 +372,11 @@ def prepare_subscriptions(
         nonlocal mode
         on_stage("validating subscriptions")
         frames, good = read_frames(spark, good)
-        good.check_readable()
+        if not documents:
+            good.check_readable()
+        validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
         # Persisted because the result is written to two outputs.
-        validated = read_subscriptions(frames, form).mapInArrow(work, _SPARK)
-        outcome = reject_duplicates(validated, replace).persist()
+        outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()
         seen = Observation()
         rejected = F.count_if(F.col("error").isNotNull()).alias("rejected")
         warned = F.count("warnings").alias("warned")
@@ -354,7 +391,7 @@ def prepare_subscriptions(
             raise
         return outcome, {name: int(count) for name, count in seen.get.items()}, good
 
-    outcome, counts, listing = skipping_bad_files(listing, run)
+    outcome, counts, listing = skipping_bad_files(listing, run, may_skip_all=bool(documents))
     on_stage("writing rejects")
     unreadable = rejects_of_files(spark, listing.bad).select(
         "file", "row", F.lit(None).cast("string").alias("line"),
@@ -372,8 +409,9 @@ def prepare_subscriptions(
     if counts["rejected"] or listing.bad:
         codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
-        subscriptions, rejects, len(listing.files), counts["read"], counts["read"] - counts["rejected"],
-        counts["rejected"], {row["code"]: row["count"] for row in codes}, listing.bad,
+        subscriptions, rejects, len(listing.files) + len(documents), counts["read"],
+        counts["read"] - counts["rejected"], counts["rejected"], {row["code"]: row["count"] for row in codes},
+        listing.bad,
     )  # fmt: skip
 
 

@@ -114,7 +114,7 @@ def _note_doubts(source: Source) -> None:
     if (
         path
         and source.options.records is None
-        and not source.options.sns
+        and not (source.options.sns or source.options.lambda_records)
         and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
     ):
         source.note(

@@ -5,9 +5,11 @@ A `RuleBook` holds only one kind, because Sigma rules need normalised events and
 
 from __future__ import annotations
 
+import io
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -16,15 +18,19 @@ import msgspec
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.dialects import dialect_of
+from pubsub_cluster.language.dialects.exports import is_filter_criteria
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.subscription import ExpressionReader, window_given
+from pubsub_cluster.language.subscription import ExpressionReader, enabled_given, window_given
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
+from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
+from pubsub_cluster.readers.encodings import detect_encoding
+from pubsub_cluster.readers.rules.file_kinds import YAML_SUFFIXES, is_sigma_text
 from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
@@ -32,7 +38,6 @@ from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 LEVELS = ("critical", "high", "medium", "low", "informational")
 """The most urgent first."""
 UNBOUNDED = (None, None)
-SIGMA_SUFFIXES = (".yml", ".yaml")
 
 
 class BookRule(NamedTuple):
@@ -51,6 +56,8 @@ class BookRule(NamedTuple):
     logsource : LogSource
     dialect, owner, metadata : optional
         Of a subscription.
+    enabled : bool
+        False for a paused subscription.
     """
 
     id: str
@@ -63,6 +70,7 @@ class BookRule(NamedTuple):
     dialect: str | None = None
     owner: str | None = None
     metadata: dict[str, Any] | None = None
+    enabled: bool = True
 
     def is_valid_at(self, now_us: int) -> bool:
         """Return whether the rule is valid at `now_us`, in microseconds since the epoch."""
@@ -115,6 +123,11 @@ class RuleBook:
         """Whether the rules are all SNS policies, so that SNS messages should be decoded for them."""
         return {rule.dialect for rule in self.rules} == {"sns"}
 
+    @property
+    def has_filter_criteria(self) -> bool:
+        """Whether a rule is a filter of Lambda or Pipes, so that their deliveries should be decoded."""
+        return any(is_filter_criteria(rule.metadata) for rule in self.rules)
+
     def form(self, renamed: dict[str, str], logsources: Any = None) -> EventForm:
         """Return the form of events that the rules are written for.
 
@@ -154,6 +167,10 @@ class RuleBook:
         """Return the book without the rules that are not valid at a time, microseconds since the epoch."""
         return self.only([i for i, rule in enumerate(self.rules) if rule.is_valid_at(now_us)])
 
+    def without_paused(self) -> RuleBook:
+        """Return the book without the paused rules."""
+        return self.only([i for i, rule in enumerate(self.rules) if rule.enabled])
+
     def only(self, kept: list[int]) -> RuleBook:
         """Return the book with the rules at some positions."""
         return RuleBook(
@@ -179,19 +196,33 @@ def level_rank(level: str) -> int:
 
 
 def is_sigma(path: Path | IO[bytes]) -> bool:
-    """Return whether a path is a YAML file, or a folder or zip archive with one or with nothing."""
+    """Return whether a path is a Sigma file, or a folder or zip archive with one or with nothing."""
     if not isinstance(path, Path):
         return False
-    names = [path.name]
-    if path.is_dir():
-        names = [each.name for each in path.rglob("*") if each.is_file()]
-    elif path.suffix.lower() == ".zip":
-        try:
-            with zipfile.ZipFile(path) as archive:
-                names = archive.namelist()
-        except UNREADABLE:
-            return True
-    return not names or any(name.lower().endswith(SIGMA_SUFFIXES) for name in names)
+    try:
+        if path.is_dir() or path.suffix.lower() != ".zip":
+            files = [each for each in path.rglob("*") if each.is_file()] if path.is_dir() else [path]
+            return not files or any(_is_sigma_file(each.name, partial(io.FileIO, each)) for each in files)
+        with zipfile.ZipFile(path) as archive:
+            names = archive.namelist()
+            return not names or any(_is_sigma_file(name, partial(archive.open, name)) for name in names)
+    except UNREADABLE:
+        return True
+
+
+def _is_sigma_file(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
+    if not name.lower().endswith(YAML_SUFFIXES):
+        return False
+    with open_file() as file:
+        head = file.read(SAMPLE_SIZE_BYTES)
+    return is_sigma_text(head.decode(detect_encoding(head), errors="replace").lstrip("\ufeff").encode())
+
+
+def _is_broken_yaml(path: Path | IO[bytes]) -> bool:
+    """Return whether a path is a YAML file without a subscription, which may be a damaged Sigma rule."""
+    if not isinstance(path, Path) or path.suffix.lower() not in YAML_SUFFIXES:
+        return False
+    return not _subscription_book([path], DEFAULT_LIMITS, EMPTY_SCHEMA, lambda _: None, None).rules
 
 
 def read_book(
@@ -224,17 +255,17 @@ def read_book(
     ImportError
         Sigma rules, and pySigma is not installed.
     """
-    kinds = {is_sigma(path) for path in paths}
-    if len(kinds) > 1:
+    others = [path for path in paths if not is_sigma(path)]
+    if len(others) == len(paths):
+        return _subscription_book(paths, limits, schema, on_note, dialect)
+    if not all(map(_is_broken_yaml, others)):
         raise ExpressionError(
             "Sigma rules and subscriptions cannot be matched in one run",
             seen=[str(path) for path in paths],
             remedy="Run them separately: Sigma rules need normalised events, and subscriptions need the "
             "originals.",
         )
-    if kinds == {True}:
-        return _sigma_book([path for path in paths if isinstance(path, Path)], logsources, limits, pipelines)
-    return _subscription_book(paths, limits, schema, on_note, dialect)
+    return _sigma_book([path for path in paths if isinstance(path, Path)], logsources, limits, pipelines)
 
 
 def _sigma_book(
@@ -281,6 +312,7 @@ def _subscription_book(
             tree = expression_from_any(expression, limits, schema)
             rule_id = str(item.get("id") or where)
             window = window_given(item.get("valid_from"), item.get("valid_until"))
+            enabled = enabled_given(item.get("enabled", True))
             if rule_id in known:
                 raise ExpressionError("a rule with this id already exists", seen=rule_id)
             encoded = msgspec.json.encode(expression)
@@ -290,7 +322,9 @@ def _subscription_book(
             book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue
         known.add(rule_id)
-        rule = BookRule(rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression))
+        rule = BookRule(
+            rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression), enabled=enabled
+        )
         book.rules.append(_with_details(rule, item))
         book.expressions.append(tree)
     return book

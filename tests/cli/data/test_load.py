@@ -171,6 +171,9 @@ class StatefulClient(RecordingClient):
             self.kept[item["id"]] = {**self.kept[item["id"]], **item}
         return [Subscription(item["id"], 1, 1, False) for item in items]
 
+    def describe_many(self, ids: list[str]) -> list[dict[str, Any]]:
+        return [self.kept[name] for name in ids]
+
 
 def test_replace_updates_existing_ids() -> None:
     client = StatefulClient()
@@ -182,6 +185,7 @@ def test_replace_updates_existing_ids() -> None:
     tally = load_lines(client, again, [], replace=True)
     assert (tally.loaded_count, tally.replaced_count, tally.refused_count) == (2, 1, 0)
     assert client.kept["x"] == {"id": "x", "expr": "a = 2", "owner": "ann"}
+    assert tally.findings.counts == {"owner_kept": 1}
 
 
 def test_later_line_replaces_an_earlier_one(monkeypatch: pytest.MonkeyPatch) -> None:

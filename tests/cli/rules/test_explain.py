@@ -195,6 +195,7 @@ def test_json_has_the_whole_tree(event_file: Path, rules: Path) -> None:
         "rule_id": "three",
         "level": None,
         "valid_now": True,
+        "enabled": True,
         "holds": False,
         "misses": 2,
         "connective": "and",
@@ -208,6 +209,7 @@ def test_json_has_the_whole_tree(event_file: Path, rules: Path) -> None:
                 "rule_id": "two",
                 "level": None,
                 "valid_now": True,
+                "enabled": True,
                 "misses": 1,
                 "missed": ["n = 4   [n is 3]"],
             }

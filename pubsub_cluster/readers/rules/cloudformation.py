@@ -1,0 +1,142 @@
+"""Finds the rules of a CloudFormation or SAM template."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any
+
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.language.dialects.exports import (
+    LAMBDA_MAPPING,
+    PIPE,
+    criteria_item,
+    policy_item,
+    rule_item,
+)
+from pubsub_cluster.readers.rules.intrinsics import WORK_MAX, Evaluator, Unresolved
+
+_RULE, _SUBSCRIPTION = "AWS::Events::Rule", "AWS::SNS::Subscription"
+_WITH_EVENTS = ("AWS::Serverless::Function", "AWS::Serverless::StateMachine")
+_NESTED = ("AWS::CloudFormation::Stack", "AWS::Serverless::Application")
+_SAM_TYPES = {"EventBridgeRule": _RULE, "CloudWatchEvent": _RULE, "SNS": _SUBSCRIPTION} | dict.fromkeys(
+    ("SQS", "Kinesis", "DynamoDB", "MSK", "MQ", "SelfManagedKafka", "DocumentDB"), LAMBDA_MAPPING
+)
+_SAM_PROPERTIES = {
+    "Pattern": "EventPattern",
+    "RuleName": "Name",
+    "Topic": "TopicArn",
+    **dict.fromkeys(("Queue", "Stream", "Broker", "Cluster"), "EventSourceArn"),
+}
+_TARGET_PROPERTIES = ("Input", "InputPath", "InputTransformer", "RetryPolicy", "DeadLetterConfig")
+
+
+def template_items(
+    template: dict[str, Any], on_note: Callable[[str], None]
+) -> Iterator[dict[str, Any] | ExpressionError]:
+    """Yield the item of each rule, or the error that names its resource."""
+    resources = template.get("Resources")
+    if not isinstance(resources, dict):
+        yield ExpressionError("the template has no Resources", remedy="Check its indentation.")
+        return
+    reader = _Template(template, on_note)
+    try:
+        for name, resource in resources.items():
+            yield from reader.items(name, resource)
+    except (OverflowError, RecursionError):
+        yield ExpressionError(
+            f"Resources.{name}: its functions refer to themselves or produce too much, in characters",
+            limit=WORK_MAX,
+            remedy="Simplify them. The rest was not read.",
+        )
+
+
+class _Template:
+    def __init__(self, template: dict[str, Any], on_note: Callable[[str], None]) -> None:
+        self._evaluator, self._on_note = Evaluator(template), on_note
+        self._place = ""  # of what is being evaluated, for errors
+
+    def items(self, name: str, resource: Any) -> Iterator[dict[str, Any] | ExpressionError]:
+        place = self._place = f"Resources.{name}"
+        try:
+            if name.startswith("Fn::"):
+                raise Unresolved(name)
+            kind = self._evaluator.members(resource).get("Type")
+            if not isinstance(kind, str):
+                raise ExpressionError("the resource has no Type", remedy="Check its indentation.")
+            if kind in _NESTED:
+                self._on_note(f"skipped the nested stack {name}: its template is a file of its own.")
+            if kind not in (_RULE, _SUBSCRIPTION, LAMBDA_MAPPING, PIPE, *_WITH_EVENTS):
+                return
+            place = self._place = f"{place}.Properties"
+            properties = self._evaluator.members(resource.get("Properties"))
+            events = self._evaluator.members(properties.get("Events")) if kind in _WITH_EVENTS else None
+        except (Unresolved, ExpressionError) as error:
+            yield self._located(error)
+            return
+        for event_name, event in ({"": None} if events is None else events).items():
+            try:
+                self._place = place if events is None else f"{place}.Events.{event_name}.Properties"
+                own_kind, own = (kind, properties) if events is None else self._sam_event(name, event)
+                if own_kind and (item := self._item(name, event_name, resource, own_kind, own)):
+                    yield item
+            except (Unresolved, ExpressionError) as error:
+                yield self._located(error)
+
+    def _sam_event(self, function: str, event: Any) -> tuple[str, dict[str, Any]]:
+        """Return the type and properties of the resource that SAM generates; no type if that is no rule."""
+        event = self._evaluator.members(event)
+        if not (kind := _SAM_TYPES.get(str(event.get("Type")), "")):
+            return "", {}
+        given = self._evaluator.members(event.get("Properties"))
+        arn = {"Fn::GetAtt": [function, "Arn"]}
+        target = {"Id": function, "Arn": arn} | {
+            key: given[key] for key in _TARGET_PROPERTIES if key in given
+        }
+        implied = {"Targets": [target], "Endpoint": arn, "FunctionName": {"Ref": function}}
+        return kind, implied | {_SAM_PROPERTIES.get(key, key): value for key, value in given.items()}
+
+    def _item(
+        self, resource_name: str, event_name: str, resource: Any, kind: str, properties: dict[str, Any]
+    ) -> dict[str, Any] | None:
+        name, place = resource_name + event_name, self._place
+        if "Condition" in resource:
+            self._place = f"Resources.{resource_name}.Condition"
+            if not self._evaluator.holds(resource["Condition"]):
+                self._on_note(f"skipped {name}: the condition {resource['Condition']} is false.")
+                return None
+            self._place = place
+        if kind == PIPE:
+            criteria = self._evaluator.members(properties.get("SourceParameters")).get("FilterCriteria")
+            properties = properties | {"FilterCriteria": criteria}
+        record = self._evaluator.described(properties)
+        decisive = ("EventPattern", "FilterPolicy", "FilterPolicyScope", "FilterCriteria")
+        for key in (*decisive, "State", "Enabled", "DesiredState"):
+            self._place = f"{place}.{'Pattern' if event_name and key == 'EventPattern' else key}"
+            record[key] = self._evaluator.value(properties.get(key))
+        self._place = place
+        if kind == _RULE:
+            own, bus = (
+                self._text(properties.get("Name")),
+                self._text(properties.get("EventBusName") or "default"),
+            )
+            item = rule_item(record | {"Name": own or name}, self._on_note)
+            return item if item is None or (own and bus) else item | {"id": name}
+        if kind == _SUBSCRIPTION:
+            return policy_item(name, record, self._text(properties.get("TopicArn")), self._on_note)
+        return criteria_item(name, record, kind, self._on_note)
+
+    def _text(self, given: Any) -> str | None:
+        with suppress(Unresolved):
+            if isinstance(found := self._evaluator.value(given), str):
+                return found
+        return None
+
+    def _located(self, error: Unresolved | ExpressionError) -> ExpressionError:
+        if isinstance(error, Unresolved):
+            return ExpressionError(
+                f"{self._place}{error.place}: cannot resolve {error.what}",
+                remedy="Write the value or give the parameter a Default, or export the deployed rule.",
+            )
+        error.condition = f"{self._place}: {error.condition}"
+        return error

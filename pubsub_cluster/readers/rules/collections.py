@@ -1,0 +1,42 @@
+"""Splits a document that holds several rules into their items."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.dialects.exports import Collection, collection_of
+from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers.rules.cloudformation import template_items
+from pubsub_cluster.readers.rules.terraform import terraform_items
+from pubsub_cluster.readers.source import encode_record
+
+
+def items_of(
+    document: dict[str, Any], owner: str | None, on_note: Callable[[str], None]
+) -> Iterator[dict[str, Any] | CallerError | None]:
+    """Yield the item or error of each rule in a template or list; None for a skipped one."""
+    kind, is_empty = collection_of(document), True
+    found: Iterator[Any]
+    if kind is Collection.TEMPLATE:
+        found = template_items(document, on_note)
+    elif kind is Collection.TERRAFORM:
+        found = terraform_items(document, on_note)
+    else:
+        found = iter(document["Rules" if kind is Collection.RULES else "EventSourceMappings"])
+        for token in ("NextToken", "NextMarker"):
+            if document.get(token):
+                on_note(f"the list has a {token}, so more rules exist. Export it without a page limit.")
+    for each in found:
+        is_empty = False
+        try:
+            yield (
+                each
+                if isinstance(each, CallerError)
+                else read_item(encode_record(each), owner, on_skip=on_note)
+            )
+        except CallerError as error:
+            yield error
+    if is_empty:
+        on_note(f"no rules were found in {kind}.")

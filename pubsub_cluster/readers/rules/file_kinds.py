@@ -1,0 +1,238 @@
+"""Chooses the format of a text file of rules, and tells such files from those of other kinds.
+
+A file may be skipped only if it is known to hold no rules: `apply` removes the rules that it does not find.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import islice
+from pathlib import PurePosixPath
+from typing import Any
+
+from pubsub_cluster.base.errors import CallerError, EventError
+from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, collection_of
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
+from pubsub_cluster.readers.containers import UnsupportedFormatError
+from pubsub_cluster.readers.formats.csv_rows import dialect_of
+from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, refuse_markup
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
+
+YAML_SUFFIXES = (".yaml", ".yml")
+LINES = NDJSON._replace(read=Source.line_blocks)
+BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
+SAMPLE_LINES_MAX = 100
+
+_RULE_SUFFIXES = (
+    *YAML_SUFFIXES,
+    ".json",
+    ".ndjson",
+    ".jsonl",
+    ".csv",
+    ".tsv",
+    ".txt",
+    ".template",
+    ".parquet",
+)
+_HARMLESS = ("an image", "PDF", "HTML", "XML", "binary data")
+_OTHER_NAMES = {
+    "documentation": r".*\.(md|markdown|mdx|rst|adoc)|readme(\.txt)?"
+    r"|(?-i:LICEN[CS]E|COPYING|NOTICE|CHANGELOG|AUTHORS|CODEOWNERS|OWNERS)(\.txt)?",
+    "source code": r".*\.(py|[cm]?js|tsx?|sh|bash|ps1|bat|go|java|rb|rs|cs|css|mk)"
+    r"|(make|docker|jenkins|just)file",
+    "a Terraform source file": r".*\.(tf|tfvars|hcl)",
+    "a tool's configuration": r".*\.(toml|ini|cfg|lock|properties)|requirements[\w-]*\.txt"
+    r"|\.(\w+ignore|git(attributes|modules)?|editorconfig|env(\.\w+|rc)?|[\w-]+-version|yamllint|cfnlintrc)"
+    r"|(package(-lock)?|tsconfig|cdk|renovate)\.json"
+    r"|(\.pre-commit-config|\.gitlab-ci|mkdocs|dependabot|samconfig|buildspec)\.ya?ml",
+}
+_TERRAFORM_RULE = re.compile(rb"\b(event_pattern|filter_policy|filter_criteria)\b")
+_WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
+_YAML_LINE = re.compile(rb"""%YAML|-(\s|$)|([\w$][\w$.-]*|"[^"]*"|'[^']*'):(\s|$)""")
+_REMEDY = "Rules are read from text lines, JSON, YAML, CSV and Parquet."
+
+
+class NoRulesError(UnsupportedFormatError):
+    """A file is known to hold no subscriptions."""
+
+
+def may_hold_rules(name: str, failure: UnsupportedFormatError) -> bool:
+    """Return whether a file that cannot be read may hold rules, like a workbook or a damaged JSON file."""
+    if isinstance(failure, NoRulesError):
+        return False
+    return name.lower().endswith(_RULE_SUFFIXES) or str(failure) not in _HARMLESS
+
+
+def is_sigma_text(head: bytes) -> bool:
+    """Return whether YAML is a Sigma rule. No pattern has a bare value, as a title or a condition is."""
+    indent = rb"[\s{,]" if head.lstrip().startswith(b"{") else rb"^"
+    keys = set(re.findall(rb"""(?m)%b["']?(\w+)["']? *:""" % indent, head))
+    if b"expr" in keys or not keys & {b"detection", b"logsource", b"correlation"}:
+        return False
+    return re.search(rb"""\b(title|condition)["']? *: *[^\s\[{]""", head) is not None or (
+        keys >= {b"detection", b"logsource"}
+    )
+
+
+def rule_format(source: Source, dialect: str | None) -> Format:
+    """Return the format of a text file, or raise `UnsupportedFormatError` or `EventError`."""
+    if source.head.strip() in (b"{", b"---"):
+        source.wait_for_lines(4)  # a pipe may deliver a document line by line
+    head = source.head.lstrip()
+    if head:
+        _refuse_by_name(source)
+    if source.options.records is None and RULE_LIST.match(head) and _is_too_long_for_a_record(source):
+        source.options = replace(source.options, records="Rules")
+    if source.options.records is None and (
+        dialect or not _WRAPPER.match(head) or re.match(rb'\{\s*"[A-Z]', head)
+    ):
+        # The lists in an expression or an export are no reason for a hint about wrappers.
+        source.options = replace(source.options, records=".")
+    if not head.startswith(b"--"):  # a comment, or the start of a YAML document
+        refuse_markup(head)
+    first = next(_statements(head), b"")
+    is_named_yaml = source.suffix in YAML_SUFFIXES
+    if (
+        is_named_yaml
+        and not re.match(rb'\{\s*"', head)
+        and (_YAML_LINE.match(first) or not _is_expression(first))
+    ):
+        return _yaml(head)
+    if JSON.detect(head) or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip()):
+        return JSON
+    if not head or head.startswith(b"{"):
+        return NDJSON
+    if _is_expression(head.partition(b"\n")[0]):
+        return LINES
+    is_yaml = _YAML_LINE.match(first) and not _is_expression(first) and source.suffix not in (".csv", ".tsv")
+    if _is_table(source, may_refuse=not is_yaml):
+        return CSV
+    if is_yaml:
+        return _yaml(head)
+    if dialect is None and _is_prose(head):
+        raise UnsupportedFormatError("text without expressions", "Write one expression per line.")
+    return LINES
+
+
+def _refuse_by_name(source: Source) -> None:
+    """Go by the name where the content misleads: ``x = 1`` in a script is a valid expression."""
+    for what, names in _OTHER_NAMES.items():
+        if re.fullmatch(names, source.name, re.IGNORECASE):
+            if PurePosixPath(source.name).suffix == ".tf" and _TERRAFORM_RULE.search(source.head):
+                raise UnsupportedFormatError(what, "Give the output of `terraform show -json` instead.")
+            raise NoRulesError(what, f"{_REMEDY} If it holds rules, rename it.")
+
+
+def _is_too_long_for_a_record(source: Source) -> bool:
+    return len(source.stream.head(lambda data: len(data) >= LINE_SIZE_BYTES_MAX)) >= LINE_SIZE_BYTES_MAX
+
+
+def _statements(head: bytes) -> Iterator[bytes]:
+    lines = map(bytes.strip, head.split(b"\n"))
+    return (line for line in lines if line and not line.startswith(COMMENT_STARTS))
+
+
+def _is_table(source: Source, may_refuse: bool) -> bool:
+    try:
+        dialect = dialect_of(source)
+    except EventError:
+        return False
+    if "expr" in map(str.lower, dialect.columns) and not re.match(r"#.|--|//", dialect.columns[0]):
+        return may_refuse or all(re.fullmatch(r"[\w .-]*", name) for name in dialect.columns)
+    is_header = all(re.fullmatch(r"(\w[\w.-]*( \w+)?)?", name) for name in dialect.columns)
+    if may_refuse and dialect.is_regular and is_header:
+        kind = "TSV" if dialect.separator.isspace() else "CSV"
+        raise EventError(
+            f"this looks like {kind}, but no column is named expr",
+            seen=list(dialect.columns),
+            remedy="Rename the column that holds the expressions.",
+        )
+    return False
+
+
+def _parses(line: bytes) -> bool:
+    try:
+        parse_text(line.decode(errors="replace"))
+    except CallerError:
+        return False
+    return True
+
+
+def _is_words(line: bytes) -> bool:
+    return bool(re.fullmatch(r"[\w .:-]*", line.decode(errors="replace").strip()))
+
+
+def _is_expression(line: bytes) -> bool:
+    """Return whether a line is an expression; mere words may be a table's title or header."""
+    return not _is_words(line) and _parses(line)
+
+
+def _is_prose(head: bytes) -> bool:
+    """Return whether only a few lone words would be loaded, each as the test of a Boolean attribute."""
+    lines = list(islice(_statements(head), SAMPLE_LINES_MAX))
+    if any(line.startswith((b"{", b'"')) or _is_expression(line) for line in lines):
+        return False
+    return 0 < 2 * sum(map(_parses, lines)) <= len(lines)
+
+
+def _yaml(head: bytes) -> Format:
+    if is_sigma_text(head):
+        raise NoRulesError("a Sigma rule", "Name the file *.yml, and load it with --format sigma.")
+    return Format("yaml", bool, lambda source: source.blocks(_yaml_records(source)))
+
+
+def _yaml_records(source: Source) -> Iterator[tuple[int, bytes]]:
+    from pubsub_cluster.readers.rules.yaml_text import yaml_records
+
+    path = [part for part in (source.options.records or "").split(".") if part]
+    for count, (line, document, tag) in enumerate(yaml_records(source.stream)):
+        if count == 0:
+            _refuse_by_content(document)
+        try:
+            if tag and not (isinstance(document, dict) and collection_of(document) is Collection.TEMPLATE):
+                remedy = "Only templates have tags. Quote text that starts with !."
+                raise EventError("the YAML has an unknown tag", seen=tag, remedy=remedy)
+            for part in path:
+                if not isinstance(document, dict) or part not in document:
+                    raise EventError(f"the document has no member {part!r}", remedy="Check --records.")
+                document = document[part]
+            for record in document if path and isinstance(document, list) else [document]:
+                yield line, _yaml_item(record)
+        except EventError as error:
+            source.bad(line, error)
+        except RecursionError:
+            source.bad(line, EventError("the YAML is nested too deeply once its aliases are expanded"))
+
+
+def _yaml_item(record: Any) -> bytes:
+    if not isinstance(record, dict) and not (isinstance(record, str) and not _is_words(record.encode())):
+        remedy = "Write a mapping with `expr`."
+        raise EventError(
+            "the YAML value is not a rule",
+            seen=encode_record(record)[:80].decode(errors="replace"),
+            remedy=remedy,
+        )
+    if isinstance(record, dict) and isinstance(enabled := record.get("enabled"), str):
+        record = record | {"enabled": BOOLEANS.get(enabled.lower(), enabled)}
+    return encode_record(record)
+
+
+def _refuse_by_content(document: Any) -> None:
+    match document:
+        case {"apiVersion": str(), "kind": str()}:
+            raise NoRulesError("a Kubernetes manifest", _REMEDY)
+        case {"on": _, "jobs": dict()}:
+            raise NoRulesError("a GitHub workflow", _REMEDY)
+        case {"openapi": str() | float()} | {"swagger": str() | float()}:
+            raise NoRulesError("an OpenAPI document", _REMEDY)
+        case {"services": dict(services)} if any(
+            isinstance(each, dict) and isinstance(each.get("image", each.get("build")), str)
+            for each in services.values()
+        ):
+            raise NoRulesError("a Compose file", _REMEDY)
+        case {"service": str(), "provider": dict()}:
+            remedy = "Give the template that `serverless package` writes."
+            raise UnsupportedFormatError("a Serverless Framework configuration", remedy)
