@@ -3,11 +3,13 @@
 #   make demo    install and run the flights demonstration       make test     the quick tests
 #   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: under 30 s
 #   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
-#   make lint types docs-check kernels wheel-check               what .ci/run adds to make test-all
+#   make lint types docs-check typescript kernels wheel-check    what .ci/run adds to make test-all
 #   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000
 #   make damage               flip bits in, and truncate, 10,000 stored files
 #   make test-integration     against real S3, Kafka and other components on loopback; downloads them (needs JDK, Maven)
 #   make test-console         only the web console, in Chromium; SCREENSHOTS=folder keeps pictures
+#   make test-typescript      only the TypeScript client, in Node and Chromium
+#   make typescript-types     regenerate the TypeScript client's types from the OpenAPI document
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
@@ -45,6 +47,11 @@ KERNEL_TESTS = tests/workers/kernels tests/workers/matching/test_tables.py tests
 MATCHER_TESTS = tests/algorithms
 EXPERIMENT_TESTS = tests/benchmarks/reproductions
 CHECKED_CACHE := $(VENV)/kernels-boundscheck
+TYPESCRIPT := clients/typescript
+NODE_MODULES := $(TYPESCRIPT)/node_modules/.package-lock.json
+NPM := npm --prefix $(TYPESCRIPT)
+# Empty unless .ci/find-node had to install Node.js.
+export PATH := $(abspath $(VENV))/node/bin:$(PATH)
 
 # Who wants no bytecode beside the source gets it elsewhere: without any, each process of each cluster would
 # compile all modules again.
@@ -74,7 +81,7 @@ test-long: $(VENV)/.installed-dev
 test-all:
 	$(MAKE) test LONG=1
 
-test-integration: $(VENV)/.installed-dev chromium
+test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
 
@@ -93,6 +100,25 @@ test-console:
 chromium:
 	@command -v "$${CHROMIUM:-chromium}" >/dev/null || { apt-get update && apt-get install -y chromium; } \
 		|| { echo "Install Chromium (sudo apt-get install chromium), or set CHROMIUM to its path."; exit 1; }
+
+.PHONY: typescript typescript-types test-typescript node
+OPENAPI_TYPES = $(BIN)/python -m pubsub_cluster.gateway.app >$(VENV)/openapi.json && $(NPM) run generate -- $(abspath $(VENV))/openapi.json
+
+typescript: $(VENV)/.installed-dev $(NODE_MODULES)
+	$(OPENAPI_TYPES) --check || { echo "Run make typescript-types."; exit 1; }
+	$(NPM) run check
+
+typescript-types: $(VENV)/.installed-dev $(NODE_MODULES)
+	$(OPENAPI_TYPES)
+
+test-typescript:
+	$(MAKE) test-integration PYTEST_FLAGS="-k typescript $(PYTEST_FLAGS)"
+
+node: | $(BIN)/python
+	@.ci/find-node $(VENV)/node
+
+$(NODE_MODULES): $(TYPESCRIPT)/package-lock.json | node
+	npm --prefix $(TYPESCRIPT) ci --ignore-scripts --no-audit --no-fund --loglevel=error
 
 # A new environment each time: pip would keep any installed version that is still in range.
 test-latest:
@@ -217,7 +243,7 @@ wheel-check:
 	.ci/wheel-check $(PYTHON)
 
 clean:
-	rm -rf $(VENV) $(LATEST_VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage demo-output
+	rm -rf $(VENV) $(LATEST_VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .coverage demo-output $(TYPESCRIPT)/{node_modules,dist}
 
 # -- set-up: a virtual environment, and an editable install that is repeated when the dependencies change --
 

@@ -1,9 +1,10 @@
-"""Assembles the HTTP application."""
+"""Assembles the HTTP application. As a command, it prints the OpenAPI document."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Any, get_origin
@@ -117,3 +118,7 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
         # uvicorn passes this to each connection.
         yield {"admissions": app.state.admissions, "cors": app.state.cors}
         await app.state.callers.close()
+
+
+if __name__ == "__main__":
+    print(json.dumps(create_app(Path()).openapi()))

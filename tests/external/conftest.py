@@ -1,6 +1,7 @@
-"""The servers that integration tests share."""
+"""The servers and the browser that integration tests share."""
 
+from tests.external.browser import browser
 from tests.external.kafka_broker import kafka
 from tests.external.s3_server import s3
 
-__all__ = ["kafka", "s3"]
+__all__ = ["browser", "kafka", "s3"]

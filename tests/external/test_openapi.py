@@ -30,7 +30,7 @@ def test_responses_follow_the_document(tmp_path: Path, tenant: str, role: list[s
         arguments = [
             f"{cluster.started['http']['url']}/v1/openapi.json",
             f"--header=Authorization: {http.headers['authorization']}",
-            f"{selection}=listen|resize|put_queue",
+            f"{selection}=listen|resize|put_queue|apply_set",
             "--checks=all",
             # The document cannot say which strings are valid expressions. A batch may succeed in part.
             "--exclude-checks=positive_data_acceptance,negative_data_rejection",

@@ -1,0 +1,62 @@
+import { Queues } from "./queues.js";
+import { Sets } from "./sets.js";
+import { NotificationStream, type ListenOptions } from "./stream.js";
+import { Subscriptions } from "./subscriptions.js";
+import { Transport, type CallOptions, type ChangeOptions, type ClientOptions } from "./transport.js";
+import type { Fields, Query, Reply, Schemas } from "./types.js";
+
+/** A client of one gateway. It holds no connection of its own, so it needs no closing. */
+export class Client {
+  readonly subscriptions: Subscriptions;
+  readonly sets: Sets;
+  readonly queues: Queues;
+  readonly #transport: Transport;
+
+  constructor(options: ClientOptions) {
+    this.#transport = new Transport(options);
+    this.subscriptions = new Subscriptions(this.#transport);
+    this.sets = new Sets(this.#transport);
+    this.queues = new Queues(this.#transport);
+  }
+
+  /**
+   * Publishes an event, an array of events, or JSON or NDJSON text, as one batch.
+   *
+   * It succeeds if any event is valid, so check `refused`.
+   */
+  async publish(events: object | string, options: Query<"publish"> & ChangeOptions = {}) {
+    const { signal, idempotencyKey, ...query } = options;
+    const call = { body: events, query, signal, idempotencyKey };
+    return (await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call)).body;
+  }
+
+  /** Opens a stream, which has every notification of the events that are published after this resolves. */
+  listen<Event = Fields>(options: ListenOptions): Promise<NotificationStream<Event>> {
+    return NotificationStream.open(this.#transport, options);
+  }
+
+  /** Removes a durable receiver and its notifications. */
+  async forget(owner: string, durable: string, options: ChangeOptions = {}): Promise<void> {
+    await this.#transport.change("DELETE", "/v1/notifications", { ...options, query: { owner, durable } });
+  }
+
+  /** Reports an expression's warnings, match rate and cost, without subscribing. */
+  async preview(body: Schemas["PreviewRequest"], options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"preview">>("POST", "/v1/preview", { ...options, body })).body;
+  }
+
+  /** Shows why an event satisfies an expression or a subscription, or why not. */
+  async explain(body: Schemas["ExplainRequest"], options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"explain">>("POST", "/v1/explain", { ...options, body })).body;
+  }
+
+  /** Returns the token's account, tenant, owner and roles. */
+  async whoami(options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"whoami">>("GET", "/v1/whoami", options)).body;
+  }
+
+  /** Returns the cluster's state; a named tenant gets its own usage and quotas. */
+  async status(options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"status">>("GET", "/v1/status", options)).body;
+  }
+}

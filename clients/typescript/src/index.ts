@@ -1,0 +1,10 @@
+export { Client } from "./client.js";
+export { PubSubError } from "./errors.js";
+export type { ConsumeOptions, Handler } from "./consume.js";
+export type { components, operations, paths } from "./openapi.js";
+export type { Queues } from "./queues.js";
+export type { Sets } from "./sets.js";
+export type { ListenOptions, NotificationStream, StreamItem } from "./stream.js";
+export type { Conditions, Subscriptions, Tagged } from "./subscriptions.js";
+export type { CallOptions, ChangeOptions, ClientOptions } from "./transport.js";
+export type * from "./types.js";

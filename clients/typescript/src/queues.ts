@@ -1,0 +1,123 @@
+import { consume, type ConsumeOptions, type Handler } from "./consume.js";
+import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
+import type { Fields, LeasedItem, QueueItem, QueueSettings, Reply, Schemas } from "./types.js";
+
+type Leases = readonly Pick<LeasedItem, "receipt">[];
+type Settling<Request> = Omit<Request, "receipts"> & CallOptions;
+type DeadLetterOptions = Schemas["DeadLetterSelection"] & ChangeOptions;
+
+/** Queues store the notifications of many owners until they are acknowledged. */
+export class Queues {
+  readonly #transport: Transport;
+
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Creates a queue, or replaces all its settings and keeps its notifications. */
+  async put(name: string, settings: QueueSettings = {}, options: ChangeOptions = {}) {
+    return (
+      await this.#transport.change<Reply<"put_queue">>("PUT", path(name), { ...options, body: settings })
+    ).body;
+  }
+
+  /** Returns a queue's settings and figures. */
+  async get(name: string, options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"get_queue">>("GET", path(name), options)).body;
+  }
+
+  /** Returns the queues that the token may see. */
+  async list(options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"list_queues">>("GET", "/v1/queues", options)).body.items;
+  }
+
+  /** Deletes a queue and its notifications. */
+  async delete(name: string, options: ChangeOptions = {}): Promise<void> {
+    await this.#transport.change("DELETE", path(name), options);
+  }
+
+  /** Calls `handler` for each notification and settles it, until `signal` aborts or the cluster refuses. */
+  consume<Event = Fields>(
+    name: string,
+    handler: Handler<Event>,
+    options: ConsumeOptions<Event> = {},
+  ): Promise<void> {
+    return consume(this, name, handler, options);
+  }
+
+  /** Leases notifications. Their owners get no others until these are settled or their leases end. */
+  async receive<Event = Fields>(
+    name: string,
+    { signal, retryForMs, ...body }: Schemas["ReceiveRequest"] & CallOptions & { retryForMs?: number } = {},
+  ): Promise<LeasedItem<Event>[]> {
+    const call = { body, signal, retryForMs, waitMs: (body.wait_s ?? 0) * 1000 };
+    return (await this.#transport.send<{ items: LeasedItem<Event>[] }>("POST", path(name, "/receive"), call))
+      .body.items;
+  }
+
+  /** Removes notifications that have been handled. */
+  ack(name: string, items: Leases, options: CallOptions = {}) {
+    return this.#settle(name, "/ack", items, options);
+  }
+
+  /** Reports failed deliveries. Each is repeated after `delay_s`, or becomes a dead letter. */
+  nack(name: string, items: Leases, options: Settling<Schemas["NackRequest"]> = {}) {
+    return this.#settle(name, "/nack", items, options);
+  }
+
+  /** Hands back notifications that were not tried, without using up an attempt. */
+  release(name: string, items: Leases, options: Settling<Schemas["ReleaseRequest"]> = {}) {
+    return this.#settle(name, "/release", items, options);
+  }
+
+  /** Lets leases end `lease_s` from now. */
+  extend(name: string, items: Leases, options: Settling<Schemas["ExtendRequest"]> = {}) {
+    return this.#settle(name, "/extend", items, options);
+  }
+
+  /** Yields all dead letters, oldest first. */
+  async *deadLetters<Event = Fields>(
+    name: string,
+    options: CallOptions = {},
+  ): AsyncGenerator<QueueItem<Event>> {
+    yield* this.#transport.pages<QueueItem<Event>>(path(name, "/dead"), options);
+  }
+
+  /** Queues the dead letters in `sequences` again, or all of them; returns their number. */
+  replay(name: string, options: DeadLetterOptions = {}): Promise<number> {
+    return this.#changeDeadLetters(name, "/replay", options);
+  }
+
+  /** Deletes the dead letters in `sequences`, or all of them; returns their number. */
+  purge(name: string, options: DeadLetterOptions = {}): Promise<number> {
+    return this.#changeDeadLetters(name, "/purge", options);
+  }
+
+  /** Replaces a webhook's secret, and returns the new one. */
+  async rotateSecret(name: string, options: ChangeOptions = {}): Promise<string> {
+    const route = path(name, "/rotate-secret");
+    return (await this.#transport.change<Reply<"rotate_secret">>("POST", route, options)).body.secret;
+  }
+
+  /** Ends a webhook's suspension and all retry delays. */
+  async resume(name: string, options: CallOptions = {}) {
+    return (await this.#transport.send<Reply<"resume">>("POST", path(name, "/resume"), options)).body;
+  }
+
+  async #settle(name: string, action: string, items: Leases, { signal, ...fields }: CallOptions) {
+    const body = { ...fields, receipts: items.map((item) => item.receipt) };
+    return (await this.#transport.send<Reply<"ack">>("POST", path(name, action), { body, signal })).body;
+  }
+
+  async #changeDeadLetters(name: string, action: string, options: DeadLetterOptions) {
+    // An array would be read as options without `sequences`, which means all.
+    if (Array.isArray(options)) throw new TypeError("name the dead letters as { sequences: [...] }");
+    const { signal, idempotencyKey, ...body } = options;
+    const call = { body, signal, idempotencyKey };
+    return (await this.#transport.change<Reply<"purge">>("POST", path(name, action), call)).body.count;
+  }
+}
+
+function path(name: string, action = ""): string {
+  return `/v1/queues/${segment(name)}${action}`;
+}

@@ -1,0 +1,100 @@
+import { sendable } from "./rules.js";
+import { segment, type CallOptions, type ChangeOptions, type Result, type Transport } from "./transport.js";
+import type { Body, Query, Reply, Rule, Subscription } from "./types.js";
+
+const PATH = "/v1/subscriptions";
+
+/** With the `etag` of the subscription's current revision, for `Conditions`. */
+export type Tagged<T> = T & { etag: string };
+
+/** A change whose condition does not hold fails with the code `precondition_failed`. */
+export interface Conditions {
+  /** Only if the subscription still has this `etag`; `*`: only if it exists. */
+  ifMatch?: string;
+  /** Only if it has another `etag`; `*`: only if it does not exist. */
+  ifNoneMatch?: string;
+}
+
+type Change = Conditions & ChangeOptions;
+
+export class Subscriptions {
+  readonly #transport: Transport;
+
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  /** Returns a subscription; with `ifNoneMatch`, null if it still has that `etag`. */
+  get(id: string, options?: CallOptions & { ifNoneMatch?: never }): Promise<Tagged<Subscription>>;
+  get(id: string, options: CallOptions & Conditions): Promise<Tagged<Subscription> | null>;
+  async get(id: string, options: CallOptions & Conditions = {}): Promise<Tagged<Subscription> | null> {
+    const result = await this.#transport.send<Subscription>("GET", path(id), conditional(options));
+    return result.status === 304 ? null : tagged(result);
+  }
+
+  /** Creates a subscription, or replaces all of it but its owner. It takes what `get` and `patch` return. */
+  async put(id: string, rule: Rule, options: Query<"put_subscription"> & Change = {}) {
+    const call = { ...conditional(options), query: { retained: options.retained }, body: sendable(rule) };
+    const result = await this.#transport.change<Reply<"put_subscription">>("PUT", path(id), call);
+    return { ...tagged(result), created: result.status === 201 };
+  }
+
+  /** Changes the given fields. Null clears one, and `metadata` is merged in the same way. */
+  async patch(id: string, changes: Body<"patch_subscription">, options: Change = {}) {
+    const call = { ...conditional(options), body: changes };
+    return tagged(await this.#transport.change<Reply<"patch_subscription">>("PATCH", path(id), call));
+  }
+
+  /** Keeps a subscription from matching. */
+  pause(id: string, options: Change = {}) {
+    return this.patch(id, { enabled: false }, options);
+  }
+
+  /** Lets a paused subscription match again. */
+  resume(id: string, options: Change = {}) {
+    return this.patch(id, { enabled: true }, options);
+  }
+
+  /** Removes a subscription. */
+  async delete(id: string, options: Change = {}): Promise<void> {
+    await this.#transport.change("DELETE", path(id), conditional(options));
+  }
+
+  /** Yields all subscriptions, or those of one `owner`, oldest first. `limit` is the size of a page. */
+  async *list(options: Omit<Query<"list_subscriptions">, "after"> & CallOptions = {}) {
+    const { signal, ...query } = options;
+    for await (const found of this.#transport.pages<Subscription>(PATH, { query, signal })) {
+      yield { ...found, etag: `"${found.revision}"` };
+    }
+  }
+
+  /** Removes all subscriptions of an owner, and returns their number. */
+  async deleteByOwner(owner: string, options: ChangeOptions = {}): Promise<number> {
+    const call = { ...options, query: { owner } };
+    return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
+  }
+
+  /** Creates many subscriptions, from rules or a file's text. It succeeds if any is valid, so check `refused`. */
+  async load(rules: readonly Rule[] | string, options: Query<"load_subscriptions"> & ChangeOptions = {}) {
+    const { signal, idempotencyKey, ...query } = options;
+    const call = {
+      body: typeof rules === "string" ? rules : rules.map(sendable),
+      query,
+      signal,
+      idempotencyKey,
+    };
+    return (await this.#transport.change<Reply<"load_subscriptions">>("POST", PATH, call)).body;
+  }
+}
+
+function path(id: string): string {
+  return `${PATH}/${segment(id)}`;
+}
+
+function conditional({ ifMatch, ifNoneMatch, signal, idempotencyKey }: Change) {
+  return { headers: { "if-match": ifMatch, "if-none-match": ifNoneMatch }, signal, idempotencyKey };
+}
+
+function tagged<T>({ body, headers }: Result<T>): Tagged<T> {
+  return { ...body, etag: headers.get("etag") ?? "" };
+}

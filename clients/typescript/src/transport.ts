@@ -1,0 +1,200 @@
+/** Requests, with their authentication, time limits and retries. */
+
+import { errorOf, noReply, PubSubError } from "./errors.js";
+
+const BACKOFF_MS_MIN = 100;
+const BACKOFF_MS_MAX = 5_000;
+const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer would fire at once
+
+export interface ClientOptions {
+  /** The gateway's address, such as `http://127.0.0.1:8080`. It may end in a proxy's path prefix. */
+  url: string;
+  /** A token, or a function that is asked for one before each attempt. */
+  token: string | (() => string | Promise<string>);
+  /** For how long a failed request is tried again: 30 s by default, 0 for never. */
+  retryForMs?: number;
+  /** How long one attempt may take: 120 s by default. */
+  timeoutMs?: number;
+  /** Called before each wait for another attempt, also by streams and `consume`, which never give up. */
+  onRetry?: (error: PubSubError, delayMs: number) => void;
+  /** Replaces the global `fetch`. */
+  fetch?: typeof fetch;
+}
+
+export interface CallOptions {
+  /** Aborts the call, which then rejects with the signal's reason. It may still have been applied. */
+  signal?: AbortSignal | undefined;
+}
+
+export interface ChangeOptions extends CallOptions {
+  /** Identifies the change, so that it is applied once. By default each call has a random one. */
+  idempotencyKey?: string | undefined;
+}
+
+export interface Call extends ChangeOptions {
+  query?: Record<string, string | number | boolean | null | undefined>;
+  headers?: Record<string, string | undefined>;
+  /** Sent as JSON; a string is sent as it is. */
+  body?: object | string;
+  retryForMs?: number;
+  /** How long the gateway may wait on purpose, besides `timeoutMs`. */
+  waitMs?: number;
+}
+
+export interface Result<T> {
+  body: T;
+  status: number;
+  headers: Headers;
+}
+
+interface Page<Item> {
+  items: Item[];
+  next: number | null;
+}
+
+export class Transport {
+  readonly url: string;
+  readonly #options: ClientOptions;
+
+  constructor(options: ClientOptions) {
+    if (!/^https?:\/\/[^?#@]+$/i.test(options.url)) {
+      throw new TypeError("`url` must be like http://127.0.0.1:8080, without a query or credentials");
+    }
+    this.url = new URL(options.url).href.replace(/\/+$/, "");
+    this.#options = options;
+  }
+
+  /** Sends a request that is safe to repeat, and decodes the response. */
+  async send<T>(method: string, path: string, call: Call): Promise<Result<T>> {
+    const { response, read } = await this.#exchange(method, path, call, (opened) => opened.text());
+    const { status, headers } = response;
+    if (status === 204 || status === 304) return { body: undefined as T, status, headers };
+    if (!headers.get("content-type")?.startsWith("application/json")) throw errorOf(response, read);
+    return { body: JSON.parse(read) as T, status, headers };
+  }
+
+  /** Like `send`, with an `Idempotency-Key` that makes any request safe to repeat. */
+  change<T>(method: string, path: string, call: Call): Promise<Result<T>> {
+    return this.send(method, path, { ...call, idempotencyKey: call.idempotencyKey ?? randomKey() });
+  }
+
+  /** Yields the items of all pages of a listing. */
+  async *pages<Item>(path: string, call: Call): AsyncGenerator<Item> {
+    for (let after: number | null = 0; after !== null;) {
+      const query: Call["query"] = { ...call.query, after };
+      const page: Page<Item> = (await this.send<Page<Item>>("GET", path, { ...call, query })).body;
+      yield* page.items;
+      after = page.next;
+    }
+  }
+
+  /** Opens a stream of Server-Sent Events. The caller must cancel it; `signal` only covers the opening. */
+  async stream(path: string, call: Call): Promise<ReadableStreamDefaultReader<Uint8Array>> {
+    const { read } = await this.#exchange("GET", path, call, async (response) => {
+      if (response.body && response.headers.get("content-type")?.startsWith("text/event-stream")) {
+        return response.body.getReader();
+      }
+      throw errorOf(response, await response.text());
+    });
+    return read;
+  }
+
+  /** Waits before the attempt that follows `failureCount` failures; throws `error` if that is after `endMs`. */
+  async backOff(
+    error: PubSubError,
+    failureCount: number,
+    signal?: AbortSignal,
+    endMs = Infinity,
+  ): Promise<void> {
+    const backoffMs = Math.min(BACKOFF_MS_MIN * 2 ** failureCount, BACKOFF_MS_MAX);
+    const delayMs = (error.retryAfterMs ?? 0) + backoffMs * (0.5 + Math.random() / 2);
+    if (performance.now() + delayMs > endMs) throw error;
+    this.#options.onRetry?.(error, delayMs);
+    await sleep(delayMs, signal);
+  }
+
+  async #exchange<T>(method: string, path: string, call: Call, read: (response: Response) => Promise<T>) {
+    const url = this.url + path + queryString(call.query ?? {});
+    const body = typeof call.body === "object" ? JSON.stringify(call.body) : (call.body ?? null);
+    const endMs = performance.now() + (call.retryForMs ?? this.#options.retryForMs ?? 30_000);
+    const timeoutMs = (this.#options.timeoutMs ?? 120_000) + (call.waitMs ?? 0);
+    const send = this.#options.fetch ?? fetch;
+    for (let failureCount = 0; ; failureCount++) {
+      const headers = await this.#headers(call);
+      call.signal?.throwIfAborted();
+      const attempt = new AbortController();
+      const abort = () => {
+        attempt.abort(new Error(`nothing within ${timeoutMs} ms`));
+      };
+      const timer = setTimeout(abort, Math.min(timeoutMs, TIMER_MS_MAX));
+      call.signal?.addEventListener("abort", abort);
+      let error: PubSubError;
+      try {
+        const response = await send(url, { method, headers, body, signal: attempt.signal });
+        if (response.ok || response.status === 304) return { response, read: await read(response) };
+        error = errorOf(response, await response.text());
+      } catch (cause) {
+        call.signal?.throwIfAborted();
+        error = cause instanceof PubSubError ? cause : noReply(this.url, cause);
+      } finally {
+        clearTimeout(timer);
+        call.signal?.removeEventListener("abort", abort);
+      }
+      if (!error.isTemporary) throw error;
+      await this.backOff(error, failureCount, call.signal, endMs);
+    }
+  }
+
+  async #headers(call: Call): Promise<Headers> {
+    const given = this.#options.token;
+    const token: unknown = typeof given === "function" ? await given() : given;
+    // Checked here, because the error of `Headers` would quote it.
+    if (typeof token !== "string" || !/^[!-~]+$/.test(token.trim())) {
+      throw new TypeError("`token` is missing or malformed. Get one with `pubsub-cluster login --token`.");
+    }
+    const headers = new Headers({ authorization: `Bearer ${token.trim()}` });
+    if (call.body !== undefined) headers.set("content-type", "application/json");
+    for (const [name, value] of Object.entries({ ...call.headers, "idempotency-key": call.idempotencyKey })) {
+      if (value !== undefined) headers.set(name, value);
+    }
+    return headers;
+  }
+}
+
+/** Encodes an id or name as one segment of a path. */
+export function segment(name: string): string {
+  // `fetch` resolves dots even if they are percent-encoded, and would send the request to another route.
+  if (typeof name !== "string" || /^\.{0,2}$/.test(name)) {
+    throw new TypeError(
+      `an id or name must be a string other than "", "." and "..": ${JSON.stringify(name)}`,
+    );
+  }
+  return encodeURIComponent(name);
+}
+
+function queryString(query: NonNullable<Call["query"]>): string {
+  const pairs = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined || value === null ? [] : [`${name}=${encodeURIComponent(value)}`],
+  );
+  return pairs.length ? `?${pairs.join("&")}` : "";
+}
+
+/** `crypto.randomUUID` is missing from pages that are served over plain HTTP. */
+function randomKey(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+async function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
+  signal?.throwIfAborted();
+  await new Promise<void>((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, Math.min(delayMs, TIMER_MS_MAX));
+    signal?.addEventListener("abort", wake);
+  });
+  signal?.throwIfAborted();
+}

@@ -1,0 +1,105 @@
+/** Responses that a real cluster does not give on demand. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Client, type ClientOptions } from "pubsub-cluster-client";
+import { all, failure, numbers, type Numbered } from "./scenarios.js";
+
+/** A client that gets these responses, and then none. */
+function scripted(responses: Response[], options: Partial<ClientOptions> = {}) {
+  const requests: Request[] = [];
+  const client = new Client({
+    url: "http://gateway.test/prefix/",
+    token: "t",
+    fetch(url, init) {
+      requests.push(new Request(url, init));
+      return new Promise((resolve, reject) => {
+        const response = responses.shift();
+        if (response) resolve(response);
+        init?.signal?.addEventListener("abort", () => {
+          reject(new Error("aborted"));
+        });
+      });
+    },
+    ...options,
+  });
+  return { client, requests };
+}
+
+function stream(...events: string[]): Response {
+  return new Response(events.join(""), { headers: { "content-type": "text/event-stream" } });
+}
+
+function notification(id: number, batch_id: string, n: number, dropped = 0): string {
+  const data = { owner: "o", publisher: "p", batch_id, event_index: 0, event: { n }, dropped };
+  return `: keep-alive\r\n\r\nid: a-${id}\r\ndata: ${JSON.stringify(data)}\r\n\r\n`;
+}
+
+function problem(status: number): string {
+  return `event: problem\ndata: ${JSON.stringify({ status, code: "c", detail: "d" })}\n\n`;
+}
+
+test("a stream drops repeats, but not another event under the same key", async () => {
+  const { client, requests } = scripted([
+    stream(notification(1, "x", 1), problem(503)),
+    stream(notification(2, "x", 1), notification(3, "x", 2), notification(4, "y", 3, 5)),
+  ]);
+  assert.deepEqual(await numbers(await client.listen<Numbered>({ all: true }), 3), [1, 2, "gap", 3]);
+  assert.equal(requests[1]?.url, "http://gateway.test/prefix/v1/notifications?all=true");
+  assert.equal(requests[1].headers.get("last-event-id"), "a-1");
+});
+
+test("a live stream that breaks before it has a position reports a gap", async () => {
+  const { client } = scripted([stream(), stream(notification(1, "x", 1))]);
+  assert.deepEqual(await numbers(await client.listen<Numbered>({ owner: "o" }), 1), ["gap", 1]);
+});
+
+test("a stream does not reconnect after a lasting problem", async () => {
+  const { client, requests } = scripted([stream(problem(401))]);
+  assert.equal(await failure(all(await client.listen({ owner: "o" }))), "401 c");
+  assert.equal(requests.length, 1);
+});
+
+test("a proxy's error is retried with the same key and a new token", async () => {
+  let count = 0;
+  const { client, requests } = scripted([new Response("<html>", { status: 502 }), Response.json({})], {
+    token: () => `t${++count}\n`,
+  });
+  await client.publish({});
+  assert.deepEqual(
+    requests.map((one) => one.headers.get("authorization")),
+    ["Bearer t1", "Bearer t2"],
+  );
+  assert.equal(new Set(requests.map((one) => one.headers.get("idempotency-key") ?? Math.random())).size, 1);
+});
+
+test("a wait beyond the retry time, another server and silence are errors", async () => {
+  const later = new Response("", { status: 429, headers: { "retry-after": "3600" } });
+  await assert.rejects(scripted([later]).client.publish({}), { status: 429, retryAfterMs: 3_600_000 });
+  assert.equal(await failure(scripted([new Response("<html>")]).client.whoami()), "200 bad_response");
+  assert.equal(await failure(scripted([], { timeoutMs: 1, retryForMs: 0 }).client.whoami()), "0 no_reply");
+});
+
+test("a signal ends the wait for a retry", async () => {
+  const stop = new AbortController();
+  const later = new Response("", { status: 503, headers: { "retry-after": "20" } });
+  const { client } = scripted([later], {
+    onRetry: () =>
+      setImmediate(() => {
+        stop.abort();
+      }),
+  });
+  await assert.rejects(client.publish({}, { signal: stop.signal }), { name: "AbortError" });
+});
+
+test("arguments that would reach something else are refused", async () => {
+  const { client, requests } = scripted([]);
+  for (const id of ["", ".", ".."]) await assert.rejects(client.subscriptions.delete(id), TypeError);
+  await assert.rejects(client.queues.purge("q", [1] as object), TypeError);
+  await assert.rejects(
+    scripted([], { token: "se\ncret" }).client.whoami(),
+    /`token` is missing or malformed/,
+  );
+  assert.throws(() => new Client({ url: "localhost:8080", token: "t" }), /`url` must be like/);
+  assert.equal(requests.length, 0);
+});
