@@ -31,6 +31,8 @@ class Source:
     Attributes
     ----------
     name, path, suffix : str
+    is_named : bool
+        False if it was found in a folder or an archive.
     options : ReadOptions
     is_live : bool
         It comes through a pipe.
@@ -50,7 +52,7 @@ class Source:
         on_bad: OnBad,
         on_note: OnNote,
     ) -> None:
-        self.name, self.path = place.name, place.path
+        self.name, self.path, self.is_named = place.name, place.path, place.is_named
         self.suffix = PurePosixPath(place.name).suffix.lower()
         self.options = options
         self.is_live = is_live

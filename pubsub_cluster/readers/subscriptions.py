@@ -21,8 +21,8 @@ from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules.collections import items_of
 from pubsub_cluster.readers.rules.file_kinds import (
     BOOLEANS,
+    DOCUMENT_SUFFIXES,
     LINES,
-    YAML_SUFFIXES,
     may_hold_rules,
     rule_format,
 )
@@ -31,7 +31,6 @@ from pubsub_cluster.readers.source import Source, encode_record
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
 
-_DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
 _TABLES = ("csv", "parquet", "arrow")
 
 
@@ -90,7 +89,7 @@ class SubscriptionReader(Reader):
             block, _, item = first[0]
             name = PurePosixPath(block.file)
             is_single = len(first) == 1 and path not in self._faulty_paths
-            if is_single and item.get("id") is None and name.suffix.lower() in _DOCUMENT_SUFFIXES:
+            if is_single and item.get("id") is None and name.suffix.lower() in DOCUMENT_SUFFIXES:
                 item["id"] = prefix + block.folder + name.stem
             for entry in itertools.chain(first, of_file):
                 if entry[2].get("id") is None:

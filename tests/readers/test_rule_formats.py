@@ -323,3 +323,12 @@ def test_other_files_are_skipped_only_if_they_hold_no_rules(
     assert (len(notes), len(errors)) == (is_skipped, not is_skipped)
     items, [error], _ = read(tmp_path / name)
     assert not items and error.startswith(f"{name}: unsupported format")
+
+
+def test_damaged_documents_in_a_folder_are_errors(tmp_path: Path) -> None:
+    (tmp_path / "commented.json").write_text('// orders\n{\n "source": [\n  "shop"\n ]\n}\n')
+    (tmp_path / "empty.json").touch()
+    (tmp_path / "none.yaml").write_text("[]")
+    (tmp_path / ".gitkeep").touch()
+    items, [commented, empty], _ = read(tmp_path)
+    assert not items and "not valid JSON" in commented and "empty.json: the file is empty" in empty

@@ -22,6 +22,7 @@ from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, r
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 
 YAML_SUFFIXES = (".yaml", ".yml")
+DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
 LINES = NDJSON._replace(read=Source.line_blocks)
 BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 SAMPLE_LINES_MAX = 100
@@ -84,6 +85,10 @@ def rule_format(source: Source, dialect: str | None) -> Format:
     head = source.head.lstrip()
     if head:
         _refuse_by_name(source)
+    elif not source.is_named and source.suffix in DOCUMENT_SUFFIXES:
+        raise EventError(
+            "the file is empty, as after a failed export", remedy="Delete it, or write [] in it."
+        )
     if source.options.records is None and RULE_LIST.match(head) and _is_too_long_for_a_record(source):
         source.options = replace(source.options, records="Rules")
     if source.options.records is None and (
@@ -101,7 +106,12 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         and (_YAML_LINE.match(first) or not _is_expression(first))
     ):
         return _yaml(head)
-    if JSON.detect(head) or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip()):
+    # A document after a comment is refused as JSON; some of its lines would pass for expressions.
+    if (
+        JSON.detect(head)
+        or (first in (b"{", b"[") and not head.startswith(first))
+        or (re.match(rb'\[\s*"', head) and b"\n" not in head.rstrip())
+    ):
         return JSON
     if not head or head.startswith(b"{"):
         return NDJSON
