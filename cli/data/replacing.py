@@ -30,7 +30,8 @@ def replace_existing(
         results[i] = result
     replaced = [i for i in places if not isinstance(results[i], PubSubError)]
     owned = [i for i in replaced if items[i].get("owner") is not None]
-    for i, old in zip(owned, client.describe_many([items[i]["id"] for i in owned]), strict=True):
+    described = client.describe_many([items[i]["id"] for i in owned]) if owned else []
+    for i, old in zip(owned, described, strict=True):
         if isinstance(old, dict) and old["owner"] != items[i]["owner"]:
             on_other_owner(
                 i,

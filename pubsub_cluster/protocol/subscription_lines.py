@@ -122,7 +122,9 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
         item = _item(line)
     except (msgspec.MsgspecError, RecursionError):
         return None
-    return {**item.body(), "expr": orjson.Fragment(bytes(item.expr))}
+    body = item.body()
+    body["expr"] = orjson.Fragment(bytes(item.expr))
+    return body
 
 
 def _any_item(

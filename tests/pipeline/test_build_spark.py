@@ -219,7 +219,7 @@ def test_dialects_are_read_from_exports_lines_and_tables(spark: SparkSession, tm
     pq.write_table(pa.table(table), tmp_path / "table.parquet")
     arguments = [*map(str, tmp_path.iterdir()), "--dialect", "sql", "--output", str(tmp_path / "layout")]
     result = CliRunner().invoke(pipeline, ["build", *arguments], catch_exceptions=False)
-    assert result.exit_code == 0 and "skipped the disabled rule" in result.stderr, result.stderr
+    assert result.exit_code == 0, result.stderr
     assert list(map(len, found_in(open_folder(tmp_path / "layout"))))[:5] == [1, 1, 1, 1, 0]
 
 

@@ -45,7 +45,7 @@ CONFINED = {
     "networkx": ("benchmarks/reproductions/",),
     "re2": ("language/",),
     "sigma": ("sigma_rules/", "benchmarks/"),
-    "yaml": ("sigma_rules/",),
+    "yaml": ("sigma_rules/", "readers/rules/yaml_text.py"),
     "pickle": ("workers/kernels/_cache.py",),  # Numba's format for machine code, from trusted files only
     "marshal": (),
     "cloudpickle": (),

@@ -6,6 +6,7 @@ A `RuleBook` holds only one kind, because Sigma rules need normalised events and
 from __future__ import annotations
 
 import io
+import re
 import zipfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -215,7 +216,9 @@ def _is_sigma_file(name: str, open_file: Callable[[], IO[bytes]]) -> bool:
         return False
     with open_file() as file:
         head = file.read(SAMPLE_SIZE_BYTES)
-    return is_sigma_text(head.decode(detect_encoding(head), errors="replace").lstrip("\ufeff").encode())
+    head = head.decode(detect_encoding(head), errors="replace").lstrip("\ufeff").encode()
+    is_incomplete = re.match(rb"title: *[^\s\[{]", head) is not None and b"expr:" not in head
+    return is_incomplete or is_sigma_text(head)
 
 
 def _is_broken_yaml(path: Path | IO[bytes]) -> bool:
