@@ -107,7 +107,7 @@ def apply(
     rule is refused, nothing changes. PATH is as for `load`; the files may also declare queues. A rule
     without an id gets one from the set's name and its file name or content.
 
-    --dry-run also prints how many recent events each rule would gain and lose. See docs/guides/deploying.md.
+    --dry-run also prints how many recent events each rule would gain and lose. See docs/guides/rule-sets.md.
 
     \b
     Example:

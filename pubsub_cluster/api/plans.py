@@ -56,7 +56,7 @@ class Plan:
     changed: list[str]
     removed: list[str]
     unchanged_count: int
-    warnings: list[dict[str, str]] = field(default_factory=list)
+    warnings: list[dict[str, Any]] = field(default_factory=list)
     queues: list[dict[str, str]] = field(default_factory=list)
     effects: dict[str, dict[str, int]] = field(default_factory=dict)
     event_count: int = 0

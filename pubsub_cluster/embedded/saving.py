@@ -54,10 +54,9 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
     owner_name = functools.cache(reader.owner_name)
 
     def change(version: int, row: int, id: str, source: bytes) -> Change:
-        window = given_window(window_of(columns, window_count, row) if window_count else None)
+        since, until = given_window(window_of(columns, window_count, row) if window_count else None)
         handle, owner = columns.handle.item(row), owner_name(columns.owner.item(row))
-        fields = details.metadata.get(id), id not in details.paused, details.member(id)
-        return Change(version, SUBSCRIBE, handle, id, owner, source, *window, *fields)
+        return Change(version, SUBSCRIBE, handle, id, owner, source, since, until, *details.of(id))
 
     return map(change, itertools.count(1), rows.tolist(), ids, sources)
 

@@ -258,9 +258,10 @@ class Registry:
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
-        details = self.details
-        fields = details.metadata.get(name), name not in details.paused, details.member(name)
-        return LiveSubscription(int(columns.handle[row]), owner, *given_window(window), *fields)
+        valid_from, valid_until = given_window(window)
+        return LiveSubscription(
+            int(columns.handle[row]), owner, valid_from, valid_until, *self.details.of(name)
+        )
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:

@@ -85,11 +85,12 @@ class Details:
         if not members.digests:
             del self.sets[key]
 
-    def member(self, name: str) -> tuple[str, int] | None:
-        """Return `Change.member` of a subscription."""
-        if (set_name := self.set_of.get(name)) is None:
-            return None
-        return set_name, self.sets[qualified(tenant_of(name), set_name)].digests[unqualified(name)]
+    def of(self, name: str) -> tuple[bytes | None, bool, tuple[str, int] | None]:
+        """Return ``metadata``, ``enabled`` and ``member`` of a subscription, as in `Change`."""
+        member = None
+        if (set_name := self.set_of.get(name)) is not None:
+            member = set_name, self.sets[qualified(tenant_of(name), set_name)].digests[unqualified(name)]
+        return self.metadata.get(name), name not in self.paused, member
 
     def add(self, other: Details) -> None:
         """Add a copy of the details of other subscriptions."""

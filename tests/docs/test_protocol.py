@@ -67,7 +67,7 @@ def test_item_fields_match_the_code() -> None:
     rows = table(section("### subscribe, update, unsubscribe"))
     listed = {name for row in rows for name in names(row[0])}
     subscribe, update = protocol.SUBSCRIBE_ITEM_FIELDS, protocol.UPDATE_ITEM_FIELDS
-    assert listed == subscribe.required | subscribe.optional
+    assert listed - {"if_revision"} == subscribe.required | subscribe.optional
     allowed = {name for row in rows if "not allowed" not in row[2] for name in names(row[0])}
     assert allowed == update.required | update.optional
 

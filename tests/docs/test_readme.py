@@ -6,12 +6,18 @@ import doctest
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
+from standardwebhooks import Webhook
+
+from pubsub_cluster import Client
+from tests.support.webhook_server import WebhookServer
 
 ROOT = Path(__file__).parents[2]
 
@@ -33,23 +39,48 @@ def test_python_prints_what_its_comments_say(page: str, capsys: pytest.CaptureFi
     assert capsys.readouterr().out.splitlines() == re.findall(r"# (.*)", code) != []
 
 
-@pytest.mark.cluster
-def test_tutorial_prints_the_documented_output(tmp_data_dir: Path) -> None:
-    lines = blocks("docs/tutorial.md", "console").splitlines(keepends=True)
+def run_session(page: str, folder: Path, cleanup: str) -> str:
+    """Run the commands of a page's console blocks, compare their output with the page and return it."""
+    lines = blocks(page, "console").splitlines(keepends=True)
     commands = "".join(line[2:] for line in lines if line.startswith(("$ ", "> ")))
     expected = "".join(line for line in lines if not line.startswith(("$ ", "> ")))
     setup = f"""
         python() {{ {shlex.quote(sys.executable)} "$@"; }}
         pubsub-cluster() {{ timeout 240 {shlex.quote(sys.executable)} -m pubsub_cluster.cli "$@"; }}
-        trap '[ $? = 0 ] || pubsub-cluster stop --data data' EXIT
+        trap '{cleanup}' EXIT
     """
     done = subprocess.run(
         ["bash", "-ec", setup + commands],
-        cwd=tmp_data_dir,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "PUBSUB_CLUSTER_DATA": str(tmp_data_dir / "data")},
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(ROOT), "PUBSUB_CLUSTER_DATA": str(folder / "data")},
         capture_output=True,
         text=True,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert doctest.OutputChecker().check_output(expected, done.stdout, doctest.ELLIPSIS), done.stdout
+    return done.stdout
+
+
+@pytest.mark.cluster
+def test_tutorial_prints_the_documented_output(tmp_data_dir: Path) -> None:
+    run_session("docs/tutorial.md", tmp_data_dir, "[ $? = 0 ] || pubsub-cluster stop --data data")
+
+
+@pytest.mark.cluster
+def test_three_commands_lead_from_eventbridge_rules_to_a_signed_webhook(tmp_data_dir: Path) -> None:
+    page, queues = "docs/guides/rule-sets.md", tmp_data_dir / "rules" / "queues.yaml"
+    shutil.copytree(ROOT / "examples" / "deployment", tmp_data_dir, dirs_exist_ok=True)
+    assert blocks(page, "yaml") == queues.read_text() and blocks(page, "console").count("$ ") == 3
+    with WebhookServer() as server:
+        queues.write_text(queues.read_text().replace("9000", str(server.server_port)))
+        try:
+            output = run_session(page, tmp_data_dir, ":")
+            [request] = server.take(1)
+        finally:
+            with Client(tmp_data_dir / "data") as client:
+                pid = client.status()["pid"]
+                client.stop_cluster()
+            psutil.wait_procs([psutil.Process(pid)], 60)
+    [secret] = re.findall(r"whsec_\S+", output)
+    assert Webhook(secret).verify(request.body, request.headers)["detail"] == {"total": 2500}

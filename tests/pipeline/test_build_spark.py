@@ -153,6 +153,17 @@ def test_explicit_handles_are_kept(spark: SparkSession, tmp_path: Path) -> None:
     assert map_part(made.paths[0]).catalogue.columns.handle.tolist() == [4, 9]
 
 
+def test_paused_subscriptions_are_stored_and_match_nothing(spark: SparkSession, tmp_path: Path) -> None:
+    from pubsub_cluster.pipeline.build.job import build
+
+    rows = [
+        (name, "b = 0", flag) for name, flag in zip("abcd", ("false", "true", None, "flase"), strict=True)
+    ]
+    made = build(spark.createDataFrame(rows, "id string, expr string, enabled string"), tmp_path)
+    assert made.facts["refused"] == {"bad_expression": 1} and found_in(made)[0] == [2, 3]
+    assert [change.enabled for change in changes_in(made)] == [False, True, True]
+
+
 def test_build_accepts_the_same_lines_as_load() -> None:
     from pubsub_cluster.pipeline.build.subscription_rows import is_line_file, row_of_line, rows_of_lines
 

@@ -126,14 +126,16 @@ class SetCalls(PreviewCalls, QueueCalls):
             )
         size_bytes_max = await self._catalogue.limit("batch_size_bytes_max")
         buffers = await self._compute(partial(definition.buffers, plan, size_bytes_max))
-        errors, reply = definition.errors, {"errors": [], "error_count": 0, "warnings": []}
-        if buffers and not errors:
-            fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
-            request = await self._session.send(Op.APPLY, fields, buffers)
-            request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
-            reply = (await self._session.wait(request)).header
-        if errors or reply["errors"]:
-            raise refusal(errors or reply["errors"], len(errors) or reply["error_count"])
+        if definition.errors:
+            raise refusal(definition.errors, len(definition.errors))
+        if not buffers:
+            return plan
+        fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
+        request = await self._session.send(Op.APPLY, fields, buffers)
+        request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
+        reply = (await self._session.wait(request)).header
+        if reply["errors"]:
+            raise refusal(reply["errors"], reply["error_count"])
         return replace(plan, warnings=reply["warnings"])
 
     async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:

@@ -15,7 +15,13 @@ from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownIdError,
 from pubsub_cluster.gateway.api.models import Finding
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
-from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, REPORTED_MAX, json_response, problem_of
+from pubsub_cluster.gateway.http.responses import (
+    PROBLEM_TYPE,
+    REPORTED_MAX,
+    json_response,
+    problem_of,
+    status_of,
+)
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item
 
@@ -142,7 +148,7 @@ async def apply_set(
             {"id": one["id"], **problem_of(error_from_dict(one["error"]))} for one in error.fields["errors"]
         ]
         problem = problem_of(error) | {"errors": errors}
-        return Response(json.dumps(problem) + "\n", problem["status"], media_type=PROBLEM_TYPE)
+        return Response(json.dumps(problem) + "\n", status_of(error), media_type=PROBLEM_TYPE)
     plan.warnings.extend({"id": None, "code": "skipped", "message": one} for one in skipped[:REPORTED_MAX])
     return json_response(plan.to_json())
 

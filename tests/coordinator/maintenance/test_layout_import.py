@@ -66,6 +66,17 @@ def test_import_writes_a_log_and_snapshot_equal_to_the_folder(tmp_path: Path, pa
     store.close()
 
 
+def test_import_keeps_subscriptions_paused(tmp_path: Path) -> None:
+    build_folder(
+        tmp_path / "layout", [one | {"enabled": one["id"] != "s5"} for one in rows()], SCHEMA, size=2
+    )
+    store = open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
+    registry = recovered(store, tmp_path)
+    assert registry.details.paused == {"s5"}
+    assert CatalogueReader.of(registry.catalogue).normal_form(registry.live("s5")[1]).clauses == ()
+    store.close()
+
+
 def test_import_keeps_explicit_handles(tmp_path: Path) -> None:
     given = [{"id": f"s{n}", "expr": f"a = {n}", "handle": handle} for n, handle in enumerate((30, 10, 20))]
     build_folder(tmp_path / "layout", given, SCHEMA, size=2, has_handles=True)

@@ -12,6 +12,7 @@ import pytest
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog, Committed
+from pubsub_cluster.coordinator.storage.change_log_format import Row, insert_rows
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE
 
@@ -115,6 +116,17 @@ def test_another_format_is_refused(tmp_path: Path) -> None:
     connection.close()
     with pytest.raises(StoreError, match="unsupported format"):
         ChangeLog(tmp_path, "full")
+
+
+def test_log_of_format_4_opens_with_its_subscriptions_enabled_and_in_no_set(tmp_path: Path) -> None:
+    ChangeLog(tmp_path, "full").close()
+    with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection:
+        with connection:
+            connection.execute("UPDATE meta SET value = '4' WHERE key = 'format'")
+            insert_rows(connection, [Row(1, 1, msgspec.msgpack.encode([tuple(change(1))[:9]]))])
+        with contextlib.closing(ChangeLog(tmp_path, "full")) as store:
+            assert [(one.version, one.enabled, one.member) for one in store.replay()] == [(1, True, None)]
+        assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("5",)
 
 
 def test_log_in_the_previous_format_is_migrated(tmp_path: Path) -> None:

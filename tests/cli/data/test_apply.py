@@ -1,0 +1,138 @@
+"""`apply`, `sets`, `pause` and `resume` against a real cluster."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import pty
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.cli.main import cli
+from tests.support.clusters import wait_until
+
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("apply-command")]
+_tenants = (f"t{number}" for number in itertools.count())
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(pin=False) as started:
+        yield started
+
+
+@pytest.fixture
+def where(cluster):
+    return ["--data", str(cluster.data_dir), "--tenant", next(_tenants)]
+
+
+@pytest.fixture
+def client(cluster, where):
+    with cluster.client(tenant=where[-1]) as connected:
+        yield connected
+
+
+@pytest.fixture
+def run(where):
+    def run(*arguments, exit_code=0):
+        done = CliRunner().invoke(cli, [*map(str, arguments), *where])
+        assert done.exit_code == exit_code, done.output
+        assert "\x1b" not in done.output
+        return done
+
+    return run
+
+
+def matching(client, **event):
+    return sorted(client.publish([event], ids=True).ids)
+
+
+def exported(name, state="ENABLED"):
+    return json.dumps({"Name": name, "State": state, "EventPattern": {"n": [1]}})
+
+
+def test_the_cluster_follows_a_folder(run, client, tmp_path):
+    apply = ("apply", tmp_path, "--name", "s", "--dialect", "eventbridge")
+    (tmp_path / "team").mkdir()
+    (tmp_path / "team" / "orders.json").write_text('{"n": [1]}')
+    (tmp_path / "README.md").write_text("# Rules\n\nOne file for each rule.\n")
+    for name in ("deleted", "disabled"):
+        (tmp_path / f"{name}.json").write_text(exported(name))
+    run(*apply)
+    assert "up to date, with 3 subscriptions" in run(*apply).stdout
+    assert matching(client, n=1) == ["deleted", "disabled", "s/team/orders"]
+    wait_until(lambda: bool(client.sample()[2]), "the event is sampled")
+    (tmp_path / "deleted.json").unlink()
+    (tmp_path / "disabled.json").write_text(exported("disabled", "DISABLED"))
+    (tmp_path / "team" / "orders.json").write_text('{"n": [1, 2]}')
+    assert run(*apply, "--dry-run").stdout.splitlines() == [
+        "~ disabled       loses 1",
+        "~ s/team/orders  no effect",
+        "- deleted        loses 1",
+        "Plan for s: 0 added, 2 changed, 1 removed, 0 unchanged. Nothing was applied.",
+        "Tried on 1 recent event.",
+    ]
+    assert json.loads(run(*apply, "--json").stdout)["removed"] == ["deleted"]
+    assert matching(client, n=1) == ["s/team/orders"]
+    listed = [json.loads(line) for line in run("list", "--set", "s").stdout.splitlines()]
+    assert [(one["id"], one.get("enabled")) for one in listed] == [
+        ("disabled", False),
+        ("s/team/orders", None),
+    ]
+    assert json.loads(run("sets", "--json").stdout) == [{"name": "s", "size": 2}]
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [
+        ('{"id": "c", "expr": "n >"}', [2]),
+        ('{"id": "b", "expr": "n = 3"}', [1, 2]),
+        ('{"id": "c", "expr"', [2]),
+        ('{"id": ["c"], "expr": "n = 3"}', [2]),
+    ],
+)
+def test_errors_have_their_lines_and_nothing_is_applied(run, client, tmp_path, line, lines):
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    (tmp_path / "rules.ndjson").write_text('{"id": "b", "expr": "n = 1"}\n' + line + "\n")
+    done = run("apply", tmp_path, "--name", "s", "--json", exit_code=1)
+    assert [one["line"] for one in json.loads(done.stdout)["errors"]] == lines
+    assert "rules.ndjson" in done.stderr and matching(client, n=1) == ["a"]
+
+
+def test_warnings_have_their_lines_and_ids_stay_text(run, tmp_path):
+    (tmp_path / "rules.ndjson").write_text('\n{"id": "a\\u001b[2J", "expr": "n > 1 AND n < 0"}\n')
+    assert "rules.ndjson:2: " in run("apply", tmp_path, "--name", "s").stderr
+
+
+def test_an_empty_folder_needs_confirmation(run, client, where, tmp_path):
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    assert "--allow-empty" in run("apply", tmp_path, "--name", "s", exit_code=1).stderr
+    command = [sys.executable, "-m", "pubsub_cluster.cli", "apply", str(tmp_path), "--name", "s", *where]
+    for answer, left in ((b"n\n", {"s": 1}), (b"y\n", {})):
+        keyboard, terminal = pty.openpty()
+        os.write(keyboard, answer)
+        done = subprocess.run(command, stdin=terminal, capture_output=True, timeout=100, check=False)
+        os.close(keyboard)
+        os.close(terminal)
+        assert b"Remove the 1 subscription of s?" in done.stderr and client.sets() == left
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    run("apply", "--name", "s", exit_code=2)
+    assert "1 removed" in run("apply", "--name", "s", "--allow-empty").stdout
+
+
+def test_subscriptions_are_paused_resumed_and_removed_by_owner(run, client):
+    run("subscribe", "n = 1", "--id", "a", "--owner", "ann", "--paused")
+    run("subscribe", "n = 1", "--id", "b", "--owner", "bob")
+    assert matching(client, n=1) == ["b"]
+    run("resume", "a")
+    assert json.loads(run("pause", "b", "unknown", "--json", exit_code=1).stdout)["paused"] == ["b"]
+    run("update", "a", "--metadata", '{"k": 1}')
+    assert matching(client, n=1) == ["a"]
+    assert json.loads(run("list", "--owner", "ann").stdout)["metadata"] == {"k": 1}
+    assert "Removed 1 subscription of ann" in run("unsubscribe", "--all-of", "ann").stdout
+    assert [one.id for one in client.subscriptions()] == ["b"]
