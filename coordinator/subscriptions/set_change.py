@@ -28,7 +28,6 @@ from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
-from pubsub_cluster.system.fault_points import fault_point
 
 _CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
@@ -175,7 +174,6 @@ class SetChange:
         if len(self._errors) < REPORTED_MAX:
             self._errors.append({"id": name if isinstance(name, str) else None, "error": error.to_dict()})
 
-    @fault_point("set.stage")
     def may_commit(self) -> bool:
         """Return whether the staged changes are to be committed.
 

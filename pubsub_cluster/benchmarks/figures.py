@@ -105,6 +105,25 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "private memory per rule": "further private bytes per rule",
         },
     ),
+    "apply": Table(
+        "rule_sets",
+        _part("rule-sets"),
+        {
+            "read": "reading the file, s",
+            "read and apply / read": "reading and applying 100 changes, relative to that",
+            "first apply": "first apply, s",
+            "p99, quiet": "a publisher's p99 alone, µs",
+            "p99 while applying / quiet": "its p99 beside repeated applies, relative to that",
+        },
+    ),
+    "owner-listing": Table(
+        "rule_sets",
+        _part("rule-sets"),
+        {
+            f"an owner's {count} rules": f"listing an owner's {count} rules, ms"
+            for count in ("10", "100", "1,000")
+        },
+    ),
     "http": Table(
         "http_gateway",
         _part("http"),

@@ -14,7 +14,7 @@ from tests.support.clusters import WAIT_S_MAX, wait_until
 
 SIZE = 2_500  # several rows of the change log
 IS_COMMITTED = {
-    "after.set.stage": False,
+    "before.store.write": False,
     "after.store.insert": False,
     "after.store.write": True,
     "before.catalogue.append": True,  # the removals are applied, and the additions are not

@@ -180,6 +180,18 @@ def test_normalised_expression_is_equivalent_to_its_text(number: int, operator: 
     assert twice["expr"] == row["expr"]
 
 
+def test_enabled_in_a_table_may_be_a_number_but_only_0_or_1() -> None:
+    table = {
+        "expr": ["count = 5"] * 4,
+        "enabled": [0, 1, None, 2],
+        "__psc_file": ["f"] * 4,
+        "__psc_row": [1, 2, 3, 4],
+    }
+    prepared = SubscriptionPreparer(Schema()).rows(pa.record_batch(table))
+    assert prepared["enabled"].to_pylist() == [False, True, True, None]
+    assert prepared["code"].to_pylist() == [None, None, None, "bad_expression"]
+
+
 def test_rows_of_a_table_are_read_like_lines() -> None:
     table = pa.RecordBatch.from_pylist(
         [

@@ -46,6 +46,7 @@ from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, docume
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
+from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
 LINE_SHOWN_MAX = 4_096
@@ -206,6 +207,8 @@ class SubscriptionPreparer:
         for name in ("valid_from", "valid_until"):
             if isinstance(item.get(name), str):
                 item[name] = parse_timestamp(f"`{name}`", item[name])
+        if "enabled" in item:
+            item["enabled"] = BOOLEANS.get(str(item["enabled"]).lower(), item["enabled"])
         if isinstance(item.get("metadata"), str):
             item["metadata"] = _metadata(item["metadata"])
         if self._owner is not None:
