@@ -115,7 +115,7 @@ export class Transport {
 
   async #exchange<T>(method: string, path: string, call: Call, read: (response: Response) => Promise<T>) {
     const url = this.url + path + queryString(call.query ?? {});
-    const body = typeof call.body === "object" ? JSON.stringify(call.body) : (call.body ?? null);
+    const body = typeof call.body === "object" ? json(call.body) : (call.body ?? null);
     const endMs = performance.now() + (call.retryForMs ?? this.#options.retryForMs ?? 30_000);
     const timeoutMs = (this.#options.timeoutMs ?? 120_000) + (call.waitMs ?? 0);
     const send = this.#options.fetch ?? fetch;
@@ -170,6 +170,15 @@ export function segment(name: string): string {
     );
   }
   return encodeURIComponent(name);
+}
+
+/** Refuses a Buffer, Map, Promise and the like, which would become an object without their content. */
+function json(body: object): string {
+  const kind = Object.prototype.toString.call(body);
+  if (kind !== "[object Object]" && kind !== "[object Array]") {
+    throw new TypeError(`${kind} cannot be sent. Pass a plain object, an array or JSON text.`);
+  }
+  return JSON.stringify(body);
 }
 
 function queryString(query: NonNullable<Call["query"]>): string {

@@ -92,9 +92,11 @@ test("a signal ends the wait for a retry", async () => {
   await assert.rejects(client.publish({}, { signal: stop.signal }), { name: "AbortError" });
 });
 
-test("arguments that would reach something else are refused", async () => {
+test("arguments that would be misread are refused", async () => {
   const { client, requests } = scripted([]);
   for (const id of ["", ".", ".."]) await assert.rejects(client.subscriptions.delete(id), TypeError);
+  for (const events of [Buffer.from("{}"), new Set([{}])])
+    await assert.rejects(client.publish(events), TypeError);
   await assert.rejects(client.queues.purge("q", [1] as object), TypeError);
   await assert.rejects(
     scripted([], { token: "se\ncret" }).client.whoami(),
