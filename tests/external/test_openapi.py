@@ -41,5 +41,6 @@ def test_responses_follow_the_document(tmp_path: Path, tenant: str, role: list[s
             "--suppress-health-check=all",
         ]
         program = Path(sys.executable).with_name("schemathesis")
-        environment = {**os.environ, "no_proxy": "127.0.0.1"}
+        hooks = str(Path(__file__).with_name("openapi_hooks.py"))
+        environment = {**os.environ, "no_proxy": "127.0.0.1", "SCHEMATHESIS_HOOKS": hooks}
         assert subprocess.run([program, "run", *arguments], cwd=tmp_path, env=environment).returncode == 0
