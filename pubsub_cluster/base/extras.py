@@ -23,6 +23,7 @@ REQUIRED = (
     "prometheus-client>=0.20",
     "msgspec>=0.19",
     "google-re2>=1.1",
+    "pystemmer>=3.1",
     "aiohttp>=3.12",
     "yarl>=1.17",
     "pyyaml>=6",

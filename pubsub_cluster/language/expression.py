@@ -12,7 +12,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import TypeAlias, cast
+from typing import TypeAlias, TypedDict, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -69,6 +69,14 @@ IGNORE_CASE_OPERATORS = frozenset(
 )
 
 
+class Modifiers(TypedDict, total=False):
+    """The fields of `Atom` that change how texts are compared."""
+
+    ignore_case: bool
+    ignore_accents: bool
+    stemmed: str | None
+
+
 @dataclass(frozen=True, slots=True)
 class Atom:
     """One predicate.
@@ -89,6 +97,10 @@ class Atom:
         Compare folded text (`docs/semantics.md`, operators).
     other : str or None
         The second attribute of a comparison of two attributes.
+    ignore_accents : bool
+        Compare text without accents; for the operators that can ignore case.
+    stemmed : str or None
+        For ``contains words``: the language whose stems are compared, regardless of case.
     """
 
     attribute: str | None
@@ -100,6 +112,8 @@ class Atom:
     hi_open: bool = False
     ignore_case: bool = False
     other: str | None = None
+    ignore_accents: bool = False
+    stemmed: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,11 +56,13 @@ class Predicate(NamedTuple):
         patterns, as bytes of the text as written (not folded).
     text_operator : str
         For TEXT one of ``= != in "not in" prefix suffix contains like matches in_network`` (the first four
-        only with `ignore_case`); for COMPARE one of ``= != < <= > >=``; else empty.
-    ignore_case : bool
+        only with a modifier); for COMPARE one of ``= != < <= > >=``; else empty.
+    ignore_case, ignore_accents : bool
         For TEXT, and for COMPARE by ``=`` and ``!=``: texts are folded.
     other : str or None
         For COMPARE.
+    stemmed : str or None
+        For ``contains words``: a language.
     """
 
     kind: PredicateKind
@@ -74,6 +76,8 @@ class Predicate(NamedTuple):
     text_operator: str = ""
     ignore_case: bool = False
     other: str | None = None
+    ignore_accents: bool = False
+    stemmed: str | None = None
 
 
 class NormalForm(NamedTuple):

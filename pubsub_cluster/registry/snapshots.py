@@ -21,6 +21,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.shm.catalogue.codec import has_outdated_checks
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 from pubsub_cluster.shm.files.details import Details
@@ -174,6 +175,10 @@ def _read(file: PackedFile) -> Snapshot:
             seen=facts["layout"],
             limit=layout_version("catalogue"),
             path=str(file.path),
+        )
+    if has_outdated_checks(file.column):
+        raise StoreError(
+            "the snapshot has phrases that an earlier version split into words", path=str(file.path)
         )
     names = [name for name in CatalogueColumns._fields if name != "removed_version"]
     catalogue = PackedCatalogue(

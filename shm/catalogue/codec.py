@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-from pubsub_cluster.language.checks.storage import CARRIERS
+import numpy.typing as npt
+
+from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, has_split_phrase
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -41,6 +43,9 @@ FLAG_HI_OPEN = 2
 FLAG_IGNORE_CASE = 4
 FLAG_HAS_LO = 8
 FLAG_HAS_HI = 16
+FLAG_IGNORE_ACCENTS = 32
+FLAG_STEMMED = 64
+"""The predicate's last constant is the language."""
 
 Record: TypeAlias = tuple[int | float, ...]
 PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.startswith("predicate_"))
@@ -96,11 +101,31 @@ def encode_predicates(
             return constant_count + len(constants) - 1, 0.0
         return number_key(end)
 
-    for kind, name, value_kind, lo, hi, lo_open, hi_open, members, operator, folded, other in predicates:
+    for predicate in predicates:
+        (
+            kind,
+            name,
+            value_kind,
+            lo,
+            hi,
+            lo_open,
+            hi_open,
+            members,
+            operator,
+            folded,
+            other,
+            accents,
+            stemmed,
+        ) = predicate
         lo_key = end_key(lo)
         hi_key = lo_key if hi is lo else end_key(hi)
         flags = FLAG_LO_OPEN * lo_open | FLAG_HI_OPEN * hi_open | FLAG_IGNORE_CASE * folded
         flags |= FLAG_HAS_LO * (lo is not None) | FLAG_HAS_HI * (hi is not None)
+        if accents:
+            flags |= FLAG_IGNORE_ACCENTS
+        if stemmed is not None:
+            flags |= FLAG_STEMMED
+            members = (*members, (ValueKind.TEXT, stemmed.encode()))
         records.append(
             (
                 int(kind),
@@ -137,6 +162,10 @@ def decode_predicate(
         hi = lo if lo is not None and hi_key == lo_key else _decode_end(columns, value_kind, *hi_key)
     first = int(columns.predicate_constant_start[predicate_idx])
     count = int(columns.predicate_constant_count[predicate_idx])
+    stemmed = None
+    if flags & FLAG_STEMMED:
+        count -= 1
+        stemmed = _text(columns, first + count).decode()
     return Predicate(
         kind,
         attribute,
@@ -149,18 +178,37 @@ def decode_predicate(
         TEXT_OPERATOR_NAMES[int(columns.predicate_operator[predicate_idx])],
         bool(flags & FLAG_IGNORE_CASE),
         other,
+        bool(flags & FLAG_IGNORE_ACCENTS),
+        stemmed,
     )
 
 
 def decode_constant(columns: CatalogueColumns, constant_idx: int) -> tuple[ValueKind, CanonicalConstant]:
     """Return a constant of the catalogue with its kind."""
     kind = ValueKind(int(columns.constant_kind[constant_idx]))
-    whole = int(columns.constant_whole[constant_idx])
     if kind == ValueKind.TEXT:
-        return kind, columns.heap[whole : whole + int(columns.constant_size[constant_idx])].tobytes()
+        return kind, _text(columns, constant_idx)
+    whole = int(columns.constant_whole[constant_idx])
     if kind == ValueKind.BOOLEAN:
         return kind, bool(whole)
     return kind, number_of_key(whole, float(columns.constant_part[constant_idx]))
+
+
+def has_outdated_checks(column: Callable[[str], npt.NDArray[Any]]) -> bool:
+    """Return whether a stored catalogue must be compiled again; `column` reads one by its name."""
+    is_shape = column("predicate_operator") == _OPERATOR_NUMBER[SHAPE]
+    if not is_shape.any():
+        return False
+    shapes, heap = column("predicate_constant_start")[is_shape], column("heap")
+    bounds = zip(
+        column("constant_whole")[shapes].tolist(), column("constant_size")[shapes].tolist(), strict=True
+    )
+    return any(has_split_phrase(heap[start : start + size].tobytes()) for start, size in bounds)
+
+
+def _text(columns: CatalogueColumns, constant_idx: int) -> bytes:
+    start = int(columns.constant_whole[constant_idx])
+    return columns.heap[start : start + int(columns.constant_size[constant_idx])].tobytes()
 
 
 def _decode_end(columns: CatalogueColumns, kind: ValueKind, whole: Any, part: Any) -> CanonicalConstant:

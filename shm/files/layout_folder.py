@@ -27,6 +27,7 @@ from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import make_directory, sync_directory
+from pubsub_cluster.shm.catalogue.codec import has_outdated_checks
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
@@ -254,9 +255,10 @@ def is_current(path: Path) -> bool:
     """Return whether this release can map a part as it is; raises `StoreError`."""
     catalogue, layout = part_versions()
     with opened(path, PART_KIND) as file:
-        if file.facts["versions"] == [catalogue, _TREE_VERSION]:
-            return layout == _WITHOUT_TREE_VERSION
-        return bool(file.facts["versions"] == [catalogue, layout])
+        usable = [[catalogue, layout]] + [[catalogue, _TREE_VERSION]] * (layout == _WITHOUT_TREE_VERSION)
+        return file.facts["versions"] in usable and not has_outdated_checks(
+            lambda name: file.column(_CATALOGUE + name)
+        )
 
 
 def changes_of_part(generation: LayoutGeneration, path: Path) -> list[Path]:

@@ -131,6 +131,19 @@ def test_table_matching_passes_the_vectors(spark: SparkSession, table: Table, la
     table.check(found)
 
 
+def test_executors_stem_words_and_ignore_accents(spark: SparkSession, tmp_path: Path) -> None:
+    rules: list[Row] = [
+        {"id": "bike", "expr": 'title CONTAINS WORDS "bike" STEMMED "english"'},
+        {"id": "city", "expr": 'title SUFFIX "munchen" IGNORE ACCENTS IGNORE CASE'},
+    ]
+    build_folder(tmp_path / "layout", rules)
+    frame = spark.createDataFrame(
+        [("1", "Two bikes"), ("2", "Biker, München")], "event_id string, title string"
+    )
+    found = match_events(frame, tmp_path / "layout", ids=True).collect()
+    assert sorted((row["event_id"], row["id"]) for row in found) == [("1", "bike"), ("2", "city")]
+
+
 def test_stream_matching_passes_the_vectors(
     spark: SparkSession, table: Table, layout: Path, tmp_path: Path
 ) -> None:

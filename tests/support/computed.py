@@ -52,7 +52,7 @@ def expression(random, depth=0, is_inner=False):
         return (
             f"({choice([' AND ', ' OR ']).join(expression(random, depth + 1, is_inner) for _ in range(2))})"
         )
-    case, negation = choice(["", " IGNORE CASE"]), choice(["", "NOT "])
+    case, negation = choice(["", "", " IGNORE CASE", " IGNORE CASE", " IGNORE ACCENTS"]), choice(["", "NOT "])
     operator = choice(["PREFIX", "SUFFIX", "CONTAINS", "LIKE", "CONTAINS WORDS", "CONTAINS WORDS", "=", "!="])
     return choice(
         [

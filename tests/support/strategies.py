@@ -20,6 +20,7 @@ from pubsub_cluster.language.expression import (
     And,
     Atom,
     Expression,
+    Modifiers,
     Not,
     Operator,
     Or,
@@ -136,15 +137,21 @@ def atoms(draw: st.DrawFn, schema: Schema | None = None) -> Atom:
     if operator in COMPARISONS and draw(st.integers(0, 5)) == 0:
         others = [other for other in NAMES if _is_comparable(attribute, schema.get(other))]
         folded = operator in IGNORE_CASE_OPERATORS and draw(st.booleans())
-        return Atom(name, operator, ignore_case=folded, other=draw(st.sampled_from(others)))
+        accents = operator in IGNORE_CASE_OPERATORS and draw(st.integers(0, 3)) == 3
+        other = draw(st.sampled_from(others))
+        return Atom(name, operator, ignore_case=folded, other=other, ignore_accents=accents)
     takes_text = attribute is None or attribute.domain is DomainKind.STRING
-    ignore_case = takes_text and operator in IGNORE_CASE_OPERATORS and draw(st.booleans())
+    modifiers = Modifiers()
+    if takes_text and operator in IGNORE_CASE_OPERATORS:
+        modifiers = Modifiers(ignore_case=draw(st.booleans()), ignore_accents=draw(st.integers(0, 3)) == 3)
+    if operator is Operator.WORDS:
+        modifiers["stemmed"] = draw(st.sampled_from([None, "english", "german"]))
     if operator in TEXT_OPERATORS:
         is_any = draw(st.integers(0, 3)) == 0
         pattern = draw(st.sampled_from(_PATTERNS[operator]))
-        return Atom(None if is_any else name, operator, pattern, ignore_case=ignore_case)
+        return Atom(None if is_any else name, operator, pattern, **modifiers)
     members = constants(attribute)
-    if ignore_case:
+    if any(modifiers.values()):
         members = st.sampled_from(TEXTS)
     elif operator in WITH_ORDER and attribute is None:
         members = st.sampled_from([value for value in _ANY_POOL if not isinstance(value, bool)])
@@ -152,10 +159,10 @@ def atoms(draw: st.DrawFn, schema: Schema | None = None) -> Atom:
         ends = {"lo_open": draw(st.booleans()), "hi_open": draw(st.booleans())}
         return Atom(name, operator, lo=draw(members), hi=draw(members), **ends)
     if operator in WITH_LIST:
-        return Atom(name, operator, tuple(draw(st.lists(members, max_size=5))), ignore_case=ignore_case)
+        return Atom(name, operator, tuple(draw(st.lists(members, max_size=5))), **modifiers)
     if operator is Operator.EXISTS or operator is Operator.NOT_EXISTS:
         return Atom(name, operator)
-    return Atom(name, operator, draw(members), ignore_case=ignore_case)
+    return Atom(name, operator, draw(members), **modifiers)
 
 
 def expressions(schema: Schema | None = None, max_leaves: int = 12) -> st.SearchStrategy[Expression]:

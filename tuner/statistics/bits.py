@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import cache
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, Needles, needles_of
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
+from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
@@ -45,17 +47,10 @@ def bit_probabilities(predicates: Sequence[Predicate], events: EventStatistics) 
     for name, bits in groups.items():
         known = events.texts(name)
         times, share = _frequent(known.times, SEARCHED_BYTES_MAX // len(bits))
-        needles = [_needles(predicates[bit]) for bit in bits]
-        hits = _hits(needles, times) / share
+        hits = _hits([predicates[bit] for bit in bits], times) / share
         estimate = (hits + UNKNOWN_PROBABILITY) / (known.event_count + 1.0)
         found[bits] = np.minimum(estimate, 1.0)
     return found
-
-
-def _needles(predicate: Predicate) -> Needles:
-    """Return a predicate's needles. For an estimate, a phrase is as likely as its substring."""
-    is_phrase = predicate.text_operator == "contains words"
-    return needles_of(predicate._replace(text_operator="contains") if is_phrase else predicate)
 
 
 def _frequent(times: Counter[bytes], size_bytes_max: int) -> tuple[Counter[bytes], float]:
@@ -69,14 +64,20 @@ def _frequent(times: Counter[bytes], size_bytes_max: int) -> tuple[Counter[bytes
     return kept, kept.total() / total if total else 1.0
 
 
-def _hits(needles: Iterable[Needles], times: Counter[bytes]) -> F8:
+def _hits(predicates: Iterable[Predicate], times: Counter[bytes]) -> F8:
     """Return how many of the texts have a needle, each text as often as it occurs."""
-    folded = [(TEXT_START + fold(text.decode()).encode() + TEXT_STOP, count) for text, count in times.items()]
-    exact = [(TEXT_START + text + TEXT_STOP, count) for text, count in times.items()]
+
+    @cache
+    def searched(reading: Reading, is_folded: bool) -> list[tuple[bytes, int]]:
+        texts = (reading.text(text.decode()) for text in times)
+        anchored = (TEXT_START + (fold(text) if is_folded else text).encode() + TEXT_STOP for text in texts)
+        return list(zip(anchored, times.values(), strict=True))
+
     total = times.total()
     hits = []
-    for wanted, is_folded, _ in needles:
-        texts = folded if is_folded else exact
+    for predicate in predicates:
+        wanted, is_folded, _ = needles_of(predicate)
+        texts = searched(reading_of(predicate), is_folded)
         if not wanted:
             hits.append(total)
         elif len(wanted) == 1:

@@ -52,6 +52,7 @@ _ORDERS = {
     Operator.GT: op.GREATER,
     Operator.GE: op.GREATER | op.EQUAL,
 }
+_IN_PYTHON = (Operator.MATCHES, Operator.IN_NETWORK)
 _SCALARS = 1 << KIND_BOOLEAN | 1 << KIND_NUMBER | 1 << KIND_TEXT
 _KINDS = {
     Presence.PRESENT: _SCALARS | 1 << KIND_NULL | 1 << KIND_OBJECT | 1 << KIND_ARRAY,
@@ -135,13 +136,16 @@ class Assembler:
 
     def _atom(self, atom: Atom, place: _Place) -> int:
         operator, constant = atom.operator, atom.value
-        if atom.attribute is None or (atom.other is not None and atom.ignore_case):
+        if atom.attribute is None or (atom.other is not None and (atom.ignore_case or atom.ignore_accents)):
             return op.UNDECIDED
         if atom.other is not None:
             return self._expression(
                 Comparison(operator, Reference((atom.attribute,)), Reference((atom.other,))), place
             )
         name = self._reader.want(full_name((atom.attribute,), place.scope))
+        if atom.ignore_accents or atom.stemmed is not None or operator in _IN_PYTHON:
+            # These need Python, unless there is no string to test.
+            return self._emit(op.TEST_KIND, place.then(op.UNDECIDED), name, first=1 << KIND_TEXT)
         if operator is Operator.EXISTS:
             return self._emit(op.TEST_KIND, place, name, first=_SCALARS)
         if operator in _ORDERS:
@@ -154,13 +158,9 @@ class Assembler:
             return self._emit(
                 op.TEST_MEMBER, place, name, constant[0], len(constant), operator is Operator.NOT_IN
             )
-        if operator in (Operator.LIKE, Operator.WORDS):
-            self.uses_words |= operator is Operator.WORDS
-            return self._emit(
-                op.TEST_LIKE, place, name, constant, atom.ignore_case, operator is Operator.WORDS
-            )
-        # Regular expressions and networks need Python, unless there is no string to test.
-        return self._emit(op.TEST_KIND, place.then(op.UNDECIDED), name, first=1 << KIND_TEXT)
+        assert operator in (Operator.LIKE, Operator.WORDS)
+        self.uses_words |= operator is Operator.WORDS
+        return self._emit(op.TEST_LIKE, place, name, constant, atom.ignore_case, operator is Operator.WORDS)
 
     def _operands(self, left: Term, right: Term, register: int, mode: int, place: _Place) -> int:
         """Load two terms into a register and the next one."""

@@ -16,7 +16,9 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.language.values import fold, number_of_key
+from pubsub_cluster.language.strings.match import comparable
+from pubsub_cluster.language.strings.reading import Reading, reading_of
+from pubsub_cluster.language.values import number_of_key
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -25,7 +27,6 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
-from pubsub_cluster.workers.strings.words import WordSearch
 
 _arrange_bits = FixedSignature(kernels.arrange_bits)
 
@@ -41,16 +42,15 @@ class TextBits:
 
     def __init__(self, predicates: Sequence[Predicate]) -> None:
         self.bit_count = len(predicates)
-        texts: dict[type[TextSearch], list[tuple[int, Predicate]]] = {}
+        texts: dict[Reading, list[tuple[int, Predicate]]] = {}
         self._comparisons: list[tuple[int, Predicate]] = []
         for bit, predicate in enumerate(predicates):
             if predicate.kind == PredicateKind.COMPARE:
                 self._comparisons.append((bit, predicate))
             else:
-                search = WordSearch if predicate.text_operator == "contains words" else TextSearch
-                texts.setdefault(search, []).append((bit, predicate))
+                texts.setdefault(reading_of(predicate), []).append((bit, predicate))
         self._compared = {str(name) for _, each in self._comparisons for name in (each.attribute, each.other)}
-        self._searches = [search(each) for search, each in texts.items()]
+        self._searches = list(map(TextSearch, texts.values()))
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
 
@@ -88,7 +88,9 @@ class TextBits:
     ) -> tuple[I8, I4]:
         for bit, predicate in self._comparisons:
             left, right = entries_of(str(predicate.attribute)), entries_of(str(predicate.other))
-            events = compared_events(left, right, predicate.text_operator, predicate.ignore_case)
+            events = compared_events(
+                left, right, predicate.text_operator, predicate.ignore_case, predicate.ignore_accents
+            )
             parts.append((events, np.full(len(events), bit, np.int32)))
         if len(parts) == 1:
             event, value = parts[0]
@@ -131,7 +133,11 @@ def _rows_of(texts: TextEntries, group: int) -> TextRows:
 
 
 def compared_events(
-    left: AttributeEntries, right: AttributeEntries, operator: str, ignore_case: bool = False
+    left: AttributeEntries,
+    right: AttributeEntries,
+    operator: str,
+    ignore_case: bool = False,
+    ignore_accents: bool = False,
 ) -> I4:
     """Return the events for which a COMPARE predicate holds; an event may occur several times.
 
@@ -150,8 +156,8 @@ def compared_events(
         parts.append(_compared(one.event, two.event, rank, operator))
     if left.texts is not None and right.texts is not None:
         values = [_text(texts, row) for texts in (left.texts, right.texts) for row in range(len(texts.event))]
-        if ignore_case:
-            values = [fold(text.decode()).encode() for text in values]
+        if ignore_case or ignore_accents:
+            values = [comparable(text.decode(), ignore_case, ignore_accents).encode() for text in values]
         number = {text: rank for rank, text in enumerate(sorted(set(values)))}
         rank = np.array([number[text] for text in values], np.int64)
         parts.append(_compared(left.texts.event, right.texts.event, rank, operator))

@@ -9,6 +9,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import parse_like
+from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.like import END, LAST_STAR, NO_PATTERN, ONE_CHARACTER, STAR
@@ -23,7 +24,7 @@ def encode_likes(predicates: Mapping[int, Predicate]) -> tuple[I8, U1]:
             pattern = predicate.constants[0][1]
             assert isinstance(pattern, bytes)
             start[bit] = len(encoded)
-            encoded += _encode(pattern.decode(), predicate.ignore_case)
+            encoded += _encode(reading_of(predicate).pattern("like", pattern.decode()), predicate.ignore_case)
     return frozen(start), frozen(np.frombuffer(encoded, np.uint8))
 
 

@@ -16,8 +16,9 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.language.strings.match import TextTest, compile_text
+from pubsub_cluster.language.strings.match import TextTest, compile_rewritten
 from pubsub_cluster.language.strings.needles import needles_of
+from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
@@ -30,6 +31,7 @@ from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_auto
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
 from pubsub_cluster.workers.strings.relevance import skipped
+from pubsub_cluster.workers.strings.words import rewritten
 
 KEPT_BYTES_MAX = 512
 """Longer strings are faster to search again than to cache."""
@@ -151,7 +153,7 @@ class TextSearch:
     Parameters
     ----------
     predicates : sequence of (int, Predicate)
-        Bits and predicates of kind TEXT; at least one.
+        Bits and predicates of kind TEXT; at least one, and all with the same `Reading`.
 
     Attributes
     ----------
@@ -162,6 +164,7 @@ class TextSearch:
     """
 
     def __init__(self, predicates: Sequence[tuple[int, Predicate]]) -> None:
+        self._reading = reading_of(predicates[0][1])
         groups: dict[str | None, _Group] = {}
         for bit, predicate in predicates:
             groups.setdefault(predicate.attribute, _Group(predicate.attribute is None)).add(bit, predicate)
@@ -227,6 +230,7 @@ class TextSearch:
 
         Repeats are possible, and negative bits, which mean nothing.
         """
+        rows = rewritten(rows, self._reading)
         row_count = len(rows.event)
         slow = (
             self._stamps,
@@ -289,7 +293,7 @@ class TextSearch:
     def _test_of(self, bit: int) -> Callable[[str], bool]:
         test = self._tests.get(bit)
         if test is None:
-            test = self._tests[bit] = compile_text(self._predicates[bit])
+            test = self._tests[bit] = compile_rewritten(self._predicates[bit])
         return test
 
 

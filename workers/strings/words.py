@@ -1,56 +1,114 @@
-"""Searches for whole words and phrases, as substrings of texts whose words have been spaced out."""
+"""Rewrites the texts of a batch as a `Reading` asks, ready for the search for substrings."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import unicodedata
+from collections.abc import Callable
 from functools import cache
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, U1
-from pubsub_cluster.language.predicate import Predicate, ValueKind
-from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of, phrase_needle
+from pubsub_cluster.base.arrays import I8, U2, expand_slices
+from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of, spaced_words
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.strings import words as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.word_table import WORD_TABLE, warm_up_word_table
 
-NO_CLASSES: U1 = frozen(np.zeros(0, np.uint8))
+NO_CLASSES: U2 = frozen(np.zeros(0, np.uint16))
+_SPARSE = 16
 _space_texts = FixedSignature(kernels.space_texts)
 
 
 @cache
-def character_classes() -> U1:
-    """Return the class of every code point. It takes a tenth of a second, so only on demand."""
-    return frozen(np.fromiter(map(class_of, range(CLASSIFIED_MAX)), np.uint8, CLASSIFIED_MAX))
+def character_classes() -> U2:
+    """Return the kernel's table of characters. It takes some tenths of a second, so only on demand."""
+    chars = list(map(chr, range(CLASSIFIED_MAX)))
+    combining = np.fromiter(map(unicodedata.combining, chars), np.uint16)
+    table = np.fromiter(map(class_of, range(CLASSIFIED_MAX)), np.uint16)
+    composed = {char: parts for char in chars if (parts := unicodedata.normalize("NFD", char)) != char}
+    firsts, seconds = set[str](), set[str]()
+    for char, parts in composed.items():
+        if unicodedata.normalize("NFC", char) != char:
+            combining[ord(char)] = kernels.UNSTABLE
+            continue
+        seconds.update(parts[1:])
+        if not unicodedata.combining(parts[-1]):
+            firsts.update(parts[0], unicodedata.normalize("NFC", parts[:-1]))
+    for char in seconds | {char for char, parts in composed.items() if parts[0] in seconds}:
+        if combining[ord(char)]:
+            combining[ord(char)] = kernels.UNSTABLE
+        table[ord(char)] |= kernels.JOINS_PREVIOUS
+    table[list(map(ord, firsts))] |= kernels.JOINS_NEXT
+    table |= combining << kernels.COMBINING_SHIFT
+    return frozen(table)
 
 
-class WordSearch(TextSearch):
-    """A `TextSearch` for ``contains words`` predicates."""
-
-    def __init__(self, predicates: Sequence[tuple[int, Predicate]]) -> None:
-        super().__init__([(bit, _as_substring(predicate)) for bit, predicate in predicates])
-        self._classes = character_classes()
-
-    def find(self, rows: TextRows) -> tuple[I4, I4]:
-        """As `TextSearch.find`."""
-        out = np.empty(2 * int((rows.stop - rows.start + 1).sum()), np.uint8)
-        offsets = np.empty(len(rows.start) + 1, np.int64)
-        _space_texts(rows.data, rows.start, rows.stop, self._classes, out, offsets)
-        return super().find(
-            rows._replace(start=frozen(offsets[:-1]), stop=frozen(offsets[1:]), data=frozen(out))
-        )
+def rewritten(rows: TextRows, reading: Reading) -> TextRows:
+    """Return `rows` with `Reading.text` of each text."""
+    if not reading.by_words:
+        if not reading.ignore_accents:
+            return rows
+        rows = _compact(rows)
+        return _replaced(rows, _beyond_ascii(rows), rows, reading.text)
+    spaced = _spaced(rows)
+    if reading.stemmed is None and not reading.ignore_accents:
+        return spaced
+    return _completed(*WORD_TABLE.replaced(spaced, reading), spaced, reading.words)
 
 
 def warm_up_words() -> None:
-    """Compile or load the kernel."""
+    """Compile or load the kernels."""
+    warm_up_word_table()
     none = frozen(np.zeros(0, np.int64))
-    _space_texts(NO_CLASSES, none, none, NO_CLASSES, np.zeros(0, np.uint8), np.zeros(1, np.int64))
+    _space_texts(
+        frozen(np.zeros(0, np.uint8)), none, none, NO_CLASSES, np.zeros(0, np.uint8), np.zeros(1, np.int64)
+    )
 
 
-def _as_substring(predicate: Predicate) -> Predicate:
-    ((_, phrase),) = predicate.constants
-    assert isinstance(phrase, bytes)
-    needle = phrase_needle(phrase.decode()).encode()
-    return predicate._replace(text_operator="contains", constants=((ValueKind.TEXT, needle),))
+def _spaced(rows: TextRows) -> TextRows:
+    out = np.empty(2 * int((rows.stop - rows.start + 1).sum()), np.uint8)
+    offsets = np.empty(len(rows.start) + 1, np.int64)
+    left_count = _space_texts(rows.data, rows.start, rows.stop, character_classes(), out, offsets)
+    spaced = rows._replace(
+        start=frozen(offsets[:-1]), stop=frozen(offsets[1:]), data=frozen(out[: offsets[-1]])
+    )
+    return _completed(spaced, left_count, rows, spaced_words)
+
+
+def _completed(rows: TextRows, left_count: int, source: TextRows, rewrite: Callable[[str], str]) -> TextRows:
+    """Rewrite the texts that a kernel has left empty."""
+    return _replaced(rows, np.flatnonzero(rows.start == rows.stop), source, rewrite) if left_count else rows
+
+
+def _compact(rows: TextRows) -> TextRows:
+    """Copy out texts that are a small part of their buffer, so that the rest is not read every time."""
+    size = rows.stop - rows.start
+    if _SPARSE * size.sum() >= len(rows.data):
+        return rows
+    stop, data = size.cumsum(), rows.data[expand_slices(rows.start, size)]
+    return rows._replace(start=frozen(stop - size), stop=frozen(stop), data=frozen(data))
+
+
+def _beyond_ascii(rows: TextRows) -> I8:
+    """Return the rows that have a character beyond ASCII."""
+    leads = np.flatnonzero(rows.data >= 0xC0)
+    return np.flatnonzero(leads.searchsorted(rows.start) < leads.searchsorted(rows.stop))
+
+
+def _replaced(rows: TextRows, chosen: I8, source: TextRows, rewrite: Callable[[str], str]) -> TextRows:
+    """Return `rows`, in which the chosen ones have the rewritten text of `source`."""
+    if not len(chosen):
+        return rows
+    data = source.data.data
+    bounds = zip(source.start[chosen].tolist(), source.stop[chosen].tolist(), strict=True)
+    texts = [b"" if len(chosen) == len(rows.start) else rows.data.tobytes()]
+    texts += [rewrite(str(data[first:last], "utf-8")).encode() for first, last in bounds]
+    ends = np.fromiter(map(len, texts), np.int64).cumsum()
+    start, stop = rows.start.copy(), rows.stop.copy()
+    start[chosen], stop[chosen] = ends[:-1], ends[1:]
+    return TextRows(
+        rows.event, rows.group, frozen(start), frozen(stop), np.frombuffer(b"".join(texts), np.uint8)
+    )

@@ -8,7 +8,9 @@ Further ones name the attributes that only the check reads, so that nobody prune
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -51,6 +53,7 @@ _ANY_ATTRIBUTE = Predicate(
     constants=((ValueKind.TEXT, b"nothing after the end$."),),
     text_operator="matches",
 )
+_SPLIT_PHRASE = re.compile(rb',"contains words",true,')
 
 
 def with_check(form: NormalForm, check: Expression) -> NormalForm:
@@ -94,6 +97,11 @@ def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) ->
     return expression
 
 
+def has_split_phrase(shape: bytes) -> bool:
+    """Return whether a shape is of a release that stored phrases already split, at other word boundaries."""
+    return _SPLIT_PHRASE.search(shape) is not None
+
+
 def _carrier(role: str, name: str, constants: Sequence[Any]) -> Predicate:
     typed = tuple(map(_typed, constants))
     return Predicate(PredicateKind.RANGE, name, ValueKind.BOOLEAN, True, None, True, False, typed, role)
@@ -111,6 +119,19 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
         case Atom(name, Operator.BETWEEN):
             constants += node.lo, node.hi
             return ["between", name, node.lo_open, node.hi_open]
+        case Atom(name, operator, value) if operator is Operator.WORDS or node.ignore_accents:
+            count = len(value) if isinstance(value, tuple) else None
+            constants += value if isinstance(value, tuple) else [] if value is None else [value]
+            return [
+                "text",
+                name,
+                operator,
+                count,
+                node.ignore_case,
+                node.other,
+                node.ignore_accents,
+                node.stemmed,
+            ]
         case Atom(name, operator, tuple(members)):
             constants += members
             return ["list", name, operator, len(members), node.ignore_case]
@@ -141,6 +162,12 @@ def _filled(shape: list[Any], constant: Callable[[], Any]) -> Any:
     match shape:
         case ["between", name, lo_open, hi_open]:
             return Atom(name, Operator.BETWEEN, None, constant(), constant(), lo_open, hi_open)
+        case ["text", name, operator, count, ignore_case, other, accents, stemmed]:
+            value = (
+                None if other else constant() if count is None else tuple(constant() for _ in range(count))
+            )
+            atom = Atom(name, Operator(operator), value, ignore_case=ignore_case, other=other)
+            return replace(atom, ignore_accents=accents, stemmed=stemmed)
         case ["list", name, operator, count, ignore_case]:
             members = tuple(constant() for _ in range(count))
             return Atom(name, Operator(operator), members, ignore_case=ignore_case)

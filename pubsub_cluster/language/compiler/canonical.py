@@ -79,10 +79,11 @@ def canonical_literal(atom: Atom, schema: Schema) -> Literal | None:
                 name,
                 text_operator=atom.operator.value,
                 ignore_case=atom.ignore_case,
+                ignore_accents=atom.ignore_accents,
                 other=atom.other,
             )
         )
-    if atom.operator in TEXT_OPERATORS or atom.ignore_case:
+    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents:
         if attribute is not None and attribute.domain is not DomainKind.STRING:
             raise _unsuited(atom, attribute, "is for strings")
         return _text_literal(name, atom)
@@ -277,11 +278,11 @@ def _whole_end(
 
 
 def _text_literal(name: str, atom: Atom) -> Literal | None:
-    """Return the meaning of a text operator, or of an operator that ignores case, on a named attribute."""
+    """Return the meaning of a text operator, or of an operator with a modifier, on a named attribute."""
     operator = atom.operator
     if operator in _AFFIXES and atom.value == "":
         return Literal(Predicate(RANGE, name, TEXT))  # in every string
-    if operator is Operator.PREFIX and not atom.ignore_case:
+    if operator is Operator.PREFIX and not atom.ignore_case and not atom.ignore_accents:
         _, prefix = _typed(atom.value, None)
         assert isinstance(prefix, bytes)
         # UTF-8 never contains byte 255, so incrementing the last byte gives the exclusive upper bound.
@@ -300,6 +301,7 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
                 constants=constants,
                 text_operator=operator.value,
                 ignore_case=atom.ignore_case,
+                ignore_accents=atom.ignore_accents,
             )
         )
     return Literal(_text_predicate(name, atom))
@@ -308,13 +310,15 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
 def _text_predicate(name: str | None, atom: Atom) -> Predicate:
     operator, pattern = atom.operator, atom.value
     if operator in _COMPILED:
-        compile_operator(operator.value, str(pattern), atom.ignore_case)
+        compile_operator(operator.value, str(pattern), atom.ignore_case, atom.ignore_accents, atom.stemmed)
     return Predicate(
         PredicateKind.TEXT,
         name,
         constants=(_typed(pattern, None),),
         text_operator=operator.value,
         ignore_case=atom.ignore_case,
+        ignore_accents=atom.ignore_accents,
+        stemmed=atom.stemmed,
     )
 
 
@@ -359,9 +363,9 @@ def _check_comparable(atom: Atom, left: Attribute | None, right: Attribute | Non
 
 
 def _unsuited(atom: Atom, attribute: Attribute, rule: str) -> DomainError:
-    operator = f"`{atom.operator}` ignoring case" if atom.ignore_case else f"`{atom.operator}`"
+    ignoring = " ignoring case" if atom.ignore_case else " ignoring accents" if atom.ignore_accents else ""
     return DomainError(
-        f"{operator} {rule}, and attribute {attribute.name!r} has domain {attribute.domain}",
+        f"`{atom.operator}`{ignoring} {rule}, and attribute {attribute.name!r} has domain {attribute.domain}",
         seen=atom.lo if atom.operator is Operator.BETWEEN else atom.value,
         attribute=attribute.name,
         domain=str(attribute.domain),

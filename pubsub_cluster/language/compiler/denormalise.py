@@ -10,7 +10,7 @@ import math
 from typing import Any
 
 from pubsub_cluster.language.checks.storage import CARRIERS, check_of
-from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import And, Atom, Expression, Modifiers, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 
 
@@ -67,11 +67,17 @@ def atom_of(predicate: Predicate) -> Atom:
             return _range(predicate)
         case PredicateKind.COMPARE:
             operator = Operator(predicate.text_operator)
-            return Atom(name, operator, ignore_case=predicate.ignore_case, other=predicate.other)
+            return Atom(name, operator, other=predicate.other, **_modifiers(predicate))
         case PredicateKind.TEXT:
             operator, members = Operator(predicate.text_operator), _members(predicate)
             value = members if operator in (Operator.IN, Operator.NOT_IN) else members[0]
-            return Atom(name, operator, value, ignore_case=predicate.ignore_case)
+            return Atom(name, operator, value, **_modifiers(predicate))
+
+
+def _modifiers(predicate: Predicate) -> Modifiers:
+    return Modifiers(
+        ignore_case=predicate.ignore_case, ignore_accents=predicate.ignore_accents, stemmed=predicate.stemmed
+    )
 
 
 def _range(predicate: Predicate) -> Atom:

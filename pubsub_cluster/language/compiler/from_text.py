@@ -23,7 +23,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -50,13 +50,13 @@ _NAME: Final = rf"(?:{BARE_NAME.pattern}){WORD_END}|{_in_quotes('`')}"
 _VALUE: Final = "(?:{})".format("|".join([*map(_in_quotes, "\"'"), NUMBER, _keyword("true", "false")]))
 _EXISTS: Final = _keyword("exists", r"not\s+exists")
 _IN: Final = _keyword("in", r"not\s+in")
-_IGNORE_CASE: Final = _keyword(r"ignore\s+case")
+_MODIFIER: Final = rf"{_keyword('ignore case', 'ignore accents')}|{_keyword('stemmed')}\s*{_VALUE}"
 _PREDICATE: Final = rf"""
     (?P<leading>{_EXISTS})\s*(?P<existing>{_NAME})
   | (?P<name>{_NAME})\s*(?:
         (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_VALUE})
           | (?P<member>{_IN})\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)
-        )(?P<folded>\s*{_IGNORE_CASE})?
+        )(?P<modifiers>(?:\s*(?:{_MODIFIER})){{0,3}})
       | {_keyword("between")}\s*(?P<lo>{_VALUE})\s*{_keyword("and")}\s*(?P<hi>{_VALUE})
       | (?P<trailing>{_EXISTS})
     )"""
@@ -146,17 +146,24 @@ class TextCompiler:
         parts = _parts(spelling)
         if parts is None:
             return None
-        leading, existing, name, test, value, member, values, folded, lo, hi, trailing = parts.groups()
+        leading, existing, name, test, value, member, values, modifiers, lo, hi, trailing = parts.groups()
         name = name or existing
-        if len(name) > KEY_SIZE_MAX:
+        if len(name) > KEY_SIZE_MAX or len(modifiers or "") > KEY_SIZE_MAX:
             return None
         attribute = self._name(name)
         if lo:
             return Atom(attribute, Operator.BETWEEN, lo=_constant(lo), hi=_constant(hi))
         operator = _OPERATORS[" ".join((test or member or leading or trailing).lower().split())]
-        if operator in WITH_LIST:
-            return Atom(attribute, operator, tuple(map(_constant, _values(values))), ignore_case=bool(folded))
-        return Atom(attribute, operator, _constant(value) if value else None, ignore_case=bool(folded))
+        constants = (
+            tuple(map(_constant, _values(values)))
+            if operator in WITH_LIST
+            else _constant(value)
+            if value
+            else None
+        )
+        if modifiers:
+            return Atom(attribute, operator, constants, **_modifiers(modifiers))
+        return Atom(attribute, operator, constants)
 
 
 def _shape(limits: Limits, template: str) -> Shape | None:
@@ -174,6 +181,12 @@ def _is_conjunction(tree: Expression) -> bool:
 
 def _name(schema: Schema, limits: Limits, lexeme: str) -> str | None:
     return cast(Atom, parse_text(f"EXISTS {lexeme}", schema, limits)).attribute
+
+
+@lru_cache(SHAPES_MAX)
+def _modifiers(text: str) -> Modifiers:
+    atom = cast(Atom, parse_text(f'x CONTAINS WORDS "x" {text}'))
+    return Modifiers(ignore_case=atom.ignore_case, ignore_accents=atom.ignore_accents, stemmed=atom.stemmed)
 
 
 def _constant(lexeme: str) -> Constant:

@@ -32,7 +32,6 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.geometry import bounding_box, coordinate_paths
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.strings.words import phrase_needle
 from pubsub_cluster.language.values import fold
 
 ADDED_LEVELS = 4
@@ -111,7 +110,7 @@ def _canonical_atom(atom: Atom, schema: Schema, scope: str | None) -> Expression
     literal = canonical_literal(with_full_names(atom, scope), schema)
     if literal is None:
         return _FALSE
-    if atom.other is not None:
+    if atom.other is not None or (atom.ignore_accents and atom.value != ()):
         return atom
     if atom.operator in TEXT_OPERATORS or (atom.ignore_case and atom.value != ()):
         return _text_test(atom)
@@ -129,11 +128,9 @@ def _text_test(atom: Atom) -> Expression:
             return Or(tuple(map(_text_test, equalities)))
         differs = [Not(_text_test(replace(each, attribute=ELEMENT))) for each in equalities]
         return Quantified((str(atom.attribute),), And((Atom(ELEMENT, Operator.GE, ""), *differs)))
-    if operator in (Operator.MATCHES, Operator.IN_NETWORK):
+    if operator in (Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS):
         return atom
     text = fold(str(atom.value)) if atom.ignore_case else str(atom.value)
     if operator in _AS_PATTERN:
         operator, text = Operator.LIKE, _AS_PATTERN[operator].format(_WILDCARD.sub(r"\\\g<0>", text))
-    elif operator is Operator.WORDS:
-        text = f"*{phrase_needle(text)}*"  # the same phrase, and a pattern for spaced words
     return replace(atom, operator=operator, value=text)

@@ -5,17 +5,20 @@ from __future__ import annotations
 import difflib
 import unicodedata
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
-from pubsub_cluster.base.errors import shown
+from pubsub_cluster.base.errors import ExpressionError, shown
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
 from pubsub_cluster.language.schema import DomainKind, Schema
+from pubsub_cluster.language.strings.match import comparable, compile_operator
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
+_SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.WORDS)
 _FLOAT32_ERROR = 2.0**-24
 
 
@@ -74,11 +77,33 @@ def value_finding(atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schem
     elif atom.operator in (Operator.EQ, Operator.IN) and atom.other is None:
         for constant in islice(constants, _COMPARED_MAX):
             for value in islice(values, _COMPARED_MAX):
-                if (cause := _difference(value, constant, atom.ignore_case)) and value not in constants:
+                if (cause := _difference(value, constant, atom)) and value not in constants:
                     return Finding(
                         "near_miss", f"{name} holds {_described(value)}, which differs only by {cause}"
                     )
+    elif atom.operator in _SEARCHES and (advice := _missing_modifier(atom, values)):
+        return Finding("near_miss", f"{name} would match with {advice}.")
     return None
+
+
+def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:
+    """Return the least addition to a search that finds one of the values, if it finds none as it is."""
+    texts = [one for one in values if type(one) is str]
+    case, accents, stemmed = atom.ignore_case, atom.ignore_accents, atom.stemmed
+    trials = {
+        "": (case, accents, stemmed),
+        "IGNORE CASE": (True, accents, stemmed),
+        "IGNORE ACCENTS": (case, True, stemmed),
+        "IGNORE CASE IGNORE ACCENTS": (True, True, stemmed),
+    }
+    if atom.operator is Operator.WORDS:
+        trials['STEMMED "english"'] = case, accents, stemmed or "english"
+    for advice, modifiers in trials.items():
+        with suppress(ExpressionError):  # a phrase of nothing but accents
+            test = compile_operator(atom.operator.value, str(atom.value), *modifiers)
+            if any(map(test, texts[:_COMPARED_MAX] if advice else texts)):
+                return advice
+    return ""
 
 
 def kinds_of(values: Collection[Any]) -> frozenset[str]:
@@ -86,16 +111,28 @@ def kinds_of(values: Collection[Any]) -> frozenset[str]:
     return frozenset([KIND_NAMES[type(value)] for value in values])
 
 
-def _difference(value: Any, constant: Any, ignore_case: bool) -> str | None:
+def _difference(value: Any, constant: Any, atom: Atom) -> str | None:
     if type(value) is type(constant) is float and abs(value - constant) < abs(constant) * _FLOAT32_ERROR:
         return "rounding, as in a 32-bit float. Use BETWEEN."
     if type(value) is not str or type(constant) is not str:
         return None
+
+    def is_same(ignore_case: bool, ignore_accents: bool) -> bool:
+        return comparable(value, ignore_case, ignore_accents) == comparable(
+            constant, ignore_case, ignore_accents
+        )
+
+    if is_same(atom.ignore_case, atom.ignore_accents):
+        return None
     if unicodedata.normalize("NFC", value) == unicodedata.normalize("NFC", constant):
-        return "Unicode normalisation. Normalise events and subscriptions to NFC."
+        return "Unicode normalisation. Normalise events and subscriptions to NFC, or add IGNORE ACCENTS."
     if value.strip() == constant.strip():
         return "surrounding spaces."
-    return "case. Add IGNORE CASE." if not ignore_case and value.lower() == constant.lower() else None
+    if is_same(True, atom.ignore_accents):
+        return "case. Add IGNORE CASE."
+    if is_same(atom.ignore_case, True):
+        return "accents or width. Add IGNORE ACCENTS."
+    return "case and accents. Add IGNORE CASE IGNORE ACCENTS." if is_same(True, True) else None
 
 
 def _described(value: Any) -> str:

@@ -30,6 +30,11 @@ _MISORDERED: Final = re.compile(
     rb"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
     rb"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)"
 )
+_RELATIVE_TIME: Final = re.compile(
+    rb"(?:now(?:\(\))?|today|yesterday|tomorrow)(?:\s*[-+]\s*(?:interval\s+)?p?t?\d.*|/[a-z]+)?"
+    rb"|-\d+\s?(?:[smhdw]|min)(?:@\w+)?|\d+\s?[a-z]+ ago",
+    re.IGNORECASE,
+)
 _ORDER_ADVICE: Final = {
     "timestamp": "so offsets, fractions and separators can give the wrong order. Declare it as a timestamp.",
     "version": 'so "2.10.0" is below "2.9.0". Compare its parts as numbers, or use an ordered enumeration.',
@@ -47,7 +52,7 @@ _INTERVALS: Final = re.compile(
 _WORD: Final = r"[^\W\d][\w.-]*+"
 _LONE_WORD: Final = re.compile(rf"\s*+({_WORD})(?:\s++OR\s++{_WORD}|(?!))*+\s*+", re.IGNORECASE)
 _WORD_AFTER_STRING: Final = re.compile(
-    rf"(?:{_QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++CASE)?\s*+(?:OR\s|\|\|)\s*+({_WORD})"
+    rf"(?:{_QUOTED})(?:(?<!`)(?:\s*+IGNORE\s++(?:CASE|ACCENTS)){{0,2}}\s*+(?:OR\s|\|\|)\s*+({_WORD})"
     r"(?=\s*+(?:\Z|[)|&]|(?:AND|OR)\b)))?",
     re.IGNORECASE | re.DOTALL,
 )
@@ -72,7 +77,15 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
             )
         if predicate.text_operator == "like":
             return _sql_wildcard(text.decode(), name is not None)
-        if lo != hi and not _is_prefix(predicate) and (found := _MISORDERED.fullmatch(text)):
+        if lo == hi or _is_prefix(predicate):
+            continue
+        if _RELATIVE_TIME.fullmatch(text):
+            return Finding(
+                "relative_time",
+                f"{cited(name)} is compared with {_string(text)} as a string; there is no current time. "
+                "Write a timestamp, or publish the age as a number.",
+            )
+        if found := _MISORDERED.fullmatch(text):
             kind = str(found.lastgroup)
             if kind == "version" or schema.get(name or "") is None:
                 start = f"{cited(name)} is compared with {_string(text)} as a string"

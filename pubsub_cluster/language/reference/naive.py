@@ -34,7 +34,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.reference.computed import computed_holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
-from pubsub_cluster.language.strings.match import compile_operator
+from pubsub_cluster.language.strings.match import comparable, compile_operator
 from pubsub_cluster.language.syntax.wellformed import check_tree
 from pubsub_cluster.language.values import Value, fold
 
@@ -123,7 +123,7 @@ def _atom_test(atom: Atom, schema: Schema) -> Test:
         return lambda values: name not in values
     if atom.operator is Operator.UNDER:
         return _some(name, _under_test(atom, declared))
-    if atom.operator in TEXT_OPERATORS or atom.ignore_case:
+    if atom.operator in TEXT_OPERATORS or atom.ignore_case or atom.ignore_accents:
         if declared is not None and declared.domain is not DomainKind.STRING:
             _refuse(atom, declared, "is for strings")
         return _some(name, _text_test(atom))
@@ -203,11 +203,13 @@ def _by_kind(members: list[Value]) -> dict[str, set[Value]]:
 
 
 def _text_test(atom: Atom) -> ValueTest:
-    ignore_case, compare = atom.ignore_case, COMPARE.get(atom.operator)
+    compare = COMPARE.get(atom.operator)
     if atom.operator in _MATCHED:
-        matches = compile_operator(atom.operator.value, str(atom.value), ignore_case)
+        matches = compile_operator(
+            atom.operator.value, str(atom.value), atom.ignore_case, atom.ignore_accents, atom.stemmed
+        )
         return lambda value: type(value) is str and matches(value)
-    prepare: Callable[[str], str] = fold if ignore_case else str
+    prepare = _preparation(atom)
     if isinstance(atom.value, tuple):
         members = {prepare(str(member)) for member in atom.value}
         is_listed = atom.operator is Operator.IN
@@ -224,6 +226,12 @@ def _text_test(atom: Atom) -> ValueTest:
     return lambda value: type(value) is str and pattern in prepare(value)
 
 
+def _preparation(atom: Atom) -> Callable[[str], str]:
+    if atom.ignore_accents:
+        return lambda text: comparable(text, atom.ignore_case, True)
+    return fold if atom.ignore_case else str
+
+
 def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
     if declared is None:
         raise DomainError(
@@ -237,10 +245,11 @@ def _under_test(atom: Atom, declared: Attribute | None) -> ValueTest:
 
 def _comparison_of_attributes(atom: Atom, left_name: str, right_name: str, schema: Schema) -> Test:
     _check_comparable(atom, schema.resolve(left_name), schema.resolve(right_name))
+    prepare = _preparation(atom)
 
     def side(values: Values, name: str) -> Sequence[Value]:
         found = values.get(name, ())
-        return [fold(one) if isinstance(one, str) else one for one in found] if atom.ignore_case else found
+        return found if prepare is str else [prepare(one) if isinstance(one, str) else one for one in found]
 
     return lambda values: some_pair_compares(atom.operator, side(values, left_name), side(values, right_name))
 

@@ -14,8 +14,7 @@ from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.expression import Operator
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import holds
-from pubsub_cluster.language.strings.match import compile_text
-from pubsub_cluster.language.values import fold
+from pubsub_cluster.language.strings.match import comparable, compile_text
 
 Values = Mapping[str, tuple[Any, ...]]
 
@@ -33,8 +32,11 @@ def predicate_holds(predicate: Predicate, values: Values) -> bool:
     """Return whether some value satisfies a predicate; `values` as `flatten_event` gives them."""
     if predicate.kind is PredicateKind.COMPARE:
         sides = [values.get(str(name), ()) for name in (predicate.attribute, predicate.other)]
-        if predicate.ignore_case:
-            sides = [tuple(fold(one) if isinstance(one, str) else one for one in side) for side in sides]
+        if any(ignored := (predicate.ignore_case, predicate.ignore_accents)):
+            sides = [
+                tuple(comparable(one, *ignored) if isinstance(one, str) else one for one in side)
+                for side in sides
+            ]
         return some_pair_compares(Operator(predicate.text_operator), *sides)
     return any(_value_holds(predicate, value) for value in _candidates(predicate, values))
 

@@ -54,7 +54,7 @@ def _runs(atoms: Iterable[Atom]) -> list[str] | None:
     """Return lower-case literals, one of which occurs in every matching line; None if unknown."""
     runs: set[str] = set()
     for atom in atoms:
-        if atom.operator not in _LITERAL_OPERATORS:
+        if atom.operator not in _LITERAL_OPERATORS or atom.ignore_accents:
             return None
         for literal in atom.value if isinstance(atom.value, tuple) else (atom.value,):
             run = _plain_run(str(literal))

@@ -27,7 +27,8 @@ from pubsub_cluster.base.limits import (
     check_limit,
 )
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.strings.words import phrase_needle, spaced_words
+from pubsub_cluster.language.strings.accents import unaccented
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_of
 from pubsub_cluster.language.values import fold
 
 TextTest: TypeAlias = Callable[[str], bool]
@@ -60,16 +61,21 @@ def compile_text(predicate: Predicate) -> TextTest:
     LimitError
         A regular expression or a wildcard pattern is too large.
     """
+    return _after_rewriting(reading_of(predicate), compile_rewritten(predicate))
+
+
+def compile_rewritten(predicate: Predicate) -> TextTest:
+    """As `compile_text`, for texts that the predicate's `Reading` has already rewritten."""
     if predicate.kind is not PredicateKind.TEXT:
         raise ValueError(f"not a text predicate: {predicate}")
     patterns = tuple(
         constant.decode() if isinstance(constant, bytes) else "" for _, constant in predicate.constants
     )
     only_texts = all(kind is ValueKind.TEXT for kind, _ in predicate.constants)
-    operator, ignore_case = predicate.text_operator, predicate.ignore_case
+    operator, ignore_case, reading = predicate.text_operator, predicate.ignore_case, reading_of(predicate)
     if operator in ("in", "not in", "=", "!="):
         texts = {
-            text
+            reading.text(text)
             for text, (kind, _) in zip(patterns, predicate.constants, strict=True)
             if kind is ValueKind.TEXT
         }
@@ -77,10 +83,16 @@ def compile_text(predicate: Predicate) -> TextTest:
             return compile_member(texts, ignore_case)
         # Values of different kinds never compare, so `not in` with a non-string member is false.
         return compile_not_member(texts, ignore_case) if only_texts else lambda text: False
-    return compile_operator(operator, patterns[0], ignore_case)
+    return _compile_operator(operator, patterns[0], ignore_case, reading)
 
 
-def compile_operator(operator: str, pattern: str, ignore_case: bool = False) -> TextTest:
+def compile_operator(
+    operator: str,
+    pattern: str,
+    ignore_case: bool = False,
+    ignore_accents: bool = False,
+    stemmed: str | None = None,
+) -> TextTest:
     """Return the test of a text operator with `pattern`.
 
     Raises
@@ -88,15 +100,31 @@ def compile_operator(operator: str, pattern: str, ignore_case: bool = False) -> 
     ExpressionError, LimitError
         As `compile_text`.
     """
+    reading = Reading(operator == "contains words", ignore_accents, stemmed)
+    return _after_rewriting(reading, _compile_operator(operator, pattern, ignore_case, reading))
+
+
+def comparable(text: str, ignore_case: bool, ignore_accents: bool) -> str:
+    """Return a text without the differences that are ignored."""
+    text = unaccented(text) if ignore_accents else text
+    return fold(text) if ignore_case else text
+
+
+def _after_rewriting(reading: Reading, test: TextTest) -> TextTest:
+    return test if reading == AS_WRITTEN else lambda text: test(reading.text(text))
+
+
+def _compile_operator(operator: str, pattern: str, ignore_case: bool, reading: Reading) -> TextTest:
+    if reading.by_words:
+        tests = [_compile_contains(phrase, ignore_case) for phrase in reading.phrases(pattern)]
+        return tests[0] if len(tests) == 1 else lambda text: any(test(text) for test in tests)
+    pattern = reading.pattern(operator, pattern)
     if operator == "prefix":
         return _compile_prefix(pattern, ignore_case)
     if operator == "suffix":
         return _compile_suffix(pattern, ignore_case)
     if operator == "contains":
         return _compile_contains(pattern, ignore_case)
-    if operator == "contains words":
-        contains = _compile_contains(phrase_needle(pattern), ignore_case)
-        return lambda text: contains(spaced_words(text))
     if operator == "like":
         return compile_like(pattern, ignore_case)
     if operator == "matches":

@@ -6,7 +6,8 @@ selects candidates for the full test. Predicates without a needle are tested on 
 always hold.
 
 Needles are UTF-8, anchored by `TEXT_START` and `TEXT_STOP`, which never occur in UTF-8. Case-insensitive
-needles are folded and searched in the folded string.
+needles are folded and searched in the folded string. All are searched in the string as the predicate's
+`Reading` rewrites it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.language.strings.match import parse_like
+from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.language.values import fold
 
 TEXT_START = b"\xfe"
@@ -65,8 +67,15 @@ def needles_of(predicate: Predicate) -> Needles:
         for kind, constant in predicate.constants
         if kind is ValueKind.TEXT and isinstance(constant, bytes)
     ]
+    if operator == "contains words":
+        patterns = list(reading_of(predicate).phrases(patterns[0]))
+    elif predicate.ignore_accents:
+        patterns = [reading_of(predicate).pattern(operator, pattern) for pattern in patterns]
     if is_folded and operator != "matches":
         patterns = [fold(pattern) for pattern in patterns]
+    if operator == "contains words":
+        needles = dict.fromkeys([phrase[-NEEDLE_LENGTH_MAX:].encode() for phrase in patterns])
+        return Needles(tuple(needles), is_folded, max(map(len, patterns)) <= NEEDLE_LENGTH_MAX)
     if operator in ("=", "in"):
         if not patterns:
             return Needles((), is_folded, False)

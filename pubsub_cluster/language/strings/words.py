@@ -1,61 +1,92 @@
 """Splits text into words for ``contains words``.
 
 Both the text and the phrase are rewritten with one space around each word, which turns the search for a
-phrase into the search for a substring.
+phrase into the search for a substring. In scripts that are read character by character, `GAP` stands between
+two that were not adjacent.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
+from itertools import chain, product
 
-from pubsub_cluster.base.errors import ExpressionError
+SEPARATOR, LETTER, SINGLE, UNSPACED, MARK, IGNORED = range(6)
+"""Classes of characters: between words; part of a word; a word by itself; the same, but sensitive to
+separators; part of the preceding word; invisible."""
 
-SEPARATOR, LETTER, SINGLE = range(3)
-"""Classes of characters: between words, part of a word, and a word by itself."""
+GAP = "."
+OPTIONAL_GAPS_MAX = 4
+"""Each gap of a phrase doubles its spellings. With more, a text must have all of them or none."""
 
 CLASSIFIED_MAX = 0x34000
-"""Above are only tags, variation selectors and private use: separators."""
+"""Above are only `TAGS` and separators."""
+TAGS = range(0xE0000, 0xE1000)
 
-# Scripts without spaces: Thai, Lao, Myanmar, Khmer, kana and Han.
+# Thai, Lao, Myanmar, Khmer, kana and Han have no spaces, and Hangul has none before particles.
 _UNSPACED = re.compile(
-    "[\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff\u3005-\u30ff\u31f0-\u31ff\u3400-\u9fff\uf900-\ufaff"
-    "\uff66-\uff9f\U00020000-\U00033fff]"
+    "[\u0e00-\u0eff\u1000-\u109f\u1100-\u11ff\u1780-\u17ff\u3005-\u30ff\u3131-\u318e\u31f0-\u31ff"
+    "\u3400-\u9fff\uac00-\ud7ff\uf900-\ufaff\uff66-\uffdc\U00020000-\U00033fff]"
 )
 _VARIATION_SELECTORS = range(0xFE00, 0xFE10)
+_ZERO_WIDTH_SPACE, _KEYCAP, _HALF_WIDTH_VOICING = "\u200b", "\u20e3", "\uff9e\uff9f"
+_SIGNS = "#%&@\uff03\uff05\uff06\uff20"
+
+# A character is first replaced by its template. Control characters are separators, so they can be markers.
+_TEMPLATES = (" ", "{}", " {}\n", "\v{}\f", "\0{}", "")
+_MARKS_AFTER_WORD = re.compile("([\n\f])((?:\0.)++)")
+_SEPARATED = re.compile("\f ++\v")
 
 
 def class_of(code_point: int) -> int:
-    """Return `SEPARATOR`, `LETTER` or `SINGLE`."""
+    """Return the class of a character."""
+    if code_point >= CLASSIFIED_MAX:
+        return IGNORED if code_point in TAGS else SEPARATOR
     char = chr(code_point)
     category = unicodedata.category(char)
-    if code_point >= CLASSIFIED_MAX or code_point in _VARIATION_SELECTORS:
-        return SEPARATOR
-    if category[0] in "LMN":
-        return SINGLE if _UNSPACED.match(char) else LETTER
+    if code_point in _VARIATION_SELECTORS or (category == "Cf" and char != _ZERO_WIDTH_SPACE):
+        return IGNORED
+    if category[0] == "M" or char in _HALF_WIDTH_VOICING:
+        return SINGLE if char == _KEYCAP else MARK
+    if category[0] in "LN":
+        return UNSPACED if _UNSPACED.match(char) else LETTER
     # Unassigned characters are mostly newer emoji and Han, so the class rarely depends on Python's version.
-    return SINGLE if category in ("Sc", "Sm", "So", "Cn") or char in "#%&@" else SEPARATOR
+    return SINGLE if category in ("Sc", "Sm", "So", "Cn") or char in _SIGNS else SEPARATOR
 
 
-class _Spacing(dict[int, str]):
+class _ByClass(dict[int, str]):
+    def __init__(self, templates: tuple[str, ...]) -> None:
+        self._templates = templates
+
     def __missing__(self, code_point: int) -> str:
-        spaced = (" ", chr(code_point), f" {chr(code_point)} ")[class_of(code_point)]
+        written = self._templates[class_of(code_point)].format(chr(code_point))
         if code_point <= 0xFFFF:
-            self[code_point] = spaced
-        return spaced
+            self[code_point] = written
+        return written
 
 
-_SPACING = _Spacing()
+_SPACING = _ByClass(_TEMPLATES)
+_VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 
 def spaced_words(text: str) -> str:
-    """Return the words of `text` with one space before, between and after them."""
-    return " ".join(["", *text.translate(_SPACING).split(), ""])
+    """Return the words of `text` in NFC, with one space before, between and after them."""
+    if text.isascii():
+        return spaced(text.translate(_SPACING).split())
+    marked = unicodedata.normalize("NFC", text.translate(_VISIBLE)).translate(_SPACING)
+    marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked).replace("\0", "")
+    return spaced(_SEPARATED.sub(f" {GAP} ", marked).split())
 
 
-def phrase_needle(phrase: str) -> str:
-    """Return `spaced_words` of a phrase; raises `ExpressionError` if it has no word."""
-    needle = spaced_words(phrase)
-    if needle == " ":
-        raise ExpressionError("the phrase has no word", seen=phrase, remedy="Use `contains` for punctuation.")
-    return needle
+def spaced(words: list[str]) -> str:
+    """Return `words` with one space before, between and after them."""
+    return " ".join(["", *words, ""])
+
+
+def with_optional_gaps(phrase: str) -> list[str]:
+    """Return a spaced phrase with and without each of its gaps."""
+    first, *rest = phrase.split(f" {GAP} ")
+    if len(rest) > OPTIONAL_GAPS_MAX:
+        return [phrase, " ".join([first, *rest])]
+    choices = product((f" {GAP} ", " "), repeat=len(rest))
+    return ["".join([first, *chain(*zip(joints, rest, strict=True))]) for joints in choices]

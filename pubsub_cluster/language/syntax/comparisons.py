@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.expression import (
@@ -13,6 +13,7 @@ from pubsub_cluster.language.expression import (
     Comparison,
     Constant,
     Expression,
+    Modifiers,
     Operator,
     Or,
     Reference,
@@ -28,22 +29,26 @@ _MIRRORED: Final = {
 }
 
 
-def compare(operator: Operator, left: Any, right: Any, ignore_case: bool = False) -> Expression:
+def compare(operator: Operator, left: Any, right: Any, **modifiers: Unpack[Modifiers]) -> Expression:
     """Return the comparison of two terms or constants, not yet checked by `wellformed`."""
     if isinstance(left, Constant) and _is_plain(right):
         operator, left, right = _MIRRORED.get(operator, operator), right, left
     if _is_plain(left) and not isinstance(right, Reference | Arithmetic):
-        return at_path(left.path, Atom(ELEMENT, operator, right, ignore_case=ignore_case))
+        return at_path(left.path, Atom(ELEMENT, operator, right, **modifiers))
     if _is_plain(left) and _is_plain(right) and len(left.path) == len(right.path) == 1:
-        return Atom(left.path[0], operator, ignore_case=ignore_case, other=right.path[0])
-    if ignore_case:
-        raise ExpressionError("arithmetic and comparisons of array positions cannot ignore case")
+        return Atom(left.path[0], operator, other=right.path[0], **modifiers)
+    if any(modifiers.values()):
+        raise ExpressionError(
+            "arithmetic and comparisons of array positions cannot ignore case or accents, or be stemmed"
+        )
     return Comparison(operator, left, right)
 
 
 def term_test(term: Term, test: Atom, negated: bool = False) -> Expression:
     """Apply the ``between`` or ``in`` of an atom to a term. Even negated, it needs the term's value."""
     constants: Any = test.value
+    if test.operator is Operator.IN and (test.ignore_accents or test.stemmed is not None):
+        raise ExpressionError("arithmetic cannot ignore accents or be stemmed")
     if test.operator is Operator.IN:
         if negated and not constants:
             return Comparison(Operator.EQ, term, term)

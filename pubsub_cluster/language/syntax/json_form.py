@@ -9,6 +9,7 @@ Shapes::
     {"attr": "a", "op": "between", "lo": 1, "hi": 2, "hi_open": true}
     {"attr": "a", "op": "<", "value": {"$attr": "b"}}                    two attributes of the event
     {"any": true, "op": "contains", "value": "x", "ignore_case": true}   some attribute
+    {"attr": "a", "op": "contains words", "value": "x", "ignore_accents": true, "stemmed": "english"}
     {"attr": ["items", 0, "sku"], "op": "=", "value": "x"}               a path with array positions
     {"attr": "items", "op": "any", "where": x}                           or "all"
     {"attr": "a", "op": "is present"}
@@ -52,6 +53,7 @@ from pubsub_cluster.language.expression import (
     Constant,
     Expression,
     Is,
+    Modifiers,
     Not,
     Operator,
     Or,
@@ -95,7 +97,7 @@ _PRESENCES: Final = tuple(presence.value for presence in Presence)
 _NO_OPERATORS: Final[dict[str, Operator]] = {}
 _ATTRIBUTE_KEYS: Final = frozenset({"attr", "any", "op"})
 _RANGE_KEYS: Final = _ATTRIBUTE_KEYS | {"lo", "hi", "lo_open", "hi_open"}
-_VALUE_KEYS: Final = _ATTRIBUTE_KEYS | {"value", "ignore_case"}
+_VALUE_KEYS: Final = _ATTRIBUTE_KEYS | {"value", "ignore_case", "ignore_accents", "stemmed"}
 _SEQUENCE_KEYS: Final = {"from", "count", "step"}
 _FLOAT_TEXT: Final = re.compile(r"-?(?:[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|Infinity|NaN)")
 _INT_TEXT: Final = re.compile(r"-?[0-9]{1,20}")
@@ -224,7 +226,7 @@ class _Reader:
             path, atom = self.path(obj["attr"]), self.atom({**obj, "attr": ELEMENT})
             if atom.other is None:
                 return at_path(path, atom)
-            return compare(atom.operator, Reference(path), Reference((atom.other,)), atom.ignore_case)
+            return compare(atom.operator, Reference(path), Reference((atom.other,)), **_modifiers(obj))
         else:
             return self.atom(obj)
         check_computed(node, self.limits, depth)
@@ -271,16 +273,16 @@ class _Reader:
         else:
             _check_keys(obj, _VALUE_KEYS, operator)
             value = _required(obj, "value", operator)
-            ignore_case = _flag(obj, "ignore_case")
+            modifiers = _modifiers(obj)
             if type(value) is dict and "$attr" in value:
                 other = _untagged(value)
                 if other is None:
                     raise ExpressionError("`$attr` needs the name of an attribute", seen=value)
-                atom = Atom(attribute, operator, ignore_case=ignore_case, other=other)
+                atom = Atom(attribute, operator, other=other, **modifiers)
             elif operator in WITH_LIST:
-                atom = Atom(attribute, operator, self.members(value, operator), ignore_case=ignore_case)
+                atom = Atom(attribute, operator, self.members(value, operator), **modifiers)
             else:
-                atom = Atom(attribute, operator, self.constant(value), ignore_case=ignore_case)
+                atom = Atom(attribute, operator, self.constant(value), **modifiers)
         check_atom(atom, self.limits)
         return atom
 
@@ -406,6 +408,14 @@ def _flag(obj: dict[str, Any], key: str) -> bool:
     if type(value) is not bool:
         raise ExpressionError(f"`{key}` is neither true nor false", seen=value)
     return value
+
+
+def _modifiers(obj: dict[str, Any]) -> Modifiers:
+    return Modifiers(
+        ignore_case=_flag(obj, "ignore_case"),
+        ignore_accents=_flag(obj, "ignore_accents"),
+        stemmed=obj.get("stemmed"),
+    )
 
 
 def _check_keys(obj: dict[str, Any], allowed: frozenset[str], operator: Operator) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, Unpack
 from uuid import UUID
 
 import msgspec
@@ -31,6 +31,7 @@ from pubsub_cluster.language.expression import (
     Constant,
     Expression,
     Is,
+    Modifiers,
     Not,
     Operator,
     Or,
@@ -96,36 +97,48 @@ class AnyAttribute:
 
     __slots__ = ()
 
-    def prefix(self, text: str, *, ignore_case: bool = False) -> Condition:
+    def prefix(self, text: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
         """The value begins with `text`."""
-        return self._test(Operator.PREFIX, text, ignore_case)
+        return self._test(Operator.PREFIX, text, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def suffix(self, text: str, *, ignore_case: bool = False) -> Condition:
+    def suffix(self, text: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
         """The value ends with `text`."""
-        return self._test(Operator.SUFFIX, text, ignore_case)
+        return self._test(Operator.SUFFIX, text, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def contains(self, text: str, *, ignore_case: bool = False) -> Condition:
+    def contains(self, text: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
         """`text` occurs in the value."""
-        return self._test(Operator.CONTAINS, text, ignore_case)
+        return self._test(Operator.CONTAINS, text, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def contains_words(self, phrase: str, *, ignore_case: bool = False) -> Condition:
-        """The words of `phrase` occur in the value as whole words, one after the other."""
-        return self._test(Operator.WORDS, phrase, ignore_case)
+    def contains_words(
+        self,
+        phrase: str,
+        *,
+        ignore_case: bool = False,
+        ignore_accents: bool = False,
+        stemmed: str | None = None,
+    ) -> Condition:
+        """The words of `phrase` occur in the value as whole words, one after the other.
 
-    def like(self, pattern: str, *, ignore_case: bool = False) -> Condition:
+        With a language such as ``"english"`` in `stemmed`, their stems are compared, regardless of case.
+        """
+        return self._test(
+            Operator.WORDS, phrase, ignore_case=ignore_case, ignore_accents=ignore_accents, stemmed=stemmed
+        )
+
+    def like(self, pattern: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
         """The whole value fits `pattern`: ``*`` is any run, ``?`` one character, a backslash escapes."""
-        return self._test(Operator.LIKE, pattern, ignore_case)
+        return self._test(Operator.LIKE, pattern, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def matches(self, pattern: str, *, ignore_case: bool = False) -> Condition:
+    def matches(self, pattern: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
         """The regular expression `pattern` (RE2 syntax) occurs in the value."""
-        return self._test(Operator.MATCHES, pattern, ignore_case)
+        return self._test(Operator.MATCHES, pattern, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
     def in_network(self, network: str) -> Condition:
         """The value is an IP address inside `network` (CIDR, version 4 or 6)."""
-        return self._test(Operator.IN_NETWORK, network, False)
+        return self._test(Operator.IN_NETWORK, network)
 
-    def _test(self, operator: Operator, value: Any, ignore_case: bool) -> Condition:
-        return self._apply(Atom(None, operator, _constant(value), ignore_case=ignore_case))
+    def _test(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
+        return self._apply(Atom(None, operator, _constant(value), **modifiers))
 
     def _apply(self, atom: Atom) -> Condition:
         return _checked(atom)
@@ -194,8 +207,8 @@ class Operand:
     def __neg__(self) -> Operand:
         return 0 - self
 
-    def _compare(self, operator: Operator, value: Any, ignore_case: bool = False) -> Condition:
-        return _checked(compare(operator, self._term, _term(value), ignore_case))
+    def _compare(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
+        return _checked(compare(operator, self._term, _term(value), **modifiers))
 
 
 class NamedAttribute(Operand, AnyAttribute):
@@ -216,21 +229,41 @@ class NamedAttribute(Operand, AnyAttribute):
         steps.append(step)
         return NamedAttribute(*steps)
 
-    def equals(self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False) -> Condition:
-        """Like ``==``, optionally ignoring case."""
-        return self._compare(Operator.EQ, value, ignore_case)
+    def equals(
+        self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False, ignore_accents: bool = False
+    ) -> Condition:
+        """Like ``==``, optionally ignoring case or accents."""
+        return self._compare(Operator.EQ, value, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def not_equals(self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False) -> Condition:
-        """Like ``!=``, optionally ignoring case."""
-        return self._compare(Operator.NE, value, ignore_case)
+    def not_equals(
+        self, value: ConstantLike | NamedAttribute, *, ignore_case: bool = False, ignore_accents: bool = False
+    ) -> Condition:
+        """Like ``!=``, optionally ignoring case or accents."""
+        return self._compare(Operator.NE, value, ignore_case=ignore_case, ignore_accents=ignore_accents)
 
-    def is_in(self, values: Iterable[ConstantLike], *, ignore_case: bool = False) -> Condition:
+    def is_in(
+        self, values: Iterable[ConstantLike], *, ignore_case: bool = False, ignore_accents: bool = False
+    ) -> Condition:
         """The value equals one of `values`."""
-        return self._apply(Atom(None, Operator.IN, _constants(values), ignore_case=ignore_case))
+        return self._apply(
+            Atom(
+                None, Operator.IN, _constants(values), ignore_case=ignore_case, ignore_accents=ignore_accents
+            )
+        )
 
-    def not_in(self, values: Iterable[ConstantLike], *, ignore_case: bool = False) -> Condition:
+    def not_in(
+        self, values: Iterable[ConstantLike], *, ignore_case: bool = False, ignore_accents: bool = False
+    ) -> Condition:
         """There is a value that differs, within its kind, from every one of `values`."""
-        return self._apply(Atom(None, Operator.NOT_IN, _constants(values), ignore_case=ignore_case))
+        return self._apply(
+            Atom(
+                None,
+                Operator.NOT_IN,
+                _constants(values),
+                ignore_case=ignore_case,
+                ignore_accents=ignore_accents,
+            )
+        )
 
     def between(
         self, lo: ConstantLike, hi: ConstantLike, *, lo_open: bool = False, hi_open: bool = False
@@ -249,7 +282,7 @@ class NamedAttribute(Operand, AnyAttribute):
 
     def under(self, path: str) -> Condition:
         """The value is this node of the declared tree or a descendant."""
-        return self._test(Operator.UNDER, path, False)
+        return self._test(Operator.UNDER, path)
 
     def any(self, condition: Condition) -> Condition:
         """Some element satisfies `condition`, whose names are relative; ``attr("@")`` is the element."""
@@ -290,12 +323,13 @@ class NamedAttribute(Operand, AnyAttribute):
     def __repr__(self) -> str:
         return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
-    def _compare(self, operator: Operator, value: Any, ignore_case: bool = False) -> Condition:
+    def _compare(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
         if isinstance(value, Operand):
-            return super()._compare(operator, value, ignore_case)
+            return super()._compare(operator, value, **modifiers)
         if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
-            return (self.is_in if operator is Operator.EQ else self.not_in)([value], ignore_case=ignore_case)
-        return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), ignore_case)
+            listed = Operator.IN if operator is Operator.EQ else Operator.NOT_IN
+            return self._apply(Atom(None, listed, _spellings(value), **modifiers))
+        return self._test(operator, _bound(value, operator in (Operator.GE, Operator.LT)), **modifiers)
 
     def _apply(self, atom: Atom) -> Condition:
         return _checked(at_path(self._path, atom))

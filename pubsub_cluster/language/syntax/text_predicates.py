@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
 from pubsub_cluster.language.expression import (
@@ -12,6 +12,7 @@ from pubsub_cluster.language.expression import (
     Constant,
     Expression,
     Is,
+    Modifiers,
     Not,
     Operator,
     Path,
@@ -41,6 +42,7 @@ COMPARISON_SIGNS: Final = {
     ">": Operator.GT,
     ">=": Operator.GE,
 }
+_IGNORED: Final = {"CASE": "ignore_case", "ACCENTS": "ignore_accents"}
 _CIRCLE: Final = "expected a circle such as WITHIN 5 km OF (52.52, 13.40)"
 
 
@@ -81,14 +83,14 @@ class PredicateParser(TermParser):
         if (operator := self.comparison_sign()) is not None:
             right = self.side(after_equality=operator in (Operator.EQ, Operator.NE))
             if not isinstance(left, Constant) or not isinstance(right, Constant):
-                return compare(operator, left, right, self.ignore_case())
+                return compare(operator, left, right, **self.modifiers())
         elif isinstance(left, Reference) and not left.as_number:
             return self.attribute_test(left.path)
         elif not isinstance(left, Constant):
             negated = self.accept_word("NOT")
             return term_test(left, self.test(ELEMENT), negated)
         elif self.accept_word("IN") and self.sees_name():
-            return compare(Operator.EQ, Reference(self.path()), left, self.ignore_case())
+            return compare(Operator.EQ, Reference(self.path()), left, **self.modifiers())
         self.cursor = start
         raise self.unexpected("expected the name of an attribute", "An unusual name goes in backquotes.")
 
@@ -121,7 +123,7 @@ class PredicateParser(TermParser):
     def test(self, subject: str | None) -> Atom:
         """Read an operator and its constants."""
         if (operator := self.comparison_sign()) is not None:
-            return Atom(subject, operator, self.constant(), ignore_case=self.ignore_case())
+            return Atom(subject, operator, self.constant(), **self.modifiers())
         if self.accept_word("EXISTS"):
             return Atom(subject, Operator.EXISTS)
         if self.accept_word("BETWEEN"):
@@ -135,7 +137,7 @@ class PredicateParser(TermParser):
                 return Atom(subject, Operator.NOT_EXISTS)
             self.expect_word("IN", "this NOT belongs in front of the predicate")
             self.expect_sign("(", "NOT IN needs a list in parentheses")
-            return Atom(subject, Operator.NOT_IN, self.constants(), ignore_case=self.ignore_case())
+            return Atom(subject, Operator.NOT_IN, self.constants(), **self.modifiers())
         token = self.peek()
         operator = TEXT_KEYWORDS.get(token.keyword)
         if operator is None:
@@ -144,7 +146,7 @@ class PredicateParser(TermParser):
         self.cursor += 1
         if operator is Operator.CONTAINS and (self.accept_word("WORDS") or self.accept_word("WORD")):
             operator = Operator.WORDS
-        return Atom(subject, operator, self.constant(), ignore_case=self.ignore_case())
+        return Atom(subject, operator, self.constant(), **self.modifiers())
 
     def presence(self, path: Path) -> Expression:
         """Read what follows IS."""
@@ -186,7 +188,7 @@ class PredicateParser(TermParser):
         if self.accept_sign("("):
             constants = self.constants(closings=")][")
             if self.tokens[self.cursor - 1].value == ")":
-                return Atom(subject, Operator.IN, constants, ignore_case=self.ignore_case())
+                return Atom(subject, Operator.IN, constants, **self.modifiers())
         elif self.accept_sign("[") or self.accept_sign("]"):
             constants = self.constants(closings=")][")
         else:
@@ -207,8 +209,17 @@ class PredicateParser(TermParser):
             hi_open=self.tokens[self.cursor - 1].value != "]",
         )
 
-    def ignore_case(self) -> bool:
-        if self.sees_word("IGNORE") and self.sees_word("CASE", ahead=1):
-            self.cursor += 2
-            return True
-        return False
+    def modifiers(self) -> Modifiers:
+        """Read IGNORE CASE, IGNORE ACCENTS and STEMMED, each at most once and in any order."""
+        found: Any = {}
+        while self.sees_word("IGNORE") or self.sees_word("STEMMED"):
+            key = "stemmed" if self.sees_word("STEMMED") else _IGNORED.get(self.peek(1).keyword)
+            if key is None:
+                raise self.unexpected("expected IGNORE CASE or IGNORE ACCENTS")
+            if key in found:
+                raise self.unexpected("a modifier is repeated", "Write it once.")
+            self.cursor += 1 if key == "stemmed" else 2
+            if key == "stemmed" and self.peek().kind is not TokenKind.STRING:
+                raise self.unexpected("STEMMED needs a language in quotes", 'Write STEMMED "english".')
+            found[key] = self.constant() if key == "stemmed" else True
+        return cast(Modifiers, found)

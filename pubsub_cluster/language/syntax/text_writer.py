@@ -105,7 +105,10 @@ def _format_atom(atom: Atom, name: str) -> str:
         right = f"({', '.join(map(_format_constant, atom.value))})"
     else:
         right = _format_constant(atom.value)
-    return f"{name} {operator.value.upper()} {right}{' IGNORE CASE' if atom.ignore_case else ''}"
+    modifiers = " IGNORE CASE" * atom.ignore_case + " IGNORE ACCENTS" * atom.ignore_accents
+    if atom.stemmed is not None:
+        modifiers += f" STEMMED {quoted(atom.stemmed)}"
+    return f"{name} {operator.value.upper()} {right}{modifiers}"
 
 
 def _format_name(name: str | None) -> str:

@@ -6,6 +6,7 @@ operand types, 64-bit integers, NaN, Unicode, names and size limits. The compile
 
 from __future__ import annotations
 
+import difflib
 from enum import Enum
 from typing import Any, Final
 
@@ -40,6 +41,7 @@ from pubsub_cluster.language.expression import (
     Within,
     paths_of,
 )
+from pubsub_cluster.language.strings.stems import LANGUAGES
 from pubsub_cluster.language.values import check_name, utf8_size_bytes
 
 WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
@@ -109,7 +111,7 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
     Raises
     ------
     ExpressionError
-        Its operator does not take these constants, this attribute, or `ignore_case`.
+        Its operator does not take these constants, this attribute, or these modifiers.
     LimitError
         A name or a string is too long.
     """
@@ -125,6 +127,8 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
             remedy="Name the attribute; to match a whole string in any attribute, use `like` without "
             "wildcards.",
         )
+    if atom.stemmed is not None:
+        _check_stemmed(atom)
     if atom.other is not None:
         _check_comparison_of_attributes(atom, limits)
         return
@@ -137,12 +141,29 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
             raise ExpressionError(
                 f"booleans have no order, so `{operator}` cannot compare them", seen=constant
             )
-    if atom.ignore_case:
+    if atom.ignore_case or atom.ignore_accents:
         if operator not in IGNORE_CASE_OPERATORS:
-            raise ExpressionError(f"`{operator}` cannot ignore case", limit=sorted(IGNORE_CASE_OPERATORS))
+            raise ExpressionError(
+                f"`{operator}` cannot ignore {_ignored(atom)}", limit=sorted(IGNORE_CASE_OPERATORS)
+            )
         for constant in constants:
             if type(constant) is not str:
-                raise ExpressionError("only strings can be compared ignoring case", seen=constant)
+                raise ExpressionError(
+                    f"only strings can be compared ignoring {_ignored(atom)}", seen=constant
+                )
+
+
+def _ignored(atom: Atom) -> str:
+    return "case" if atom.ignore_case else "accents"
+
+
+def _check_stemmed(atom: Atom) -> None:
+    if atom.operator is not Operator.WORDS:
+        raise ExpressionError(f"`{atom.operator}` cannot be stemmed", remedy="Use `contains words`.")
+    if atom.stemmed not in LANGUAGES:
+        near = difflib.get_close_matches(str(atom.stemmed)[:32].lower(), LANGUAGES, 1)
+        advice = f"Did you mean {near[0]!r}?" if near else f"Languages: {', '.join(LANGUAGES)}."
+        raise ExpressionError("there is no stemmer for this language", seen=atom.stemmed, remedy=advice)
 
 
 def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int = 0) -> int:
@@ -264,8 +285,10 @@ def _check_comparison_of_attributes(atom: Atom, limits: Limits) -> None:
         raise ExpressionError(f"`{atom.operator}` cannot compare two attributes", limit=sorted(COMPARISONS))
     if (atom.value, atom.lo, atom.hi) != (None, None, None):
         raise ExpressionError("a comparison of two attributes takes no constant", seen=atom.value)
-    if atom.ignore_case and atom.operator not in IGNORE_CASE_OPERATORS:
-        raise ExpressionError(f"`{atom.operator}` of two attributes cannot ignore case", limit=["=", "!="])
+    if (atom.ignore_case or atom.ignore_accents) and atom.operator not in IGNORE_CASE_OPERATORS:
+        raise ExpressionError(
+            f"`{atom.operator}` of two attributes cannot ignore {_ignored(atom)}", limit=["=", "!="]
+        )
     check_name(atom.other, limits=limits)
 
 

@@ -21,6 +21,7 @@ from pubsub_cluster.workers.kernels.checks.numbers import as_double, calculate, 
 from pubsub_cluster.workers.kernels.checks.values import (
     constant_at,
     fits_pattern,
+    has_phrase,
     is_member,
     order_of,
     value_at,
@@ -79,7 +80,9 @@ def _test(
     if value[0] != bound[0] and (operation != op.TEST_MEMBER or second):
         return FAILS
     if operation == op.TEST_LIKE:
-        return fits_pattern(value, data, bound, heap, (first, second), scratch)
+        if second:
+            return has_phrase(value, data, bound, heap, first, scratch)
+        return fits_pattern(value, data, bound, heap, first, scratch)
     if operation == op.TEST_MEMBER:
         return (
             HOLDS if is_member(value, data, constants, constant, constant + first) != bool(second) else FAILS

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U2
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 
 OPERATION, IF_TRUE, IF_FALSE, DEPTH, NAME, CONSTANT, FIRST, SECOND = range(8)
@@ -23,7 +23,7 @@ UNDECIDED = -3
 TEST_KIND = 0  # a bit for each kind of entry that passes
 TEST_ORDER = 1  # orders that pass against the constant; if not 0, those against the next constant
 TEST_MEMBER = 2  # number of constants, which are sorted; 1 for `not in`
-TEST_LIKE = 3  # 1 to ignore case; 1 to test the spaced words
+TEST_LIKE = 3  # 1 to ignore case; 1 if the constant is a phrase
 LOAD = 4  # register; AS_VALUE, AS_OPERAND or AS_NUMBER. Fails without a value
 LOAD_CONSTANT = 5  # register
 CALCULATE = 6  # register, combined with the next one; ADD and so on. Fails without a result
@@ -68,5 +68,5 @@ class Scratch(NamedTuple):
     latitude: F8  # the last one, its cosine and its sine
     pattern: U1
     text: U1
-    word_classes: U1
+    word_classes: U2
     folding: Folding

@@ -21,7 +21,8 @@ from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like
-from pubsub_cluster.workers.kernels.strings.words import space_words
+from pubsub_cluster.workers.kernels.strings.automaton import folded_char
+from pubsub_cluster.workers.kernels.strings.words import GAP, space_words
 
 Value: TypeAlias = tuple[int, int, float, int]
 """An entry's kind, whole, part and stop."""
@@ -79,14 +80,12 @@ def is_member(value: Value, data: U1, constants: ConstantSource, first: int, sto
 
 
 @routine
-def fits_pattern(
-    text: Value, data: U1, pattern: Value, heap: U1, options: tuple[int, int], scratch: Scratch
-) -> int:
-    """Return the verdict of a folded LIKE pattern; `options` are those of `TEST_LIKE`."""
+def fits_pattern(text: Value, data: U1, pattern: Value, heap: U1, ignores_case: int, scratch: Scratch) -> int:
+    """Return the verdict of a folded LIKE pattern."""
     (_, start, _, stop), (_, at, _, end), encoded = text, pattern, scratch.pattern
-    if end - at + 2 > len(encoded) or (options[1] and 2 * (stop - start + 1) > len(scratch.text)):
+    if end - at + 2 > len(encoded):
         return UNDECIDED
-    encoded[0] = options[0]
+    encoded[0] = ignores_case
     to, last_star = 1, 0
     while at < end:
         byte = int64(heap[at])
@@ -102,8 +101,35 @@ def fits_pattern(
     encoded[to] = like.END
     if last_star:
         encoded[last_star] = like.LAST_STAR
-    if options[1]:
-        stop = space_words(data, start, stop, scratch.word_classes, scratch.text, int64(0))
-        data, start = scratch.text, int64(0)
     answer = like.confirm_like((data, start, stop), encoded, int64(0), scratch.folding)
     return HOLDS if answer == like.HOLDS else FAILS if answer == like.FAILS else UNDECIDED
+
+
+@routine
+def has_phrase(text: Value, data: U1, phrase: Value, heap: U1, ignores_case: int, scratch: Scratch) -> int:
+    """Return the verdict of ``contains words``: the spaced words fit the spaced phrase between two stars."""
+    (_, start, _, stop), (_, first, _, last) = text, phrase
+    encoded, spaced = scratch.pattern, scratch.text
+    # Spacing doubles a size at most, and folding adds half.
+    if 3 * (last - first + 3) > len(encoded) or 2 * (max(stop - start, last - first) + 1) > len(spaced):
+        return UNDECIDED
+    end = space_words(heap, first, last, scratch.word_classes, spaced, int64(0))
+    encoded[0], encoded[1] = ignores_case, like.STAR
+    at, to, has_gap = int64(0), 2, False
+    while at < end:
+        chunk, size = int64(spaced[at]), int64(1)
+        has_gap |= chunk == GAP
+        if ignores_case and chunk >= 0x80:
+            chunk, size, at = folded_char(spaced, at, chunk, scratch.folding)
+        else:
+            chunk, at = int64(scratch.folding.lower[chunk]) if ignores_case else chunk, at + 1
+        for step in range(size):
+            encoded[to + step] = chunk >> 8 * step & 0xFF
+        to += size
+    encoded[to], encoded[to + 1] = like.LAST_STAR, like.END
+    stop = space_words(data, start, stop, scratch.word_classes, spaced, int64(0))
+    if end < 0 or stop < 0:
+        return UNDECIDED
+    answer = like.confirm_like((spaced, int64(0), stop), encoded, int64(0), scratch.folding)
+    # A phrase with a gap has further spellings.
+    return HOLDS if answer == like.HOLDS else FAILS if answer == like.FAILS and not has_gap else UNDECIDED

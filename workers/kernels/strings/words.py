@@ -1,51 +1,102 @@
-"""`language.strings.words.spaced_words` on UTF-8 bytes."""
+"""`language.strings.words.spaced_words` on UTF-8 bytes, for text that is already in NFC.
+
+The table of characters has the class in its low bits, two flags, and the canonical combining class in its
+high byte. With these the kernel notices text that may not be in NFC, which Python then rewrites.
+"""
 
 from __future__ import annotations
 
-from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.base.arrays import I8, U1, U2
+from pubsub_cluster.language.strings import words
 from pubsub_cluster.workers.kernels._jit import kernel, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
-_SEPARATOR, _LETTER = 0, 1  # classes of `language.strings.words`
+CLASS_MASK, COMBINING_SHIFT = 7, 8
+JOINS_NEXT, JOINS_PREVIOUS = 8, 16
+"""Two adjacent characters with these flags may compose."""
+UNSTABLE = 255
+"""In place of the combining class: NFC may change this character whatever stands before it."""
+GAP = ord(words.GAP)
+
+_SEPARATOR, _LETTER, _UNSPACED = words.SEPARATOR, words.LETTER, words.UNSPACED
+_MARK, _IGNORED = words.MARK, words.IGNORED
+_TAGS_START, _TAGS_STOP = words.TAGS.start, words.TAGS.stop
 _SPACE = 32
 
 
 @routine
-def space_words(data: U1, at: int, stop: int, classes: U1, out: U1, to: int) -> int:
-    """Write the spaced words of valid UTF-8 at `to`; return their end. n bytes need up to 2n + 2."""
+def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> int:
+    """Write the spaced words of valid UTF-8 at `to`; n bytes need up to 2n + 2.
+
+    Returns their end, or its complement if the text may not be in NFC.
+    """
     out[to] = _SPACE
     to += 1
-    in_word = False
+    in_word, is_normal, previous = False, True, int64(0)
+    # Where the last one-character word ends in `data`, and where the last unspaced one ends in `out`.
+    single_stop, unspaced_end = int64(-1), int64(-1)
     while at < stop:
         point, size = int64(data[Index(at)]), 1
-        if point >= 0x80:
+        if point < 0x80:
+            kind = int64(classes[Index(point)])
+            if kind <= _LETTER:  # without branches, which would be mispredicted at every word
+                out[Index(to)] = point if kind == _LETTER else _SPACE
+                to += int((kind == _LETTER) | in_word)
+                in_word = kind == _LETTER
+                at += 1
+                continue
+        else:
             size = 2 + int(point >= 0xE0) + int(point >= 0xF0)
             point &= 0x7F >> size
             for step in range(1, size):
                 point = point << 6 | int64(data[at + step]) & 0x3F
-        kind = classes[Index(point)] if point < len(classes) else _SEPARATOR
-        if size == 1 and kind <= _LETTER:  # without branches, which would be mispredicted at every word
-            out[Index(to)] = point if kind == _LETTER else _SPACE
-            to += int((kind == _LETTER) | in_word)
-        else:
-            if in_word and kind != _LETTER:
-                out[to] = _SPACE
-                to += 1
-            if kind != _SEPARATOR:
-                for step in range(size):
-                    out[to + step] = data[at + step]
-                out[to + size] = _SPACE
-                to += size + int(kind != _LETTER)
-        in_word = kind == _LETTER
+        entry = int64(_IGNORED if _TAGS_START <= point < _TAGS_STOP else _SEPARATOR)
+        if point < len(classes):
+            entry = int64(classes[Index(point)])
+        kind, is_adjacent = entry & CLASS_MASK, at == single_stop
         at += size
+        if kind == _IGNORED:
+            single_stop = at if is_adjacent else single_stop
+            continue
+        if entry >= JOINS_PREVIOUS:
+            combining = entry >> COMBINING_SHIFT
+            is_normal &= combining != UNSTABLE and not 0 < combining < previous >> COMBINING_SHIFT
+            is_normal &= not (entry & JOINS_PREVIOUS != 0 and previous & JOINS_NEXT != 0)
+        previous = entry
+        is_letter = kind == _LETTER or (kind == _MARK and not is_adjacent)
+        is_unspaced = kind == _UNSPACED or (kind == _MARK and is_adjacent and to == unspaced_end)
+        if in_word and not is_letter:
+            out[to] = _SPACE
+            to += 1
+        elif kind == _MARK and is_adjacent:
+            to -= 1
+        elif kind == _UNSPACED and to == unspaced_end and not is_adjacent:
+            out[to], out[to + 1] = GAP, _SPACE
+            to += 2
+        in_word = is_letter
+        if kind != _SEPARATOR:
+            for step in range(size):
+                out[to + step] = data[at - size + step]
+            out[to + size] = _SPACE
+            to += size + int(not is_letter)
+            single_stop = single_stop if is_letter else at
+            unspaced_end = to if is_unspaced else unspaced_end
     out[to] = _SPACE
-    return to + int(in_word)
+    to += int(in_word)
+    return to if is_normal else ~to
 
 
 @kernel
-def space_texts(data: U1, start: I8, stop: I8, classes: U1, out: U1, offsets: I8) -> None:
-    """Rewrite each ``data[start[i]:stop[i]]`` to ``out[offsets[i]:offsets[i + 1]]``."""
+def space_texts(data: U1, start: I8, stop: I8, classes: U2, out: U1, offsets: I8) -> int:
+    """Rewrite each ``data[start[i]:stop[i]]`` to ``out[offsets[i]:offsets[i + 1]]``.
+
+    Texts that may not be in NFC are left empty. Returns their number.
+    """
     offsets[0] = 0
+    left_count = 0
     for row in range(len(start)):
-        offsets[row + 1] = space_words(data, start[row], stop[row], classes, out, offsets[row])
+        end = space_words(data, start[row], stop[row], classes, out, offsets[row])
+        offsets[row + 1] = max(end, offsets[row])
+        left_count += int(end < 0)
+    return left_count

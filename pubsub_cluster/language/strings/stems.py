@@ -1,0 +1,27 @@
+"""Snowball's stemmers, for ``stemmed``. Stems are never stored, so they may change with the library."""
+
+from __future__ import annotations
+
+import threading
+
+import Stemmer
+
+from pubsub_cluster.language.values import fold
+
+LANGUAGES: tuple[str, ...] = tuple(Stemmer.algorithms())
+
+STEMMED_LENGTH_MAX = 100
+"""Longer words are only folded, which bounds the time for one word."""
+
+_of_thread = threading.local()  # a stemmer has state
+
+
+def stem(word: str, language: str) -> str:
+    """Return the stem of a word in lower case, the only case that the stemmers know."""
+    word = fold(word.replace("İ", "i"))
+    if len(word) > STEMMED_LENGTH_MAX:
+        return word
+    stemmers = vars(_of_thread)
+    if language not in stemmers:
+        stemmers[language] = Stemmer.Stemmer(language, 0)
+    return str(stemmers[language].stemWord(word)) or word

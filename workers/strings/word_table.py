@@ -1,0 +1,93 @@
+"""Keeps what stemming and removing accents make of each word, so that a kernel can rewrite whole batches."""
+
+from __future__ import annotations
+
+import threading
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.kernels._jit import FixedSignature
+from pubsub_cluster.workers.kernels.strings import replace as kernels
+from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.strings.cache import SEED
+
+WORDS_MAX = 1 << 18
+SIZE_BYTES_MAX = 8 << 20
+"""Limits over all readings. A full table is cleared."""
+
+_index_words = FixedSignature(kernels.index_words)
+_replace_words = FixedSignature(kernels.replace_words)
+
+
+class _WordTable(threading.local):
+    """One for each thread, because it outlives layouts and engines."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[Reading, int] = {}
+        self._table: kernels.WordTable | None = None
+        self._word_count, self._size_bytes = 0, 1
+
+    def replaced(self, spaced: TextRows, reading: Reading) -> tuple[TextRows, int]:
+        """Return the rewritten texts, and how many are left empty for lack of room."""
+        if self._table is None:
+            self._table = kernels.WordTable(
+                np.zeros(2 * WORDS_MAX, np.int32), np.zeros(SIZE_BYTES_MAX, np.uint8)
+            )
+        number = self._numbers.setdefault(reading, len(self._numbers))
+        texts = _rewriting(spaced.data, spaced.start, spaced.stop)
+        size, left_count, missing_size = _replace_words(texts, self._table, number, SEED, 0)
+        if missing_size:
+            self._keep(self._table, set(texts.missing[:missing_size].tobytes().split()), reading)
+            size, left_count, _ = _replace_words(texts, self._table, number, SEED, size)
+        start, stop, data = frozen(texts.out_start), frozen(texts.out_stop), frozen(texts.out[:size])
+        return TextRows(spaced.event, spaced.group, start, stop, data), left_count
+
+    def _keep(self, table: kernels.WordTable, words: set[bytes], reading: Reading) -> None:
+        records, count = bytearray(), 0
+        for word in words:
+            first, second = map(str.encode, reading.versions_of(word.decode()))
+            if max(len(word), len(first), len(second)) >= kernels.SIZE_BYTES_MAX:
+                continue
+            second, second_size = (b"", kernels.SAME) if first == second else (second, len(second))
+            head = bytes((self._numbers[reading], len(word), len(first), second_size))
+            record = b"".join((head, word, b" ", first, second))
+            if count == WORDS_MAX or len(records) + len(record) >= SIZE_BYTES_MAX:
+                break
+            records += record
+            count += 1
+        if self._word_count + count > WORDS_MAX or self._size_bytes + len(records) > SIZE_BYTES_MAX:
+            table.slot.fill(kernels.FREE)
+            self._word_count, self._size_bytes = 0, 1
+        start = self._size_bytes
+        self._word_count, self._size_bytes = self._word_count + count, start + len(records)
+        table.records[start : self._size_bytes] = np.frombuffer(records, np.uint8)
+        _index_words(table, start, self._size_bytes, SEED)
+
+
+WORD_TABLE = _WordTable()
+
+
+def warm_up_word_table() -> None:
+    """Compile or load the kernels."""
+    table, none = (
+        kernels.WordTable(np.zeros(1, np.int32), np.zeros(0, np.uint8)),
+        frozen(np.zeros(0, np.int64)),
+    )
+    _replace_words(_rewriting(frozen(np.zeros(0, np.uint8)), none, none), table, 0, SEED, 0)
+    _index_words(table, 0, 0, SEED)
+
+
+def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
+    return kernels.Rewriting(
+        data,
+        start,
+        stop,
+        out=np.empty(3 * len(data), np.uint8),
+        out_start=np.zeros(len(start), np.int64),
+        out_stop=np.zeros(len(start), np.int64),
+        missing=np.empty(len(data), np.uint8),
+        words=np.empty((int((stop - start).max(initial=0)) // 2, 2), np.int64),
+    )
