@@ -170,11 +170,12 @@ peers: $(VENV)/.installed-demo
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster shared-index http spark sigma changes rule-sets restart first-use fan-out webhooks
+PARTS ?= cluster shared-index words http spark sigma changes rule-sets restart first-use fan-out webhooks
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
 FIGURES_shared-index = benchmarks.shared_index
+FIGURES_words = benchmarks.words --languages english french
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
 FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth

@@ -124,6 +124,17 @@ BLOCKS: dict[str, Callable[[], str]] = {
             for count in ("10", "100", "1,000")
         },
     ),
+    "words": Table(
+        "words",
+        _part("words"),
+        {
+            "plain": "plain, CPU µs per event",
+            "stemmed": "stemmed, CPU µs per event",
+            "stemmed / plain": "time ratio",
+            "plain, matches per event": "plain, matches per event",
+            "stemmed, matches per event": "stemmed, matches per event",
+        },
+    ),
     "http": Table(
         "http_gateway",
         _part("http"),
