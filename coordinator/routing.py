@@ -114,7 +114,7 @@ class RequestRouter:
             case Op.HISTORY:
                 return Reply(parts.activity.history(who.scope.tenant, header.get("since", 0)))
             case Op.TAIL:
-                return Reply(parts.activity.tail(who.scope.tenant, header.get("after", 0)))
+                return Reply(parts.activity.tail(who.scope.tenant, header, parts.registry))
             case Op.STATUS:
                 return Reply(self._status_for(who))
             case Op.WHOAMI:

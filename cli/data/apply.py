@@ -19,7 +19,7 @@ from pubsub_cluster.cli.output.render import counted, printable, table
 if TYPE_CHECKING:
     from pubsub_cluster.api.plans import Plan
     from pubsub_cluster.client import Client
-    from pubsub_cluster.readers import BadLine, Block, ReadOptions
+    from pubsub_cluster.readers import BadLine, Block, Note, ReadOptions
 
 ERRORS_SHOWN_MAX = 20
 IDS_SHOWN_MAX = 50  # of each kind of change
@@ -47,12 +47,21 @@ class RuleFiles:
             paths,
             options,
             on_bad=self.bad.append,
-            on_note=print_note,
+            on_note=self._note,
             dialect=dialect,
             on_queue=self._declare,
         )
         self._entries = list(reader.items(id_prefix=f"{name}/")) if paths else []
         self.rules = [rule for _, _, rule in self._entries]
+
+    def _note(self, found: Note) -> None:
+        from pubsub_cluster.readers import BadLine
+        from pubsub_cluster.readers.rules.collections import Incomplete
+
+        if isinstance(found.text, Incomplete):
+            self.bad.append(BadLine(found.path, 0, found.text.error(), found.path))
+        else:
+            print_note(found)
 
     def _declare(self, block: Block, number: int, name: str, settings: dict[str, Any]) -> None:
         from pubsub_cluster.readers import BadLine
@@ -115,6 +124,8 @@ def apply(
       pubsub-cluster apply rules/ --name shop
       pubsub-cluster apply --name shop --allow-empty
     """
+    from pubsub_cluster.readers.rules.file_kinds import DOCUMENT_SUFFIXES
+
     if not paths and not flags["allow_empty"]:
         raise click.UsageError("Specify a PATH, or --allow-empty to remove the set.")
     if owner is not None and owner_from_id:
@@ -122,6 +133,9 @@ def apply(
     for path in paths:
         if isinstance(path, str) and path != "-" and not Path(path).exists():
             raise click.UsageError(f"cannot read {path}: No such file or directory")
+        if isinstance(path, str) and Path(path).suffix in DOCUMENT_SUFFIXES and _is_empty_file(Path(path)):
+            remedy = "Delete it, or write [] in it."
+            raise CallerError("the file is empty, as after a failed export", seen=path, remedy=remedy)
     files = RuleFiles(paths, name, read_options, dialect)
     for rule in files.rules if owner_from_id else ():
         rule.setdefault("owner", rule["id"])
@@ -142,6 +156,10 @@ def apply(
         click.echo("\n".join(map(printable, _plan_lines(plan))))
     if any("secret" in queue for queue in plan.queues):
         note(SECRET_NOTE)
+
+
+def _is_empty_file(path: Path) -> bool:
+    return path.is_file() and path.stat().st_size < 8 and not path.read_bytes().strip()
 
 
 def _apply(

@@ -10,17 +10,22 @@ import time
 from collections import deque
 from typing import Any, TypeVar
 
-from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.errors import CallerError, ProtocolError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX
-from pubsub_cluster.base.tenants import DEFAULT_TENANT
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
-from pubsub_cluster.coordinator.activity.tail import Tail
+from pubsub_cluster.coordinator.activity.tail import Tail, TailFilter
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
+from pubsub_cluster.language.values import check_name
+from pubsub_cluster.protocol.messages import query_words
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
+TAILS_MAX = 8  # different filters of one tenant
+_FILTER_FIELDS = ("text", "id", "owner")
 _Watched = TypeVar("_Watched", History, Tail)
 
 
@@ -34,7 +39,7 @@ class ActivityRecorder:
         self._cluster = History(int(self._now_s()))
         self._marks: deque[dict[str, Any]] = deque(maxlen=MARKS_MAX)
         self._histories: dict[str, tuple[History, float]] = {}  # each with its expiry time
-        self._tails: dict[str, tuple[Tail, float]] = {}
+        self._tails: dict[str, dict[str, tuple[Tail, float]]] = {}  # then by filter, least recent first
 
     def _now_s(self) -> float:
         return self._epoch_s + time.monotonic()
@@ -67,8 +72,9 @@ class ActivityRecorder:
                 self._histories[tenant][0].add(
                     int(now_s), events, match_counts[number], [latencies_s[number]]
                 )
-            if tenant in self._tails and (tail := self._tails[tenant][0]).wants(now_s):
-                tail.add(publication, batch.matches(*span), refused, batch.catalogue, now_s)
+            for tail, _ in self._tails.get(tenant, {}).values():
+                if tail.wants(now_s):
+                    tail.add(publication, batch.matches(*span), refused, batch.catalogue, now_s)
 
     def tick(self) -> None:
         """Mark a resize once its workers are ready, and drop what nobody has asked for lately."""
@@ -76,10 +82,13 @@ class ActivityRecorder:
         if (pool.shards, pool.replica_count) != self._size and all(one.ready for one in pool.members):
             self._size = pool.shards, pool.replica_count
             self.mark("resize", shards=pool.shards, replicas=pool.replica_count)
-        self._histories, self._tails = self._unexpired(self._histories), self._unexpired(self._tails)
+        self._histories = self._unexpired(self._histories)
+        self._tails = {
+            tenant: left for tenant, tails in self._tails.items() if (left := self._unexpired(tails))
+        }
 
     def _unexpired(self, watched: dict[str, tuple[_Watched, float]]) -> dict[str, tuple[_Watched, float]]:
-        return {tenant: entry for tenant, entry in watched.items() if entry[1] > self._now_s()}
+        return {key: entry for key, entry in watched.items() if entry[1] > self._now_s()}
 
     def history(self, tenant: str, since: Any) -> dict[str, Any]:
         """Return the reply to `history`. Like `status`, it covers the cluster for the default tenant."""
@@ -95,11 +104,32 @@ class ActivityRecorder:
             "marks": [mark for mark in marks if first <= mark["at_s"] < current],
         }
 
-    def tail(self, tenant: str, after: Any) -> dict[str, Any]:
-        """Return the reply to `tail`."""
-        tail = self._tails[tenant][0] if tenant in self._tails else Tail()
-        self._tails[tenant] = tail, self._now_s() + TAIL_IDLE_S
-        return {"events": tail.after(_cursor("after", after))}
+    def tail(self, tenant: str, header: dict[str, Any], registry: Registry) -> dict[str, Any]:
+        """Return the reply to `tail`; raises `CallerError`."""
+        after, selecting = _cursor("after", header.get("after", 0)), _filter(tenant, header, registry)
+        tails, key = self._tails.setdefault(tenant, {}), repr([header.get(name) for name in _FILTER_FIELDS])
+        tail = tails.pop(key)[0] if key in tails else Tail()
+        if len(tails) == TAILS_MAX:
+            del tails[next(iter(tails))]
+        tails[key], tail.filter = (tail, self._now_s() + TAIL_IDLE_S), selecting
+        return {"events": tail.after(after)}
+
+
+def _filter(tenant: str, header: dict[str, Any], registry: Registry) -> TailFilter:
+    text, id, owner = map(header.get, _FILTER_FIELDS)
+    handle = number = None
+    if id is not None:
+        try:
+            handle = registry.live(qualified(tenant, id))[2].handle
+        except UnknownIdError as error:
+            error.seen = id
+            raise
+    if owner is not None:
+        name = check_name(qualified(tenant, owner), what="owner", limits=registry.limits)
+        number = registry.catalogue.owner_number(name)
+        if number is None:
+            raise CallerError("no subscription has this owner", seen=owner)
+    return TailFilter(tuple(query_words("" if text is None else text)), handle, number)
 
 
 def _cursor(name: str, value: Any) -> int:

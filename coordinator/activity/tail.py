@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import deque
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
+import orjson
+from numpy.typing import NDArray
 
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.events.publish_queue import Publication
@@ -18,23 +21,45 @@ EVENTS_PER_S = 5
 """Of each kind, matched and unmatched, so that the common kind does not hide the rare one."""
 REQUESTS_PER_S = 200
 """Publish requests searched for those events."""
+SEARCHED_EVENTS_PER_S, SEARCHED_EVENTS_MAX = 2_000, 200
+"""Events whose text a filter reads: in a second, and of one request."""
 KEPT_EVENTS = 50
 IDS_MAX = 5
 EVENT_SIZE_BYTES_MAX = 16 << 10
 
 
+class TailFilter(NamedTuple):
+    """Selects events; each given field must fit.
+
+    Attributes
+    ----------
+    words : tuple of str
+        Case-folded; the event's JSON contains all of them.
+    handle : int or None
+        Of a subscription that it matched.
+    owner : int or None
+        The catalogue's number of an owner that it notified. It changes with the epoch.
+    """
+
+    words: tuple[str, ...] = ()
+    handle: int | None = None
+    owner: int | None = None
+
+
 class Tail:
-    """Keeps the first matched and unmatched events of each second."""
+    """Keeps the first matched and unmatched events of each second that pass its filter."""
 
     def __init__(self) -> None:
+        self.filter = TailFilter()
         self._entries: deque[dict[str, Any]] = deque(maxlen=KEPT_EVENTS)
-        self._second = self._requests_left = self._last_us = 0
+        self._second = self._requests_left = self._searches_left = self._last_us = 0
         self._room: dict[bool, int] = {}  # by whether the event matched
 
     def wants(self, now_s: float) -> bool:
         """Return whether this second's budget allows a call of `add`."""
         if int(now_s) != self._second:
             self._second, self._requests_left = int(now_s), REQUESTS_PER_S
+            self._searches_left = SEARCHED_EVENTS_PER_S
             self._room = dict.fromkeys((True, False), EVENTS_PER_S)
         return self._requests_left > 0 and any(self._room.values())
 
@@ -50,6 +75,8 @@ class Tail:
         self._requests_left -= 1
         counts = np.diff(merged.offsets)
         counts[list(refused)] = -1
+        if any(field not in (None, ()) for field in self.filter):
+            counts[~self._passing(publication, merged, catalogue, counts >= 0)] = -1
         chosen: list[int] = []
         for is_matched, room in self._room.items():
             found = np.flatnonzero(counts > 0 if is_matched else counts == 0)[:room]
@@ -73,6 +100,33 @@ class Tail:
                 }
             )
 
+    def _passing(
+        self, publication: Publication, merged: Merged, catalogue: CatalogueReader, passing: NDArray[np.bool_]
+    ) -> NDArray[np.bool_]:
+        """Narrow down a mask of events by the filter."""
+        words, handle, owner = self.filter
+        for wanted, column in ((handle, catalogue.columns.handle), (owner, catalogue.columns.owner)):
+            if wanted is not None:
+                fitting = np.flatnonzero(column[merged.rows] == wanted)
+                of_event = np.searchsorted(merged.offsets, fitting, side="right") - 1
+                passing &= np.bincount(of_event, minlength=len(passing)) > 0
+        if words:
+            searched = np.flatnonzero(passing)[: min(self._searches_left, SEARCHED_EVENTS_MAX)].tolist()
+            self._searches_left -= len(searched)
+            passing[:] = False
+            events = events_as_json(publication.form.batch, publication.buffers, searched) if searched else []
+            for event_idx, event in zip(searched, events, strict=True):
+                text = _unescaped(event[:EVENT_SIZE_BYTES_MAX]).casefold()
+                passing[event_idx] = all(word in text for word in words)
+        return passing
+
     def after(self, at_us: int) -> list[dict[str, Any]]:
         """Return the events kept later than `at_us`, oldest first."""
         return [entry for entry in self._entries if entry["at"] > at_us]
+
+
+def _unescaped(event: bytes) -> str:
+    if b"\\u" in event:  # some publishers escape all non-ASCII text
+        with contextlib.suppress(orjson.JSONDecodeError):
+            event = orjson.dumps(orjson.loads(event))
+    return event.decode(errors="replace").replace("\\", "")

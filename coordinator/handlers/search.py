@@ -18,7 +18,7 @@ from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.handlers.describe import written_expression
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.protocol.messages import LISTED_MAX, LISTED_SIZE_BYTES_MAX, SEARCH_LENGTH_MAX
+from pubsub_cluster.protocol.messages import LISTED_MAX, LISTED_SIZE_BYTES_MAX, query_words
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -37,7 +37,7 @@ def search(registry: Registry, store: ChangeLog, header: dict[str, Any], scope: 
     ProtocolError
         A field is invalid.
     """
-    words = _words(header["text"])
+    words = query_words(header["text"])
     first = _integer("after", header.get("after", 0), 0, INT64_MAX)
     limit = _integer("limit", header.get("limit", LISTED_MAX), 1, LISTED_MAX)
     handle = registry.catalogue.columns.handle[: registry.catalogue.counts().rows]
@@ -79,15 +79,6 @@ def _searchable(expression: bytes) -> str:
     if b"\\u" in expression:  # some clients escape all non-ASCII text
         expression = msgspec.json.encode(msgspec.json.decode(expression))
     return expression.decode()
-
-
-def _words(text: Any) -> list[str]:
-    """Split a query. Quotes and backslashes are ignored, since each form of expression has its own."""
-    if not isinstance(text, str) or len(text) > SEARCH_LENGTH_MAX:
-        raise ProtocolError(
-            "`text` must be a string within the length limit", seen=text, limit=SEARCH_LENGTH_MAX
-        )
-    return text.casefold().replace("\\", "").replace('"', " ").replace("'", " ").split()
 
 
 def _integer(name: str, value: Any, least: int, most: int) -> int:

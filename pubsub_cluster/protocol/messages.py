@@ -117,7 +117,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.SAMPLE: Fields(),
     Op.SEARCH: Fields(frozenset({"text"}), frozenset({"after", "limit"})),
     Op.HISTORY: Fields(optional=frozenset({"since"})),
-    Op.TAIL: Fields(optional=frozenset({"after"})),
+    Op.TAIL: Fields(optional=frozenset({"after", "text", "id", "owner"})),
     Op.STATUS: Fields(),
     Op.STATS: Fields(frozenset({"kind"}), frozenset({"names", "top"})),
     Op.TUNE: Fields(frozenset({"action"}), frozenset({"name", "value", "path"})),
@@ -251,6 +251,15 @@ def as_json(value: Any) -> bytes:
             seen=str(error),
             limit="valid Unicode strings, 64-bit integers, lists, objects",
         ) from None
+
+
+def query_words(text: Any) -> list[str]:
+    """Split the ``text`` of `search` or `tail`. Quotes and backslashes are ignored, as syntaxes differ."""
+    if not isinstance(text, str) or len(text) > SEARCH_LENGTH_MAX:
+        raise ProtocolError(
+            "`text` must be a string within the length limit", seen=text, limit=SEARCH_LENGTH_MAX
+        )
+    return text.casefold().replace("\\", "").replace('"', " ").replace("'", " ").split()
 
 
 def reply_frames(request: str, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> list[Buffer]:

@@ -35,6 +35,20 @@ def test_a_draft_survives_opening_and_saving(http, dialect, text):
     assert http.get("/v1/subscriptions/one").json()["metadata"] == {"n": BIG}
 
 
+def test_a_draft_edits_validity_metadata_and_state(http):
+    load(http, one={"expr": {"attr": "x", "op": "=", "value": 1}, "valid_from": 2**62, "metadata": {"a": 1}})
+    draft = http.get("/console/draft?id=one").json()
+    assert (draft["state"], draft["valid_from"]) == ("pending", str(2**62))
+    for bad in ({"metadata": "[1]"}, {"valid_until": "tomorrow"}):
+        assert http.put("/console/draft", json=draft | bad).status_code == 422
+    edited = draft | {"valid_from": "", "valid_until": "2999-01-01", "metadata": " ", "enabled": False}
+    assert [http.put("/console/draft", json=edited).status_code for _ in range(2)] == [200, 412]
+    stored = http.get("/v1/subscriptions/one").json()
+    assert (stored["valid_from"], stored["metadata"], stored["expr"]["attr"]) == (None, None, "x")
+    assert [one["state"] for one in http.get("/console/search").json()["items"]] == ["paused"]
+    assert http.post("/console/nearest", json={"event": '{"x": 1}'}).json()["match_count"] == 0
+
+
 def test_misses_are_ranked_and_include_subscriptions_that_are_not_valid_yet(http):
     early = {"expr": "x = 1", "valid_from": "2200-01-01"}
     load(http, far="x = 2 AND y = 2", lone="x = 2", close="x = 1 AND y = 2", hit="x = 1", early=early)

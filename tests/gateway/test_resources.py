@@ -129,6 +129,11 @@ def test_a_set_is_applied_read_and_deleted(http):
     assert http.put("/v1/sets/s", json=body).json()["unchanged_count"] == 2
     assert http.get("/v1/sets").json() == {"items": [{"name": "s", "size": 2}]}
     assert (http.get("/v1/sets/s").json()["ids"], http.get(URL).json()["set"]) == (["a", "big"], "s")
+    assert not http.put("/v1/sets/s", json={"rules": [body["rules"][0], {"Rules": [exported]}]}).json()[
+        "changed"
+    ]
+    partial = http.put("/v1/sets/s", json={"rules": [{"Rules": [exported], "NextToken": "more"}]})
+    assert "NextToken" in partial.json()["detail"]
     assert http.delete("/v1/sets/s").json()["removed"] == ["a", "big"] and matching(http, n=2) == []
 
 

@@ -28,12 +28,16 @@ class InspectionCalls:
         """
         return await self._inspect(Op.HISTORY, since=since)
 
-    async def tail(self, after: int = 0) -> list[dict[str, Any]]:
+    async def tail(
+        self, after: int = 0, *, text: str = "", id: str = "", owner: str = ""
+    ) -> list[dict[str, Any]]:
         """Return a sample of the latest events, matched and unmatched, whose ``at`` is above `after`.
 
-        Sampling starts with the first call and stops five seconds after the last.
+        Sampling starts with the first call and stops five seconds after the last. It can be limited to
+        events that contain every word of `text`, matched the subscription `id`, or notified `owner`.
         """
-        return list((await self._inspect(Op.TAIL, after=after))["events"])
+        given = {name: value for name, value in (("text", text), ("id", id), ("owner", owner)) if value}
+        return list((await self._inspect(Op.TAIL, after=after, **given))["events"])
 
     async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:
         header = (await self._session.ask(op, fields)).header

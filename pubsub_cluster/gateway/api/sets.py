@@ -24,6 +24,7 @@ from pubsub_cluster.gateway.http.responses import (
 )
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.subscription_lines import read_item
+from pubsub_cluster.readers.rules.collections import Incomplete, items_of
 
 router = APIRouter(prefix="/v1/sets", tags=["sets"])
 _BODY = {
@@ -165,17 +166,33 @@ def _rules(documents: list[msgspec.Raw], dialect: str | None, skipped: list[str]
     """Yield the items, then raise if any could not be read."""
     errors: list[dict[str, Any]] = []
     for index, document in enumerate(documents):
-        try:
-            if (
-                item := read_item(bytes(document), None, dialect=dialect, on_skip=skipped.append)
-            ) is not None:
-                yield item
-        except PubSubError as error:
-            errors.append({"id": None, "error": error.to_dict() | {"index": index}})
-            if len(errors) == REPORTED_MAX:
-                break
+        for found in _items(bytes(document), dialect, skipped):
+            if isinstance(found, PubSubError):
+                errors.append({"id": None, "error": found.to_dict() | {"index": index}})
+            elif found is not None:
+                yield found
+        if len(errors) >= REPORTED_MAX:
+            break
     if errors:
         raise refusal(errors, len(errors))
+
+
+def _items(
+    document: bytes, dialect: str | None, notes: list[str]
+) -> list[dict[str, Any] | PubSubError | None]:
+    """Return the items or errors of one rule, template or exported list."""
+    collections: list[dict[str, Any]] = []
+    try:
+        item = read_item(
+            document, None, dialect=dialect, on_skip=notes.append, on_collection=collections.append
+        )
+    except PubSubError as error:
+        return [error]
+    if not collections:
+        return [item]
+    first = len(notes)
+    found = list(items_of(collections[0], None, notes.append))
+    return [*found, *(one.error() for one in notes[first:] if isinstance(one, Incomplete))]
 
 
 def _unknown(name: str) -> UnknownIdError:

@@ -38,7 +38,7 @@ from pubsub_cluster.gateway.http.preconditions import Conditions, Preconditions,
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.language.dialects import in_dialect, item_fields
 from pubsub_cluster.language.lint.findings import findings_to_json
-from pubsub_cluster.language.subscription import state_of
+from pubsub_cluster.language.subscription import State, state_of
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS
@@ -199,8 +199,12 @@ async def describe(client: AsyncClient, id: str) -> dict[str, Any]:
 def representation(description: dict[str, Any]) -> dict[str, Any]:
     """Return the client's description of a subscription as a `Subscription`."""
     fields = {name: value for name, value in description.items() if name != "ok"}
-    state = state_of(fields["enabled"], fields["valid_from"], fields["valid_until"], time.time_ns() // 1_000)
-    return with_times(fields, *WINDOW) | item_fields(fields["expr"]) | {"state": state}
+    return with_times(fields, *WINDOW) | item_fields(fields["expr"]) | {"state": present_state(fields)}
+
+
+def present_state(found: dict[str, Any]) -> State:
+    """Return the state of a described subscription."""
+    return state_of(found["enabled"], found["valid_from"], found["valid_until"], time.time_ns() // 1_000)
 
 
 async def _write_as_read(

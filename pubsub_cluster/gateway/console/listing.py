@@ -9,6 +9,7 @@ from typing import Any
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.console.expression_text import summary
 
 PAGE_ITEMS = 50
@@ -27,6 +28,12 @@ async def search(client: AsyncClient, query: str, after: int, limits: Limits) ->
         following, scanned = step["next"], scanned + step["scanned"]
         await asyncio.sleep(PAUSE_S)
     counters = await client.stats("subscription", [item["id"] for item in items])
+    found = {
+        one["id"]: one
+        for one in await client.describe_many(item["id"] for item in items)
+        if isinstance(one, dict)
+    }
+    items = [found[item["id"]] | item for item in items if item["id"] in found]
     rows = await asyncio.to_thread(_rows, items, counters, limits)
     return {"items": rows, "next": following, "scanned": scanned}
 
@@ -48,4 +55,8 @@ def _rows(
     items: list[dict[str, Any]], counters: list[dict[str, Any]], limits: Limits
 ) -> list[dict[str, Any]]:
     by_id = {one["id"]: one for one in counters}
-    return [by_id[item["id"]] | summary(item["expr"], limits) for item in items if item["id"] in by_id]
+    return [
+        by_id[item["id"]] | summary(item["expr"], limits) | {"state": present_state(item)}
+        for item in items
+        if item["id"] in by_id
+    ]

@@ -12,30 +12,18 @@ import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
-from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
-from pubsub_cluster.gateway.console import expression_text, listing, queues
+from pubsub_cluster.gateway.api.subscriptions import describe
+from pubsub_cluster.gateway.console import listing, queues
+from pubsub_cluster.gateway.console.draft import Draft
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.protocol.health import health
 
 Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]
 router = APIRouter(prefix="/console", include_in_schema=False)
-
-
-class Draft(RequestBody):
-    """The editor's fields."""
-
-    text: str
-    dialect: str = ""
-    id: str = ""
-    owner: str = ""
-
-    def expression(self) -> Any:
-        """Return the expression as the client takes it."""
-        return expression_text.parse(self.text, self.dialect)
 
 
 class TrialRequest(RequestBody):
@@ -55,9 +43,11 @@ async def console_overview(caller: CurrentCaller, since: Cursor = 0) -> dict[str
 
 
 @router.get("/tail")
-async def console_tail(caller: CurrentCaller, after: Cursor = 0) -> dict[str, Any]:
+async def console_tail(
+    caller: CurrentCaller, after: Cursor = 0, text: str = "", id: str = "", owner: str = ""
+) -> dict[str, Any]:
     """Return newly sampled events."""
-    return {"events": await caller.client.tail(after)}
+    return {"events": await caller.client.tail(after, text=text, id=id, owner=owner)}
 
 
 @router.get("/search")
@@ -89,27 +79,27 @@ async def console_queue(caller: CurrentCaller, name: str, after: Cursor = 0) -> 
 @router.get("/draft")
 async def console_open(caller: CurrentCaller, id: str) -> Draft:
     """Return a subscription for editing."""
-    [found] = await caller.client.describe_many([id], expressions=True)
-    if isinstance(found, PubSubError):
-        raise found
-    return Draft(
-        id=id, owner=found["owner"], **expression_text.editable(found["expr"], await caller.limits())
-    )
+    return Draft.of(await describe(caller.client, id), await caller.limits())
 
 
 @router.post("/draft")
 async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Create a subscription; an existing id is an error."""
     made = await caller.client.subscribe(
-        draft.expression(), id=draft.id or None, owner=draft.owner or None, retained=0
+        draft.expression(), id=draft.id or None, owner=draft.owner or None, retained=0, **draft.fields()
     )
     return {"id": made.id}
 
 
 @router.put("/draft")
 async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
-    """Replace an expression, and keep the validity window and metadata."""
-    return {"id": (await caller.client.update(draft.id, draft.expression())).id}
+    """Change the given fields, unless the subscription has changed since the draft's revision."""
+    stored, fields = Draft.of(await describe(caller.client, draft.id), await caller.limits()), draft.fields()
+    if (draft.text, draft.dialect) != (stored.text, stored.dialect):  # else the JSON form would become text
+        fields["expression"] = draft.expression()
+    if fields:
+        await caller.client.update(draft.id, if_revision=draft.revision, **fields)
+    return {"id": draft.id}
 
 
 @router.delete("/draft")

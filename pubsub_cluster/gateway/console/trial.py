@@ -15,6 +15,7 @@ from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.console.listing import described
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import And, Expression
@@ -75,7 +76,7 @@ class Trial:
             step = await self.client.search(query, after=following, limit=ITEMS_PER_STEP)
             following, scanned = step["next"], scanned + step["scanned"]
             ranked = await asyncio.to_thread(self._ranked, step["items"])
-            valid = await self._valid_now([item["id"] for item in ranked if not item["misses"]])
+            valid = await self._active([item["id"] for item in ranked if not item["misses"]])
             match_count += len(valid)
             matches = [*matches, *(item for item in ranked if item["id"] in valid)][:MATCHES_SHOWN]
             misses += [item for item in ranked if item["id"] not in valid]
@@ -88,15 +89,9 @@ class Trial:
             "scanned": scanned,
         }
 
-    async def _valid_now(self, ids: list[str]) -> set[str]:
-        now_us = time.time_ns() // 1_000
-        return {
-            one["id"]
-            for one in await self.client.describe_many(ids)
-            if isinstance(one, dict)
-            and (one["valid_from"] is None or one["valid_from"] <= now_us)
-            and (one["valid_until"] is None or now_us < one["valid_until"])
-        }
+    async def _active(self, ids: list[str]) -> set[str]:
+        described = await self.client.describe_many(ids)
+        return {one["id"] for one in described if isinstance(one, dict) and present_state(one) == "active"}
 
     def _ranked(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Add ``misses`` and ``conditions``: missing one condition of five is nearer than one of one."""

@@ -25,6 +25,7 @@ from pubsub_cluster.language.subscription import enabled_given
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
@@ -52,7 +53,8 @@ def read_subscriptions(
     ----------
     spark : SparkSession
     paths : sequence of str
-        Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), otherwise as Parquet.
+        Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), as YAML if it
+        says so, and otherwise as Parquet.
     owner, dialect : str, optional
         For subscriptions that name none.
     on_note : callable, optional
@@ -66,10 +68,10 @@ def read_subscriptions(
     found: DataFrame | None = None
     for path in map(absolute, paths):
         try:
-            if not is_line_file(path):
-                rows = with_dialect(_table(spark, path), dialect)
-            elif _has_documents(spark, path):
+            if DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note)
+            elif not is_line_file(path):
+                rows = with_dialect(_table(spark, path), dialect)
             else:
                 rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
@@ -129,7 +131,8 @@ def _has_documents(spark: SparkSession, path: str) -> bool:
     lines = spark.read.text(path).select(F.substring("value", 1, _HEAD_WIDTH)).take(_HEAD_LINES)
     head = "\n".join(line[0] for line in lines).encode()
     is_utf16 = b"\0" in head  # as Windows PowerShell saves a command's output
-    return is_utf16 or is_documents(head) or RULE_LIST.match(head) is not None
+    is_export = RULE_LIST.match(head) or (len(lines) == 1 and EXPORT_START.match(head))
+    return is_utf16 or is_documents(head) or bool(is_export)
 
 
 def _documents(spark: SparkSession, path: str, dialect: str | None, on_note: OnNote | None) -> DataFrame:

@@ -16,7 +16,7 @@ from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX
 
 HEAD_SIZE_BYTES = 4_096
 DOCUMENT_NAME = re.compile(r".*\.(ya?ml|template)(\.(gz|bz2|zstd?))?", re.IGNORECASE)
-_EXPORT = re.compile(rb'\s*\{\s*"([A-Z]|format_version")')
+EXPORT_START = re.compile(rb'\s*\{\s*"([A-Z]|format_version")')
 
 
 def document_files(spark: SparkSession, files: Sequence[str]) -> list[str]:
@@ -26,7 +26,7 @@ def document_files(spark: SparkSession, files: Sequence[str]) -> list[str]:
         small = _whole(spark, candidates).filter(F.col("length") <= LINE_SIZE_BYTES_MAX)
         for path, head in small.select("path", F.substring("content", 1, HEAD_SIZE_BYTES)).toLocalIterator():
             is_utf16, text = b"\0" in head[:4], bytes(head).removeprefix(b"\xef\xbb\xbf")
-            if is_utf16 or is_documents(text) or _EXPORT.match(text):
+            if is_utf16 or is_documents(text) or EXPORT_START.match(text):
                 found.append(plain_path(path))
     return sorted(found)
 

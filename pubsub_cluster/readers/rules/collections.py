@@ -13,6 +13,17 @@ from pubsub_cluster.readers.rules.terraform import terraform_items
 from pubsub_cluster.readers.source import encode_record
 
 
+class Incomplete(str):
+    """The text of a note that rules are missing. `apply` must not go on, since it would remove them."""
+
+    __slots__ = ()
+
+    def error(self) -> CallerError:
+        """Return the error that refuses the input."""
+        remedy = "If the other pages are given too, delete that member."
+        return CallerError(self.removesuffix("."), remedy=remedy)
+
+
 def items_of(
     document: dict[str, Any], owner: str | None, on_note: Callable[[str], None]
 ) -> Iterator[dict[str, Any] | CallerError | None]:
@@ -27,7 +38,11 @@ def items_of(
         found = iter(document["Rules" if kind is Collection.RULES else "EventSourceMappings"])
         for token in ("NextToken", "NextMarker"):
             if document.get(token):
-                on_note(f"the list has a {token}, so more rules exist. Export it without a page limit.")
+                on_note(
+                    Incomplete(
+                        f"the list has a {token}, so more rules exist. Export it without a page limit."
+                    )
+                )
     for each in found:
         is_empty = False
         try:

@@ -104,6 +104,18 @@ def test_errors_have_their_lines_and_nothing_is_applied(run, client, tmp_path, l
     assert "rules.ndjson" in done.stderr and matching(client, n=1) == ["a"]
 
 
+@pytest.mark.parametrize(
+    ("text", "cause"), [("\n", "empty"), ('{"Rules": [], "NextToken": "x"}', "NextToken")]
+)
+def test_an_incomplete_export_removes_nothing(run, client, tmp_path, text, cause):
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    (tmp_path / "export.json").write_text(text)
+    (tmp_path / "other.txt").write_text("n = 2")
+    for paths in ([tmp_path], tmp_path.iterdir()):
+        assert cause in run("apply", *paths, "--name", "s", exit_code=1).stderr
+    assert matching(client, n=1) == ["a"]
+
+
 def test_warnings_have_their_lines_and_ids_stay_text(run, tmp_path):
     (tmp_path / "rules.ndjson").write_text('\n{"id": "a\\u001b[2J", "expr": "n > 1 AND n < 0"}\n')
     assert "rules.ndjson:2: " in run("apply", tmp_path, "--name", "s").stderr

@@ -61,6 +61,8 @@ REQUESTS = {
     },
     "queue watch": ("", {"action": "watch", "after": -1}),
     "queue suspend": ("", {"action": "suspend", "name": "none"}),
+    "apply": ("s", {"name": "none", "size": 0, "checksum": 0}),
+    "sets": ("so", {}),
     "describe": ("so", {"ids": []}),
     "list": ("so", {}),
     "stats": ("so", {"kind": "owner"}),
@@ -153,7 +155,11 @@ def test_each_role_may_send_exactly_its_requests(login, role, tenant):
     }
     assert permitted(login(tenant, [role])) == allowed
     for_operators = {name for name, (who, _) in REQUESTS.items() if who in ("o", "O")}
-    assert permitted(login(tenant, [role], owner="nobody")) == allowed - for_operators - {"listen all"}
+    assert permitted(login(tenant, [role], owner="nobody")) == allowed - for_operators - {
+        "listen all",
+        "apply",
+        "sets",
+    }
 
 
 @pytest.mark.parametrize("action", ["account_revoke", "account_rotate"])

@@ -3,7 +3,7 @@
 import pytest
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.errors import CallerError, ProtocolError
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History, Point
 from pubsub_cluster.coordinator.activity.tail import EVENTS_PER_S
 from tests.support.clusters import next_generation, wait_until
@@ -66,6 +66,24 @@ def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     assert sum(point["events"] for point in whole["points"]) == owner.status()["counters"]["events_matched"]
     assert generation in [mark.get("generation") for mark in whole["marks"]]
     assert owner.history(whole["until"])["points"] == []
+
+
+@pytest.mark.cluster
+def test_a_filtered_tail_finds_rare_events(tenant):
+    tenant.subscribe("y >= 0", id="common", owner="bob")
+    tenant.subscribe_many({"id": f"rare{y}", "expr": f"y = {y}", "owner": "ann"} for y in (70, 90))
+    filters = [{"id": "rare70"}, {"owner": "ann"}, {"text": "ZÜRICH"}, {"owner": "ann", "text": "9"}]
+    assert [tenant.tail(**one) for one in filters] == [[]] * 4
+    tenant.publish(b"\n".join([*(b'{"y":%d}' % y for y in range(100)), b'{"city":"Z\\u00fcrich"}']))
+    assert [[event["json"] for event in tenant.tail(**one)] for one in filters] == [
+        ['{"y":70}'],
+        ['{"y":70}', '{"y":90}'],
+        ['{"city":"Z\\u00fcrich"}'],
+        ['{"y":90}'],
+    ]
+    for unknown in ({"id": "nothing"}, {"owner": "nobody"}):
+        with pytest.raises(CallerError, match="no subscription has"):
+            tenant.tail(**unknown)
 
 
 @pytest.mark.cluster

@@ -89,6 +89,63 @@ def test_the_editor_works_by_keyboard_and_previews(page, visit, client, expect, 
     expect(page.get_by_text("No subscriptions yet")).to_be_visible()
 
 
+def test_states_are_shown_and_validity_and_metadata_are_edited(page, visit, client, expect, screenshot):
+    tree = {"attr": "n", "op": "=", "value": 1}
+    client.apply("shop", [{"id": "a?&b", "expr": tree, "metadata": {"n": BIG}}])
+    client.subscribe("n = 1", id="paused", enabled=False)
+    client.subscribe("n = 1", id="early", valid_from="2999-01-01")
+    client.subscribe("n = 1", id="over", valid_until=5)
+    visit("Subscriptions")
+    states = page.locator("tbody .badge")
+    expect(states).to_have_text(["Active", "Paused", "Not yet valid", "Expired"])
+    page.get_by_role("button", name="a?&b").click()
+    expect(page.get_by_text("the set “shop”")).to_be_visible()
+    page.reload()
+    expect(page.get_by_label("Metadata")).to_have_value(re.compile(str(BIG)))
+    page.get_by_label("Valid until").fill("2999-01-01T12:00")
+    page.get_by_label("Paused").check()
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("time zone")
+    page.get_by_label("Valid until").fill("2999-01-01T12:00Z")
+    screenshot("editor-fields")
+    page.get_by_role("button", name="Save").click()
+    expect(states).to_have_text(["Paused"])
+    [stored] = client.describe_many(["a?&b"], expressions=True)
+    assert (stored["expr"], stored["metadata"], stored["valid_until"]) == (
+        tree,
+        {"n": BIG},
+        32472187200000000,
+    )
+    page.get_by_role("button", name="a?&b").click()
+    page.get_by_label("Metadata").fill("")
+    client.update("a?&b", "n = 2")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("has changed")
+
+
+def test_the_tail_is_filtered_and_shows_chosen_columns(page, visit, client, expect, screenshot):
+    client.subscribe("flight.to = 'LAX'", id="lax", owner="ann")
+    events = [
+        {"n": BIG + n, "flight": {"to": "LAX" if n == 50 else "SFO"}, MARKUP: [1, MARKUP]} for n in range(60)
+    ]
+    visit("Live tail")
+    page.get_by_label("Notified owner").fill("ann")
+    with page.expect_response(re.compile("owner=ann")):
+        page.keyboard.press("Enter")
+    client.publish(events)
+    page.get_by_text("Columns").click()
+    for name in ("flight.to", "n", MARKUP):
+        page.get_by_label(name, exact=True).check()
+    page.reload()
+    expect(page.locator("tbody code")).to_have_text(["LAX", str(BIG + 50), f"1, {MARKUP}"])
+    expect(page.locator("main b, main img")).to_have_count(0)
+    page.get_by_text("Columns").click()
+    screenshot("tail-columns")
+    page.get_by_label("Matched subscription").fill("unknown")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("No subscription has this id")
+
+
 def test_search_pages_and_counts(page, visit, client, expect):
     client.subscribe_many({"id": f"n{n}", "expr": f"n = {n}"} for n in range(120))
     client.publish([{"n": 117}] * 3)
@@ -101,7 +158,7 @@ def test_search_pages_and_counts(page, visit, client, expect):
     expect(page.get_by_text("11 shown · searched all 120 subscriptions")).to_be_visible()
     page.get_by_label("Order").select_option("Most matched")
     expect(rows).to_have_count(1)
-    expect(rows.locator("td").nth(3)).to_have_text("3")
+    expect(rows.locator("td").nth(4)).to_have_text("3")
 
 
 def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect, screenshot):

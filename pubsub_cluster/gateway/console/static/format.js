@@ -27,6 +27,26 @@ export function duration(seconds) {
   return seconds < 172_800 ? `${integer(seconds / 3600)} h` : `${integer(seconds / 86_400)} days`;
 }
 
+/** Return the values of an event as lists of text, by dotted name. Numbers keep all their digits. */
+export function valuesByName(json) {
+  const values = new Map();
+  const quoted = json.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (token) =>
+    token[0] === '"' ? token : `"${token}"`,
+  );
+  const visit = (value, name) => {
+    if (Array.isArray(value)) value.forEach((one) => visit(one, name));
+    else if (value !== null && typeof value === "object")
+      for (const [key, one] of Object.entries(value)) visit(one, name ? `${name}.${key}` : key);
+    else if (value !== null) values.set(name, [...(values.get(name) ?? []), String(value)]);
+  };
+  try {
+    visit(JSON.parse(quoted), "");
+  } catch {
+    // A truncated event has no columns.
+  }
+  return values;
+}
+
 /** Indent JSON without parsing it, which would round large integers. */
 export function indented(json) {
   let depth = 0;

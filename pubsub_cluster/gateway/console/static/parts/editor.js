@@ -1,7 +1,20 @@
 // Edits one subscription, and previews it on recent events while the user types.
 
 import { latestOnly, pause, send } from "../api.js";
-import { action, bar, button, element, field, fill, form, notice, prose, select, slot } from "../dom.js";
+import {
+  action,
+  badge,
+  bar,
+  button,
+  element,
+  field,
+  fill,
+  form,
+  notice,
+  prose,
+  select,
+  slot,
+} from "../dom.js";
 import { counted, indented, integer, nanoseconds, rounded } from "../format.js";
 
 const TYPING_PAUSE_MS = 300;
@@ -18,6 +31,15 @@ const EXAMPLES = {
   sns: '{"delay": [{"numeric": [">", 60]}]}',
 };
 
+const STATES = {
+  active: ["good", "Active"],
+  paused: ["warning", "Paused"],
+  pending: ["neutral", "Not yet valid"],
+  expired: ["neutral", "Expired"],
+};
+
+export const stateBadge = ({ state }) => badge(...STATES[state]);
+
 /** `stored` is null for a new subscription. `onClose` gets a message if something was changed. */
 export function editor({ stored, identity, signal, onClose }) {
   const mayChange = identity.roles.includes("subscriber");
@@ -33,6 +55,15 @@ export function editor({ stored, identity, signal, onClose }) {
     spellcheck: false,
     oninput: () => refresh(),
   });
+  const time = (value) => element("input", { value: value ?? "", placeholder: "2030-01-31T12:00Z" });
+  const [validFrom, validUntil] = [time(stored?.valid_from), time(stored?.valid_until)];
+  const metadata = element("textarea", {
+    value: stored?.metadata ?? "",
+    rows: 3,
+    spellcheck: false,
+    placeholder: '{"title": "Late flights"}',
+  });
+  const paused = element("input", { type: "checkbox", checked: stored?.enabled === false });
   const preview = element("div.stack", { ariaLive: "polite" });
   const outcome = slot();
   const draft = () => ({
@@ -40,6 +71,11 @@ export function editor({ stored, identity, signal, onClose }) {
     owner: owner.value,
     dialect: dialect.value,
     text: text.value,
+    valid_from: validFrom.value,
+    valid_until: validUntil.value,
+    metadata: metadata.value,
+    enabled: !paused.checked,
+    revision: stored?.revision,
   });
 
   const refresh = latestOnly(signal, preview, async (latest) => {
@@ -59,17 +95,28 @@ export function editor({ stored, identity, signal, onClose }) {
     await send("DELETE", `console/draft?${new URLSearchParams({ id: stored.id })}`);
     onClose(`Deleted ${stored.id}.`);
   });
-  const initialText = text.value;
-  const mayClose = () => !node.isConnected || text.value === initialText || confirm("Discard your changes?");
+  dialect.value = stored?.dialect ?? "";
+  const initial = JSON.stringify(draft());
+  const isUnchanged = () => JSON.stringify(draft()) === initial;
+  const mayClose = () => !node.isConnected || isUnchanged() || confirm("Discard your changes?");
   const close = () => mayClose() && onClose();
 
   const node = form(
     "form.card",
     save,
-    element("h2", stored ? "Edit subscription" : "New subscription"),
+    element(
+      "div.row",
+      element("h2.grow", stored ? "Edit subscription" : "New subscription"),
+      stored && stateBadge(stored),
+    ),
+    stored?.set &&
+      notice("neutral", `It is in the set “${stored.set}”, whose next apply undoes your changes.`),
     element("div.row", field("Id", id), field("Owner", owner)),
     field("Dialect", dialect),
     field("Expression", text),
+    element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
+    field("Metadata", metadata),
+    element("label.row", paused, "Paused"),
     element(
       "div.row",
       element("button.primary", { disabled: !mayChange }, "Save"),
@@ -79,10 +126,10 @@ export function editor({ stored, identity, signal, onClose }) {
     ),
     outcome,
     element("h3", "Preview"),
+    stored && stored.state !== "active" && element("small", "As if it were active. It matches nothing now."),
     preview,
   );
   node.addEventListener("keydown", (event) => event.key === "Escape" && close());
-  dialect.value = stored?.dialect ?? "";
   refresh();
   return { node, mayClose };
 }

@@ -3,13 +3,14 @@
 import { get, latestOnly, pause } from "../api.js";
 import { badge, button, element, emptyState, fill, form, heading, notice, select, slot } from "../dom.js";
 import { NONE, counted, duration, integer } from "../format.js";
-import { editor } from "../parts/editor.js";
+import { editor, stateBadge } from "../parts/editor.js";
 import { Table } from "../parts/table.js";
 
 const TYPING_PAUSE_MS = 300;
 
-export const subscriptionLink = (id, text = id) =>
-  element("a", { href: `#subscriptions?${new URLSearchParams({ id })}` }, text);
+const addressOf = (id) => (id === null ? "#subscriptions" : `#subscriptions?${new URLSearchParams({ id })}`);
+
+export const subscriptionLink = (id, text = id) => element("a", { href: addressOf(id) }, text);
 
 export function subscriptions({ identity, params, signal }) {
   const [problems, outcome, panel] = [slot(), slot(), element("div.slot.narrow.sticky")];
@@ -25,6 +26,7 @@ export function subscriptions({ identity, params, signal }) {
   const table = new Table([
     ["Id", (one) => button(one.id, () => open(one.id), "button.link")],
     ["Owner", (one) => one.owner],
+    ["State", stateBadge],
     [
       "Expression",
       (one) => element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
@@ -77,6 +79,7 @@ export function subscriptions({ identity, params, signal }) {
     const stored = id === null ? null : await get("console/draft", { id }, latest);
     const onClose = (message) => {
       fill(panel);
+      history.replaceState(null, "", addressOf(null));
       (message || !opener.isConnected ? query : opener).focus();
       if (!message) return;
       fill(outcome, notice("good", message));
@@ -85,6 +88,7 @@ export function subscriptions({ identity, params, signal }) {
     fill(outcome);
     editing = editor({ stored, identity, signal: latest, onClose });
     fill(panel, editing.node);
+    history.replaceState(null, "", addressOf(id));
     panel.querySelector(stored ? "textarea" : "input").focus();
   });
 

@@ -141,7 +141,7 @@ function matchCard(count, items, isPartial) {
 
 function missReason(item, index) {
   let verdict = counted(item.misses, "condition fails", "conditions fail");
-  if (item.misses === 0) verdict = "Outside its validity window";
+  if (item.misses === 0) verdict = "Paused, or outside its validity window";
   if (item.misses >= IMPOSSIBLE) verdict = "Never matches";
   return reason(item, index, badge("warning", verdict));
 }

@@ -1,0 +1,64 @@
+"""A subscription as the console's editor holds it."""
+
+from __future__ import annotations
+
+from typing import Any, Self
+
+import msgspec
+
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.gateway.api.models import RequestBody
+from pubsub_cluster.gateway.api.subscriptions import WINDOW, present_state
+from pubsub_cluster.gateway.api.times import time_text
+from pubsub_cluster.gateway.console import expression_text
+from pubsub_cluster.language.subscription import State
+from pubsub_cluster.language.timestamps import parse_timestamp
+
+
+class Draft(RequestBody):
+    """The editor's fields. None keeps a stored value, and empty text clears it."""
+
+    text: str
+    dialect: str = ""
+    id: str = ""
+    owner: str = ""
+    valid_from: str | None = None
+    valid_until: str | None = None
+    metadata: str | None = None
+    enabled: bool | None = None
+    revision: int | None = None
+    state: State | None = None
+    set: str | None = None
+
+    @classmethod
+    def of(cls, found: dict[str, Any], limits: Limits) -> Self:
+        """Return the draft of a description with its expression."""
+        fields = {name: found[name] for name in ("id", "owner", "enabled", "revision", "set")}
+        for name in WINDOW:
+            fields[name] = "" if found[name] is None else time_text(found[name]) or str(found[name])
+        metadata = (
+            b"" if found["metadata"] is None else msgspec.json.format(msgspec.json.encode(found["metadata"]))
+        )
+        fields |= expression_text.editable(found["expr"], limits)
+        return cls(**fields, metadata=metadata.decode(), state=present_state(found))
+
+    def expression(self) -> Any:
+        """Return the expression as the client takes it."""
+        return expression_text.parse(self.text, self.dialect)
+
+    def fields(self) -> dict[str, Any]:
+        """Return the other given fields as the client takes them; raises `CallerError`."""
+        fields: dict[str, Any] = {} if self.enabled is None else {"enabled": self.enabled}
+        for name in WINDOW:
+            if (text := getattr(self, name)) is not None:
+                fields[name] = parse_timestamp(f"`{name}`", text.strip() or None)
+        if self.metadata is not None:
+            try:
+                fields["metadata"] = msgspec.json.decode(
+                    self.metadata.strip() or "null", type=dict[str, Any] | None
+                )
+            except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+                remedy = 'Write it like {"title": "Late flights"}, or leave it empty.'
+                raise ExpressionError(f"the metadata is not a JSON object: {error}", remedy=remedy) from None
+        return fields
