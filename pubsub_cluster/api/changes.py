@@ -29,6 +29,7 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.protocol.change_items import without_reported
 from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
 
 
@@ -154,7 +155,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     """
     if not isinstance(item, Mapping):
         raise ProtocolError("an item is not a mapping", seen=item, remedy='Give {"expr": ..., "id": ...}.')
-    body = dict(item)
+    body = without_reported(dict(item))
     dialect = body.pop("dialect", None)
     check_field_names("an item", body.keys(), fields)
     for name in ("valid_from", "valid_until"):

@@ -17,7 +17,7 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects import dialect_of, in_dialect
 from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
 from pubsub_cluster.language.timestamps import parse_timestamp
-from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
 
 OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata", "enabled")
 ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
@@ -162,6 +162,7 @@ def _any_item(
                 "the subscription has no member `expr`", seen=list(item), remedy='Name its expression "expr".'
             )
         return {"expr": item}
+    item = without_reported(item)
     unknown = sorted(item.keys() - ITEM_KEYS)
     if unknown:
         raise ExpressionError(

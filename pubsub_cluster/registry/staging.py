@@ -47,7 +47,7 @@ from pubsub_cluster.language.subscription import (
     window_given,
 )
 from pubsub_cluster.language.values import check_name
-from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
 from pubsub_cluster.protocol.messages import CHANGEABLE_FIELDS
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -133,7 +133,7 @@ def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
         raise ExpressionError(
             "a subscription must be a JSON object", seen=type(item).__name__, limit=sorted(keys)
         )
-    if not keys.issuperset(item):
+    if not keys.issuperset(item) and not keys.issuperset(item := without_reported(item)):
         unknown = item.keys() - keys
         raise ExpressionError("unknown key in a subscription", seen=sorted(unknown), limit=sorted(keys))
     return item

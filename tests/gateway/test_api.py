@@ -76,7 +76,8 @@ def test_subscription_can_be_created_replaced_and_deleted(http: httpx.Client, id
     assert put(http, id, "n = 5").status_code == 200
     assert problem(put(http, id, owner="bob")) == (409, "duplicate_id")
     assert problem(put(http, id, "n >")) == (422, "bad_text")
-    assert http.get(path).json() == first | {"expr": "n = 5", "metadata": None, "valid_until": None}
+    cleared = dict.fromkeys(("metadata", "valid_until", "valid_until_time"))
+    assert http.get(path).json() == first | cleared | {"expr": "n = 5", "revision": first["revision"] + 2}
     assert publish(http, 4, 5).json()["matches"] == [[], [id]]
     assert http.delete(path).status_code == 204
     assert problem(http.get(path)) == problem(http.delete(path)) == (404, "unknown_id")
@@ -225,7 +226,7 @@ def test_bad_requests_are_refused(http: httpx.Client) -> None:
     ]:
         assert problem(http.request(*request.split(), content=body))[0] == status, (request, str(body)[:60])
     assert http.get("/v1/subscriptions").json()["items"] == []
-    assert http.patch("/v1/subscriptions/a").headers["allow"] == "DELETE, GET, HEAD, PUT"
+    assert http.post("/v1/subscriptions/a").headers["allow"] == "DELETE, GET, HEAD, PATCH, PUT"
 
 
 def test_preview_and_explain_routes_answer(http: httpx.Client) -> None:

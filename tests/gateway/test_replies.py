@@ -18,7 +18,7 @@ from pubsub_cluster.language.timestamps import datetime_us
 from tests.support.clusters import wait_until
 from tests.support.gateways import listening, tenant_client
 
-EXTENSIBLE = ("Problem", "Refusal", "Finding")  # each may have further members
+EXTENSIBLE = ("Problem", "Refusal")  # each may have further members
 
 
 class Checked:

@@ -51,11 +51,14 @@ def test_states_follow_the_validity_window(http):
     }
 
 
-def test_a_result_can_be_sent_back_unless_only_a_time_text_was_edited(http):
+def test_a_result_can_be_edited_and_sent_back(http):
     http.put(URL, json={"expr": "n = 1", "valid_until": "2999-01-01", "enabled": False})
     shown = http.get(URL).json()
     assert http.put(URL, json=shown).status_code == 200 and not http.get(URL).json()["enabled"]
-    assert http.put(URL, json=shown | {"valid_until_time": "2998-01-01T00:00:00Z"}).status_code == 422
+    http.put(URL, json=shown | {"valid_until": "2998-01-01"})
+    assert http.get(URL).json()["valid_until_time"] == "2998-01-01T00:00:00Z"
+    assert http.post("/v1/subscriptions", json=[shown | {"id": "b"}]).json()["loaded"] == 1
+    assert http.put("/v1/sets/s", json={"rules": [shown | {"id": "c"}]}).json()["added"] == ["c"]
     assert http.put(URL, json={"expr": "n = 1"}).status_code == 200 and matching(http, n=1) == ["a"]
 
 

@@ -307,6 +307,21 @@ def test_a_paused_subscription_keeps_everything_and_matches_nothing(client):
             client.update("a", **arguments)
 
 
+def test_a_description_can_be_sent_back(client):
+    client.subscribe("n = 1", id="a", enabled=False)
+    item = {name: value for name, value in described(client, "a").items() if name not in ("ok", "handle")}
+    assert (
+        client.subscribe_many([item | {"id": "b"}])[0].id
+        == Engine().subscribe_many([item | {"id": "b"}])[0].id
+    )
+    with client._session:
+        reply = run(client._session.ask(Op.SUBSCRIBE, {"items": [item | {"id": "c"}]}))
+    assert (
+        reply.header["results"][0]["ok"] and [described(client, id)["enabled"] for id in "bc"] == [False] * 2
+    )
+    assert isinstance(client.subscribe_many([{"expr": "n = 1", "set": "s"}])[0], ProtocolError)
+
+
 def test_a_conditional_change_needs_the_present_revision(client):
     first = client.subscribe("n = 1", id="a").revision
     one, other = client.update_many([{"id": "a", "expr": f"n = {n}", "if_revision": first} for n in (2, 3)])

@@ -95,7 +95,7 @@ class LoadReport:
     def skip(self, reason: str) -> None:
         """Note exported rules that are left out."""
         if len(self.warnings) < REPORTED_MAX:
-            self.warnings.append({"code": "skipped", "message": reason})
+            self.warnings.append({"code": "skipped", "message": str(reason)})
 
     def add(
         self, index: int, result: Subscription | PubSubError, existed: bool = False, *, had_id: bool = True

@@ -47,8 +47,8 @@ class SubscriptionItem(RequestBody):
     revision: Annotated[int | None, _IGNORED] = None
     set: Annotated[str | None, _IGNORED] = None
     state: Annotated[str | None, _IGNORED] = None
-    valid_from_time: Annotated[str | None, Field(description="Must agree with `valid_from`.")] = None
-    valid_until_time: Annotated[str | None, Field(description="Must agree with `valid_until`.")] = None
+    valid_from_time: Annotated[str | None, _IGNORED] = None
+    valid_until_time: Annotated[str | None, _IGNORED] = None
 
 
 class SubscriptionPatch(RequestBody):
@@ -98,6 +98,27 @@ class Finding(BaseModel):
     message: str
 
 
+class RetainedEvent(BaseModel):
+    """An earlier event that is still valid. Times are microseconds since the epoch."""
+
+    publisher: str
+    batch_id: str
+    event_index: int
+    accepted_at: int
+    accepted_at_time: str | None
+    valid_until: int
+    valid_until_time: str | None
+    event: dict[str, Any]
+
+
+class Retained(BaseModel):
+    """The retained events that a new subscription matches, or why they could not be searched."""
+
+    count: int | None = None
+    events: list[RetainedEvent] | None = None
+    error: Problem | None = None
+
+
 class Stored(BaseModel):
     """A subscription that is now durable."""
 
@@ -107,7 +128,7 @@ class Stored(BaseModel):
     clauses: int
     never: bool = Field(description="It cannot match any event.")
     warnings: list[Finding]
-    retained: dict[str, Any] | None = Field(None, description="`count` and `events`, or `error`.")
+    retained: Retained | None = None
 
 
 class Patched(Subscription):
@@ -135,15 +156,29 @@ class Refusal(Problem):
     index: int = Field(description="The item's position, from 0.")
 
 
+class Assigned(BaseModel):
+    """The new id of an item that had none."""
+
+    index: int
+    id: str
+
+
+class ItemFinding(Finding):
+    """A likely mistake in an item, or an exported rule that is left out."""
+
+    index: int | None = None
+    id: str | None = None
+
+
 class Loaded(BaseModel):
     """The result of a bulk load. The first 1,000 errors, warnings and assigned ids are listed."""
 
     loaded: int
     replaced: int
     refused: int
-    assigned: list[dict[str, Any]] = Field(description="`index` and new `id` of items that had none.")
+    assigned: list[Assigned]
     errors: list[Refusal]
-    warnings: list[Finding]
+    warnings: list[ItemFinding]
 
 
 class Published(BaseModel):

@@ -31,7 +31,7 @@ from pubsub_cluster.gateway.api.models import (
     SubscriptionPatch,
     raw_body,
 )
-from pubsub_cluster.gateway.api.times import time_text, with_times
+from pubsub_cluster.gateway.api.times import with_times
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.preconditions import Conditions, Preconditions, entity_tag
@@ -117,11 +117,6 @@ async def put_subscription(
     """Create a subscription (201), or replace all of it but its owner (200)."""
     if item.id not in (None, id):
         raise CallerError("the ids in the body and the path differ", seen=item.id, limit=id)
-    for name in WINDOW:  # an edit of only the text would be lost
-        text, instant_us = getattr(item, f"{name}_time"), validity_us(name, getattr(item, name))
-        if text is not None and text != time_text(instant_us) and validity_us(name, text) != instant_us:
-            remedy = f"Give the time as `{name}`, which takes text too, and omit `{name}_time`."
-            raise CallerError(f"`{name}_time` differs from `{name}`", seen=text, remedy=remedy)
     fields = {name: value for name, value in item if value is not None and name in ITEM_KEYS}
     [(made, existed)] = await store(caller.client, [{**fields, "id": id}], {id}, retained, conditions)
     if isinstance(made, PubSubError):

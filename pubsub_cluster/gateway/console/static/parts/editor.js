@@ -50,7 +50,7 @@ export function editor({ stored, identity, signal, onClose }) {
   const dialect = select({ onchange: () => refresh() }, DIALECTS);
   const text = element("textarea", {
     value: stored?.text ?? "",
-    rows: 5,
+    rows: 4,
     required: true,
     spellcheck: false,
     oninput: () => refresh(),
@@ -59,7 +59,7 @@ export function editor({ stored, identity, signal, onClose }) {
   const [validFrom, validUntil] = [time(stored?.valid_from), time(stored?.valid_until)];
   const metadata = element("textarea", {
     value: stored?.metadata ?? "",
-    rows: 3,
+    rows: 2,
     spellcheck: false,
     placeholder: '{"title": "Late flights"}',
   });
