@@ -666,6 +666,16 @@ export interface components {
             receipts: string[];
         };
         /**
+         * Assigned
+         * @description The new id of an item that had none.
+         */
+        Assigned: {
+            /** Id */
+            id: string;
+            /** Index */
+            index: number;
+        };
+        /**
          * ClusterStatus
          * @description The status for the default tenant. Further members are diagnostic and may change.
          */
@@ -889,6 +899,20 @@ export interface components {
             tenant: string;
         };
         /**
+         * ItemFinding
+         * @description A likely mistake in an item, or an exported rule that is left out.
+         */
+        ItemFinding: {
+            /** Code */
+            code: string;
+            /** Id */
+            id?: string | null;
+            /** Index */
+            index?: number | null;
+            /** Message */
+            message: string;
+        };
+        /**
          * LastError
          * @description The latest failed delivery.
          */
@@ -941,13 +965,8 @@ export interface components {
          * @description The result of a bulk load. The first 1,000 errors, warnings and assigned ids are listed.
          */
         Loaded: {
-            /**
-             * Assigned
-             * @description `index` and new `id` of items that had none.
-             */
-            assigned: {
-                [key: string]: unknown;
-            }[];
+            /** Assigned */
+            assigned: components["schemas"]["Assigned"][];
             /** Errors */
             errors: components["schemas"]["Refusal"][];
             /** Loaded */
@@ -957,7 +976,7 @@ export interface components {
             /** Replaced */
             replaced: number;
             /** Warnings */
-            warnings: components["schemas"]["Finding"][];
+            warnings: components["schemas"]["ItemFinding"][];
         };
         /**
          * Login
@@ -1543,6 +1562,41 @@ export interface components {
             wait?: boolean;
         };
         /**
+         * Retained
+         * @description The retained events that a new subscription matches, or why they could not be searched.
+         */
+        Retained: {
+            /** Count */
+            count?: number | null;
+            error?: components["schemas"]["Problem"] | null;
+            /** Events */
+            events?: components["schemas"]["RetainedEvent"][] | null;
+        };
+        /**
+         * RetainedEvent
+         * @description An earlier event that is still valid. Times are microseconds since the epoch.
+         */
+        RetainedEvent: {
+            /** Accepted At */
+            accepted_at: number;
+            /** Accepted At Time */
+            accepted_at_time: string | null;
+            /** Batch Id */
+            batch_id: string;
+            /** Event */
+            event: {
+                [key: string]: unknown;
+            };
+            /** Event Index */
+            event_index: number;
+            /** Publisher */
+            publisher: string;
+            /** Valid Until */
+            valid_until: number;
+            /** Valid Until Time */
+            valid_until_time: string | null;
+        };
+        /**
          * RuleFinding
          * @description A likely mistake in an added or changed rule, or an exported rule that is left out.
          */
@@ -1634,13 +1688,7 @@ export interface components {
              * @description It cannot match any event.
              */
             never: boolean;
-            /**
-             * Retained
-             * @description `count` and `events`, or `error`.
-             */
-            retained?: {
-                [key: string]: unknown;
-            } | null;
+            retained?: components["schemas"]["Retained"] | null;
             /** Revision */
             revision: number;
             /** Warnings */
@@ -1817,7 +1865,7 @@ export interface components {
             valid_from?: number | string | null;
             /**
              * Valid From Time
-             * @description Must agree with `valid_from`.
+             * @description Ignored, so that the result of a GET can be sent back.
              */
             valid_from_time?: string | null;
             /**
@@ -1827,7 +1875,7 @@ export interface components {
             valid_until?: number | string | null;
             /**
              * Valid Until Time
-             * @description Must agree with `valid_until`.
+             * @description Ignored, so that the result of a GET can be sent back.
              */
             valid_until_time?: string | null;
         };
