@@ -15,6 +15,7 @@ from pubsub_cluster.cli.common import error_text, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.language.dialects import DIALECTS
+from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES
 
 if TYPE_CHECKING:
     from pubsub_cluster.language.expression import Expression
@@ -48,12 +49,20 @@ _VALUE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
         {"metavar": "COLUMN", "multiple": True, "help": "CSV: keep this column as text; repeatable."},
     ),
 }
+ENVELOPE_SETTINGS: dict[str, Any] = {
+    "type": click.Choice(ENVELOPE_CHOICES),
+    "metavar": "NAME",
+    "help": f"Take the events out of this envelope: {', '.join(ENVELOPE_CHOICES)}.",
+}
+_ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+    "envelope": ("--envelope", ENVELOPE_SETTINGS),
+    "sns": ("--sns", {"is_flag": True, "help": "The same as --envelope sns."}),
+}
 
 
 def event_options(command: _Command) -> _Command:
     """Add the options for event files; the command receives them as `read_options`."""
-    sns = {"is_flag": True, "help": "Decode the attributes and body of SNS messages."}
-    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | {"sns": ("--sns", sns)})
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | _ENVELOPE_OPTIONS)
 
 
 def csv_options(command: _Command, with_separator: bool = True) -> _Command:
@@ -113,6 +122,12 @@ def options_for(options: ReadOptions, is_sigma: bool, schema: Schema | None = No
     if is_sigma:
         return replace(options, text_columns=("*",), wrappers=LOG_WRAPPERS)
     return replace(options, schema=schema)
+
+
+def with_envelope_for(options: ReadOptions, is_sns: bool, has_filter_criteria: bool) -> ReadOptions:
+    """Open the envelope that the rules are written for, unless the user has chosen."""
+    implied = "sns" if is_sns else "lambda" if has_filter_criteria else None
+    return replace(options, envelope=options.envelope or implied)
 
 
 def attribute_names(expressions: Iterable[Expression]) -> set[str]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +31,7 @@ from pubsub_cluster.cli.inputs import (
     print_note,
     schema_in,
     schema_option,
+    with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
@@ -109,10 +109,11 @@ def check(
     candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json)
     if not candidates:
         raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
-    if all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates):
-        read_options = replace(read_options, sns=True)
-    if any(is_filter_criteria(origin.get("metadata")) for origin, _ in candidates):
-        read_options = replace(read_options, lambda_records=True)
+    read_options = with_envelope_for(
+        read_options,
+        all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates),
+        any(is_filter_criteria(origin.get("metadata")) for origin, _ in candidates),
+    )
     reader = Reader(events, options_for(read_options, False, schema), on_bad=print_bad, on_note=print_note)
     if events:
         payloads = _payloads(reader)

@@ -33,15 +33,22 @@ class DetectionPrinter:
             sys.stdout.flush()
 
     def print(
-        self, rules: Iterable[BookRule], file: str, line: int, path: str, event: dict[str, Any]
+        self,
+        rules: Iterable[BookRule],
+        file: str,
+        line: int,
+        path: str,
+        event: dict[str, Any],
+        entry: int | None = None,
     ) -> None:
-        """Print the matches of one event."""
+        """Print the matches of one event; JSON also shows its `entry` in an envelope of several."""
+        place = {} if entry is None else {"entry": entry}
         shared = (file, line, path, *time_and_host(event), *([event] if self.with_event else []))
         for rule in rules:
             row = (rule.id, rule.title, rule.level or None, rule.tags, *shared, rule.owner, rule.metadata)
             row = row[: len(self._fields)]
             if self._writer is None:
-                emit_json(dict(zip(self._fields, row, strict=True)))
+                emit_json(dict(zip(self._fields, row, strict=True)) | place)
             else:
                 self._writer.writerow(map(_cell, row))
         sys.stdout.flush()

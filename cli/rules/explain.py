@@ -19,6 +19,7 @@ from pubsub_cluster.cli.inputs import (
     print_note,
     schema_in,
     schema_option,
+    with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted, fields, printable
 from pubsub_cluster.cli.rules.match import read_rules, renames, rules_options
@@ -117,10 +118,8 @@ def explain(
         options = options_for(
             replace(read_options, member=member, plain_text=bool(assumed)), form.is_sigma, form.schema
         )
-        if dialect == "sns" or (source is not None and source.is_sns):
-            options = replace(options, sns=True)
-        if source is not None and source.has_filter_criteria:
-            options = replace(options, lambda_records=True)
+        is_sns = dialect == "sns" or (source is not None and source.is_sns)
+        options = with_envelope_for(options, is_sns, source is not None and source.has_filter_criteria)
         values, number = read_event(form, event_file, line, options)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
@@ -210,7 +209,7 @@ def read_event(
         There is no such line, or it is no event.
     """
     from pubsub_cluster.base.errors import EventError
-    from pubsub_cluster.readers import BadLine, Reader
+    from pubsub_cluster.readers import BadLine, Note, Reader
 
     errors: list[BadLine] = []
 
@@ -224,6 +223,8 @@ def read_event(
         last = block.numbers[-1]
         if line is not None and line in block.numbers:
             found.setdefault(block.path, (line, block.lines[block.numbers.index(line)]))
+            if block.entry(block.numbers.index(line)) is not None:
+                print_note(Note(block.path, f"line {line} holds several events; the first is explained."))
         elif line is None and (first := next(block.numbered(), None)):
             found.setdefault(block.path, first)
         if len(found) > 1:

@@ -24,6 +24,7 @@ from pubsub_cluster.cli.inputs import (
     print_note,
     schema_in,
     schema_option,
+    with_envelope_for,
 )
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.cli.rules.sigma_options import (
@@ -202,12 +203,8 @@ def match(
     inactive = "".join(f", {count:,} {why}" for why, count in counts.items() if count)
     options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
     if not book.is_sigma:
-        options = replace(
-            options,
-            attributes=attribute_names(book.expressions),
-            sns=options.sns or book.is_sns,
-            lambda_records=book.has_filter_criteria,
-        )
+        options = with_envelope_for(options, book.is_sns, book.has_filter_criteria)
+        options = replace(options, attributes=attribute_names(book.expressions))
     run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
     note_some("Warning", book.warnings)

@@ -128,11 +128,12 @@ class MatchRun:
         needs_events = printer is not None and (
             printer.with_event or block.table is None or has_origin(block.table.column_names)
         )
-        for line, positions in self.detector.matches_of(block):
+        for record_idx, positions in self.detector.indexed_matches(block):
+            line = block.numbers[record_idx]
             if positions[-1] >= unknown:
                 if unknown in positions and not file.unknown_count:
                     # Reported at once, because a pipe may never end.
-                    remedy = advice(self._event(block, line)) or _UNKNOWN_ADVICE
+                    remedy = advice(self._event(block, record_idx)) or _UNKNOWN_ADVICE
                     _warn(f"{block.path}:{line}: the event is of no known log source. {remedy}")
                 file.unknown_count += unknown in positions
                 file.uncovered_count += uncovered in positions
@@ -140,11 +141,12 @@ class MatchRun:
             for position in positions:
                 self.totals.add(position, block.path, line)
             if printer is not None and positions:
-                event = self._event(block, line) if needs_events else {}
-                printer.print((rules[at] for at in positions), block.file, line, block.path, event)
+                event = self._event(block, record_idx) if needs_events else {}
+                matched = (rules[at] for at in positions)
+                printer.print(matched, block.file, line, block.path, event, block.entry(record_idx))
 
-    def _event(self, block: Block, line: int) -> Event:
-        text = with_lines(block).lines[bisect_left(block.numbers, line)]
+    def _event(self, block: Block, record_idx: int) -> Event:
+        text = with_lines(block).lines[record_idx]
         event = self._form.unwrapped(parse_line(text) or {})
         try:
             return self._form.flattened(event) if self._form.renamed else event

@@ -17,6 +17,7 @@ from pubsub_cluster.base.limits import INT64_MIN
 WIDE_INTEGER_EXTENSION = 1
 """MessagePack extension type of an integer beyond 64 bits, written in ASCII decimal."""
 
+_NON_FINITE = re.compile(rb"NaN|Infinity")
 _SURROGATE_START = re.compile(rb"\\u[dD][89a-fA-F]")
 # Escaped backslashes and whole pairs are matched too, so that no match starts inside one.
 _SURROGATE = re.compile(
@@ -44,6 +45,18 @@ def decode_json(document: bytes | memoryview) -> Any:
         return msgspec.json.decode(document)
     except msgspec.DecodeError:
         return msgspec.json.decode(repair_json(bytes(document)))
+
+
+def non_finite_remedy(document: bytes | memoryview, error: Exception) -> str | None:
+    """Return advice if decoding has failed at ``NaN`` or ``Infinity``, which some encoders write."""
+    place = re.search(r"\(byte (\d+)\)$", str(error))
+    word = place and _NON_FINITE.match(document, int(place[1]))
+    if not word:
+        return None
+    return (
+        f"JSON has no {word[0].decode()}: write null, or leave the field out. "
+        "Python's json.dumps writes it unless allow_nan=False."
+    )
 
 
 def split_json_array(document: bytes) -> list[bytes]:

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pubsub_cluster.base.errors import EventError, PubSubError
-from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.base.errors import EventError, PubSubError, error_from_dict
+from pubsub_cluster.language.documents import decode_json, non_finite_remedy
 
 
 @dataclass(slots=True)
@@ -33,6 +33,11 @@ class Block:
         Only from ``Reader.blocks(tables=True)``.
     folder : str
         What precedes `file` within the folder or archive that was given: empty, or ending with a slash.
+    entries : sequence of int or None
+        For each record, its position from 0 in an envelope of several events, which share a number. Empty
+        if no envelope was opened.
+    unopened : str, optional
+        The name of an envelope that was recognised among the records, and left as it is.
     """
 
     file: str
@@ -44,10 +49,22 @@ class Block:
     has_line_numbers: bool = True
     table: Any = None
     folder: str = ""
+    entries: Sequence[int | None] = ()
+    unopened: str | None = None
 
     def numbered(self) -> Iterator[tuple[int, bytes]]:
         """Yield the number and text of each line that is not blank."""
         return (pair for pair in zip(self.numbers, self.lines, strict=True) if pair[1].strip())
+
+    def entry(self, record_idx: int) -> int | None:
+        """Return a record's position in its envelope, if that has several events."""
+        return self.entries[record_idx] if self.entries else None
+
+    def bad_line(self, record_idx: int, error: PubSubError) -> BadLine:
+        """Return the report of a record that was refused."""
+        return BadLine(
+            self.file, self.numbers[record_idx], in_entry(error, self.entry(record_idx)), self.path
+        )
 
 
 class BadLine(NamedTuple):
@@ -78,6 +95,14 @@ OnBad = Callable[[BadLine], None]
 OnNote = Callable[[Note], None]
 
 
+def in_entry(error: PubSubError, entry: int | None) -> PubSubError:
+    """Return an error with the position of its event in an envelope, if there is one."""
+    if entry is None:
+        return error
+    condition = f"entry {entry} (from 0): {error.condition}"
+    return error_from_dict(error.to_dict() | {"condition": condition, "entry": entry})
+
+
 def parse_line(line: bytes) -> dict[str, Any] | None:
     """Return the JSON object of a line; None for a blank line.
 
@@ -94,7 +119,7 @@ def parse_line(line: bytes) -> dict[str, Any] | None:
         raise EventError(
             f"the line is not JSON: {error}",
             seen=line[:80].decode(errors="replace"),
-            remedy="Write one JSON object per line.",
+            remedy=non_finite_remedy(line, error) or "Write one JSON object per line.",
         ) from None
     if type(found) is not dict:
         raise EventError(

@@ -17,6 +17,7 @@ from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.readers.archives import open_zip, tar_entries
+from pubsub_cluster.readers.compression import COMPRESSIONS
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
 
 Input: TypeAlias = str | os.PathLike[str] | IO[bytes]
@@ -30,12 +31,10 @@ MAGIC_SIZE_BYTES = 512
 UNREADABLE = (OSError, EOFError, UnicodeError, zlib.error, zipfile.BadZipFile, tarfile.TarError, RuntimeError)
 """Errors from files that are truncated, corrupt, encrypted or compressed by an unsupported method."""
 
-_ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
 _COMPRESSIONS = {
-    "gzip": rb"\x1f\x8b",
+    **COMPRESSIONS,
     "bz2": rb"BZh[1-9](1AY&SY|\x17rE8P)",
     "lzma": rb"\xfd7zXZ\x00",
-    _ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",
 }
 _COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
 _METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$)")

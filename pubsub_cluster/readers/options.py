@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.protocol.envelopes import check_envelope
 
 if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
@@ -43,10 +44,11 @@ class ReadOptions:
         Keys to use as `records` if a file is a wrapper around one of them.
     plain_text : bool
         Read text of no known format as events with the one field ``message``.
+    envelope : str, optional
+        The envelope to take events out of: ``auto`` for any, ``none``, or a name such as ``sqs``. By default
+        an envelope is one event, with a note.
     sns : bool
-        Convert the records that are SNS messages with `sns_event`.
-    lambda_records : bool
-        Split Lambda's deliveries and decode their payloads, as filter criteria see them. `sns` overrides it.
+        The same as ``envelope="sns"``.
     member : str, optional
         Read only the files whose path ends with these components.
     expansion_max : int
@@ -65,8 +67,8 @@ class ReadOptions:
     records: str | None = None
     wrappers: Sequence[str] = ()
     plain_text: bool = False
+    envelope: str | None = None
     sns: bool = False
-    lambda_records: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
 
@@ -87,5 +89,10 @@ class ReadOptions:
             raise CallerError("invalid decimal mark", seen=self.decimal, limit=[".", ","])
         if self.header_line is not None and self.header_line < 1:
             raise CallerError("invalid header line", seen=self.header_line, limit="1 or more")
+        check_envelope(self.envelope)
+        if self.sns:
+            if self.envelope not in (None, "sns"):
+                raise CallerError("sns and envelope disagree", seen=self.envelope, remedy="Give one of them.")
+            object.__setattr__(self, "envelope", "sns")
         if isinstance(self.text_columns, str):
             object.__setattr__(self, "text_columns", (self.text_columns,))

@@ -64,7 +64,7 @@ class SubscriptionReader(Reader):
         self._dialect, self._on_queue = dialect, on_queue
         self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
-        options = replace(options or ReadOptions(), text_columns=("*",))
+        options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
 
     def items(

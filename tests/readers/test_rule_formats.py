@@ -290,7 +290,7 @@ def test_lambda_deliveries_are_decoded() -> None:
         {"eventSource": "aws:kafka", "records": {"t-0": [{"value": "eyJhIjogMn0="}]}},
         {"body": '{"a": 1}'},
     ]
-    events = read_events(io.BytesIO(json.dumps(deliveries).encode()), lambda_records=True)
+    events = read_events(io.BytesIO(json.dumps(deliveries).encode()), envelope="lambda")
     payloads = [each.get("body") or each.get("data") or each["value"] for each in events]
     assert payloads == [{"a": 1}, "text", {"a": 2}, {"a": 2}, '{"a": 1}']
 

@@ -22,6 +22,9 @@ def sns_event(message: Mapping[str, Any]) -> dict[str, Any]:
     `message` is a notification, its Lambda or SQS record, or the arguments of ``Publish``. Its attributes
     become fields, and the rest goes under ``$sns``. Anything else is returned unchanged.
 
+    Lambda labels numbers and arrays as strings. In its records, a string that spells an array becomes that
+    array, and one that spells a number has both values.
+
     Raises
     ------
     EventError
@@ -37,18 +40,29 @@ def sns_event(message: Mapping[str, Any]) -> dict[str, Any]:
     if found[HAS_OBJECT]:
         found["Message"] = body
     values = ((name, _value(name, typed)) for name, typed in attributes.items())
+    if "Sns" in message:
+        values = ((name, _with_lost_type(value)) for name, value in values)
     return {name: value for name, value in values if value is not None} | {ENVELOPE: found}
 
 
-def _notification(record: Mapping[str, Any]) -> dict[str, Any] | None:
-    is_queued = "ReceiptHandle" in record or "receiptHandle" in record
+def is_queued(record: Mapping[str, Any]) -> bool:
+    """Return whether a record is an SQS message."""
+    return "ReceiptHandle" in record or "receiptHandle" in record
+
+
+def is_notification(record: Mapping[str, Any]) -> bool:
+    """Return whether a record is or holds an SNS message. A raw delivery to SQS shows no sign of that."""
+    return _notification(record, may_be_raw=False) is not None
+
+
+def _notification(record: Mapping[str, Any], may_be_raw: bool = True) -> dict[str, Any] | None:
     body = record.get("Body", record.get("body"))
-    inner = _decoded(body) if is_queued else record.get("Sns", record)
+    inner = _decoded(body) if is_queued(record) else record.get("Sns", record)
     if isinstance(inner, Mapping) and (
         "MessageAttributes" in inner or inner.keys() >= {"Message", "TopicArn"}
     ):
         return dict(inner)
-    if is_queued:  # raw message delivery
+    if may_be_raw and is_queued(record):
         attributes = record.get("MessageAttributes", record.get("messageAttributes"))
         return {"Message": body, "MessageAttributes": attributes}
     return None
@@ -71,6 +85,13 @@ def _value(name: str, typed: Any) -> Any:
     else:
         return None if kind.startswith("Binary") else value
     raise EventError(f"the message attribute {name!r} does not have its type", seen=value, limit=kind)
+
+
+def _with_lost_type(value: Any) -> Any:
+    spelled = _decoded(value) if isinstance(value, str) else None
+    if isinstance(spelled, list) and spelled and not any(isinstance(one, list | dict) for one in spelled):
+        return spelled
+    return [value, spelled] if type(spelled) in (int, float) else value
 
 
 def _decoded(value: Any) -> Any:

@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.documents import DECODERS, non_finite_remedy
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.values import (
     Value,
@@ -56,7 +56,8 @@ def decode_event(document: bytes | memoryview, batch_format: str) -> Any:
     try:
         return DECODERS[batch_format](document)
     except (*DECODE_ERRORS, TypeError) as found:  # TypeError: a MessagePack map as a key
-        raise EventError(f"the event is not valid {batch_format}", seen=str(found)) from None
+        remedy = non_finite_remedy(document, found) if batch_format == "json" else None
+        raise EventError(f"the event is not valid {batch_format}", seen=str(found), remedy=remedy) from None
 
 
 def decode_rows(

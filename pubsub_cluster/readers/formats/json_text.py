@@ -10,12 +10,14 @@ from collections.abc import Iterator
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.documents import repair_json
 from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.envelopes.table import may_hold
 from pubsub_cluster.readers.formats.json_cursor import JsonCursor
-from pubsub_cluster.readers.source import Source
+from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
 
 WRAPPER_SIZE_BYTES_MAX = 4096
 """How far into a file the list of a wrapper may start."""
 
+ADJACENT_OBJECTS = re.compile(rb"\} *\{")
 _OBJECT_LINE = re.compile(rb'^\{ ?"[^"\n]+" ?:.*\}\s*$', re.MULTILINE)
 _OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
 _TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
@@ -47,6 +49,10 @@ def read_lines(source: Source) -> Iterator[Block]:
     if path := _records_path(source):
         return _documents(source, path)
     _note_doubts(source)
+    if source.options.format is None and b"\n" not in source.head:  # detection saw only part of a line
+        start = source.stream.head(lambda data: b"\n" in data or len(data) > LINE_SIZE_BYTES_MAX)
+        if ADJACENT_OBJECTS.search(start) and is_documents(start):
+            return _documents(source, [])
     return source.line_blocks()
 
 
@@ -114,7 +120,7 @@ def _note_doubts(source: Source) -> None:
     if (
         path
         and source.options.records is None
-        and not (source.options.sns or source.options.lambda_records)
+        and not (source.options.envelope and may_hold(source.head, source.options.envelope))
         and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
     ):
         source.note(

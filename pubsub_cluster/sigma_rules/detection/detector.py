@@ -20,7 +20,7 @@ from pubsub_cluster.base.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.expression import Expression, has_computed
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.readers.blocks import BadLine, Block, OnBad, parse_line
+from pubsub_cluster.readers.blocks import Block, OnBad, parse_line
 from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
 from pubsub_cluster.sigma_rules.detection.projection import (
     Projection,
@@ -155,44 +155,48 @@ class Detector:
 
     def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
+        return (LineMatch(block.numbers[i], rules) for i, rules in self.indexed_matches(block))
+
+    def indexed_matches(self, block: Block) -> Iterator[tuple[int, tuple[int, ...]]]:
+        """Like `matches_of`, by position in the block: the events of one envelope share a line."""
         if block.table is not None or self._takes_whole:
             return self._whole_matches(block)
         return self._projected_matches(block)
 
-    def _whole_matches(self, block: Block) -> Iterator[LineMatch]:
-        numbers, events = self._events_of(block)
-        if not numbers:
+    def _whole_matches(self, block: Block) -> Iterator[tuple[int, tuple[int, ...]]]:
+        idxs, events = self._events_of(block)
+        if not idxs:
             return
         answer = self._answer(events)
-        self.tally.event_count += len(numbers) - len(answer.refused)
+        self.tally.event_count += len(idxs) - len(answer.refused)
         for i, error in sorted(answer.refused.items()):
-            self._refuse(block, numbers[i], _line_error(events[i], error) if block.table is None else error)
-        for number, rules in zip(numbers, answer.matches, strict=True):
+            self._refuse(block, idxs[i], _line_error(events[i], error) if block.table is None else error)
+        for i, rules in zip(idxs, answer.matches, strict=True):
             if rules:
-                yield LineMatch(number, tuple(sorted(rules)))
+                yield i, tuple(sorted(rules))
 
     def _events_of(self, block: Block) -> tuple[Sequence[int], Any]:
-        """Return a block's line numbers and events, which are decoded only if they must be renamed."""
+        """Return the positions of a block's events, and the events, decoded only if they must be renamed."""
         if block.table is not None:
-            return block.numbers, block.table
+            return range(len(block.numbers)), block.table
         if self.takes_tables:
-            lines = dict(block.numbered())
+            lines = {i: line for i, line in enumerate(block.lines) if line.strip()}
             self.tally.blank_count += len(block.lines) - len(lines)
             return list(lines), list(lines.values())
         events = {}
-        for number, line in zip(block.numbers, block.lines, strict=True):
+        for i, line in enumerate(block.lines):
             try:
                 event = self._form.flat(line)
             except EventError as error:
-                self._refuse(block, number, error)
+                self._refuse(block, i, error)
                 continue
             if event is None:
                 self.tally.blank_count += 1
             else:
-                events[number] = self._form.seen(event)
+                events[i] = self._form.seen(event)
         return list(events), list(events.values())
 
-    def _projected_matches(self, block: Block) -> Iterator[LineMatch]:
+    def _projected_matches(self, block: Block) -> Iterator[tuple[int, tuple[int, ...]]]:
         lines = list(block.lines)
         use_kernels = self.tally.event_count + len(lines) > self._decoded_max
         if use_kernels:
@@ -233,16 +237,16 @@ class Detector:
                     continue
             self.tally.event_count += 1
         refused = self._ask(fresh, found)
-        for number, key in zip(block.numbers, keys, strict=True):
+        for i, key in enumerate(keys):
             if key is None:
                 continue
             if isinstance(key, PubSubError):
-                self._refuse(block, number, key)
+                self._refuse(block, i, key)
             elif rules := found.get(key):
-                yield LineMatch(number, rules)
+                yield i, rules
             elif key in refused:
                 self.tally.event_count -= 1
-                self._refuse(block, number, refused[key])
+                self._refuse(block, i, refused[key])
 
     def _source_of(self, line: bytes) -> SourceClass:
         """Return the class of a line that is an event."""
@@ -347,9 +351,9 @@ class Detector:
             self._lists.clear()
         self._newer[key] = rules
 
-    def _refuse(self, block: Block, line: int, error: PubSubError) -> None:
+    def _refuse(self, block: Block, record_idx: int, error: PubSubError) -> None:
         self.tally.bad_count += 1
-        self._on_bad(BadLine(block.file, line, error, block.path))
+        self._on_bad(block.bad_line(record_idx, error))
 
 
 def _line_error(event: Event | bytes, error: PubSubError) -> PubSubError:

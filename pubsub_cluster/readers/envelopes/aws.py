@@ -1,0 +1,186 @@
+"""Converts one entry of an AWS request or delivery to the events that AWS's filters see.
+
+Each ``open_`` function returns None for an entry of another kind, and raises `EventError` for a bad one.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any, NamedTuple, TypeAlias
+
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.dialects.sns_messages import is_notification, is_queued, sns_event
+from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.compression import Allowance
+
+Event: TypeAlias = dict[str, Any]
+
+LOG_CONTEXT = "$cloudwatch"
+"""The member of an event that holds all of a log event but its message."""
+_GZIP_BASE64 = "H4sI"
+_LISTS = ("Records", "Messages", "Entries", "PublishBatchRequestEntries")
+_SQS_NAMES = {
+    "MessageId": "messageId",
+    "ReceiptHandle": "receiptHandle",
+    "Body": "body",
+    "Attributes": "attributes",
+    "MessageAttributes": "messageAttributes",
+    "MD5OfBody": "md5OfBody",
+}
+_KINESIS_NAMES = {
+    "Data": "data",
+    "PartitionKey": "partitionKey",
+    "SequenceNumber": "sequenceNumber",
+    "ApproximateArrivalTimestamp": "approximateArrivalTimestamp",
+}
+_PUT_REQUIRED = {"Source": "source", "DetailType": "detail-type", "Detail": "detail"}
+_PUT_NAMES = _PUT_REQUIRED | {"Resources": "resources", "Time": "time"}
+_PUT_MEMBERS = {*_PUT_NAMES, "EventBusName", "TraceHeader"}
+
+
+class Context(NamedTuple):
+    """`is_named` says that the user has named the envelope, so that weaker signs of it suffice."""
+
+    is_named: bool
+    allowance: Allowance
+
+
+def entries_of(document: Event) -> list[Any]:
+    """Return the entries of a batch, each with what it needs from the batch; otherwise the document."""
+    if isinstance(partitions := document.get("records"), dict) and "eventSource" in document:  # Kafka
+        lists = [each if isinstance(each, list) else [each] for each in partitions.values()]
+        return _with(document, "eventSource", [entry for each in lists for entry in each])
+    for name in _LISTS:
+        if isinstance(entries := document.get(name), list) and entries:
+            return _with(document, "TopicArn", entries)
+    return [document]
+
+
+def open_sns(entry: Event, context: Context) -> list[Event] | None:
+    """Open a notification, its Lambda or SQS record, or the arguments of ``Publish`` or ``PublishBatch``."""
+    if context.is_named and entry.keys() == {"Id", "Message"}:  # listed without its topic
+        entry = entry | {"MessageAttributes": {}}
+    return [sns_event(entry)] if is_notification(entry) or (context.is_named and is_queued(entry)) else None
+
+
+def open_sqs(entry: Event, _: Context) -> list[Event] | None:
+    """Open a Lambda record, or a message from ``ReceiveMessage``."""
+    if not is_queued(entry) and entry.get("eventSource") != "aws:sqs":
+        return None
+    event = _renamed(entry, _SQS_NAMES)
+    if isinstance(body := event.get("body"), str):
+        event["body"] = _object_in(body.encode(), body)
+    return [event]
+
+
+def open_kinesis(entry: Event, context: Context) -> list[Event] | None:
+    """Open a Lambda record, or one of ``GetRecords`` or ``PutRecords``."""
+    event = _kinesis_record(entry)
+    return None if event is None else [_with_payload(event, "data", context)]
+
+
+def open_lambda(entry: Event, context: Context) -> list[Event] | None:
+    """Open a record from any of Lambda's event sources."""
+    source = entry.get("eventSource")
+    if source in ("aws:kafka", "SelfManagedKafka"):
+        return [_with_payload(entry, "value", context)]
+    if not (isinstance(source, str) and source.startswith("aws:")):
+        return None
+    return open_sqs(entry, context) or open_kinesis(entry, context) or [entry]
+
+
+def open_put_events(entry: Event, _: Context) -> list[Event] | None:
+    """Open an entry of EventBridge's ``PutEvents``."""
+    missing = [name for name in _PUT_REQUIRED if name not in entry]
+    if len(missing) > 1 or not entry.keys() <= _PUT_MEMBERS:
+        return None
+    if missing:
+        raise EventError(f"the PutEvents entry has no {missing[0]}", limit=list(_PUT_REQUIRED))
+    event = {"resources": []} | _renamed(entry, _PUT_NAMES)
+    if isinstance(detail := entry["Detail"], str):
+        event["detail"] = _object_in(detail.encode(), None)
+    if not isinstance(event["detail"], dict):
+        raise EventError("the Detail of a PutEvents entry is not a JSON object", seen=str(detail)[:80])
+    if type(seconds := entry.get("Time")) in (int, float):  # as the SDKs send it
+        try:
+            event["time"] = datetime.fromtimestamp(entry["Time"], UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        except (ValueError, OverflowError, OSError):
+            raise EventError("the Time of a PutEvents entry is not in epoch seconds", seen=seconds) from None
+    return [event]
+
+
+def open_cloudwatch_logs(entry: Event, context: Context) -> Iterable[Any] | None:
+    """Open a subscription's batch, also within a Lambda or Kinesis record, or the result of a log search."""
+    if isinstance(packed := entry.get("awslogs"), dict) and isinstance(packed.get("data"), str):
+        entry = _with_payload(packed, "data", context)["data"]
+        if not (isinstance(entry, dict) and isinstance(entry.get("logEvents"), list)):
+            raise EventError("awslogs.data is not a batch of log events in gzip and base64")
+    elif (record := _kinesis_record(entry)) is not None and str(record["data"]).startswith(_GZIP_BASE64):
+        event = _with_payload(record, "data", context)
+        if not (isinstance(event["data"], dict) and _is_log_batch(event["data"])):
+            return None if context.is_named else [event]  # `open_kinesis` would unpack it again
+        entry = event["data"]
+    if _is_log_batch(entry) or (context.is_named and _has_log_events(entry.get("logEvents"))):
+        shared = {name: value for name, value in entry.items() if name != "logEvents"}
+        return (_log_event(each, shared) for each in entry["logEvents"])
+    if _has_log_events(entry.get("events")) and (
+        context.is_named or not entry["events"][0].keys().isdisjoint(("logStreamName", "ingestionTime"))
+    ):
+        return (_log_event(each, {}) for each in entry["events"])
+    return None
+
+
+def _is_log_batch(document: Event) -> bool:
+    return "logGroup" in document and _has_log_events(document.get("logEvents"))
+
+
+def _has_log_events(found: Any) -> bool:
+    return isinstance(found, list) and bool(found) and isinstance(found[0], dict) and "message" in found[0]
+
+
+def _log_event(logged: Any, shared: Event) -> Any:
+    if not isinstance(logged, dict):
+        return logged
+    rest = shared | logged
+    message = rest.pop("message", None)
+    fields = _object_in(message.encode(), None) if isinstance(message, str) else None
+    return (fields or {"message": message}) | {LOG_CONTEXT: rest}
+
+
+def _kinesis_record(entry: Event) -> Event | None:
+    if entry.get("eventSource") == "aws:kinesis":
+        inner = entry.get("kinesis")
+        return {"data": None} | entry | (inner if isinstance(inner, dict) else {})
+    if isinstance(entry.get("Data"), str) and "PartitionKey" in entry:
+        return _renamed(entry, _KINESIS_NAMES)
+    return None
+
+
+def _with_payload(record: Event, member: str, context: Context) -> Event:
+    """Decode a member in base64. One that is not JSON becomes text, and one that is not text stays."""
+    if not isinstance(encoded := record.get(member), str):
+        return record
+    with suppress(ValueError):
+        payload = context.allowance.unpacked(base64.b64decode(encoded, validate=True))
+        return record | {member: _object_in(payload, payload.decode())}
+    return record
+
+
+def _object_in(text: bytes, otherwise: Any) -> Any:
+    with suppress(EventError):
+        if (found := parse_line(text)) is not None:
+            return found
+    return otherwise
+
+
+def _renamed(entry: Event, names: dict[str, str]) -> Event:
+    return {names.get(name, name): value for name, value in entry.items()}
+
+
+def _with(document: Event, name: str, entries: list[Any]) -> list[Any]:
+    if name not in document:
+        return entries
+    return [{name: document[name]} | each if isinstance(each, dict) else each for each in entries]

@@ -1,0 +1,176 @@
+"""The envelopes that are JSON documents, and how each is recognised and opened.
+
+Only a document with an envelope's marker is decoded, so plain JSON reaches the compiled scanner as it is.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from pubsub_cluster.base.errors import EventError, LimitError
+from pubsub_cluster.readers.blocks import parse_line
+from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX, Allowance
+from pubsub_cluster.readers.envelopes import aws
+from pubsub_cluster.readers.source import encode_record
+
+
+class Envelope(NamedTuple):
+    """One kind of envelope. Names are separated by spaces.
+
+    Attributes
+    ----------
+    open : callable
+        Returns the events of an entry, or None if the entry is of another kind.
+    markers : str
+        Patterns of strings, one of which is in every such document.
+    first_members : str
+        Other members that such a document may start with.
+    weak_markers : str
+        Further markers, which count only if the user has named the envelope.
+    """
+
+    open: Callable[[aws.Event, aws.Context], Iterable[Any] | None]
+    markers: str
+    first_members: str
+    weak_markers: str = ""
+
+
+TABLE = {
+    "cloudwatch-logs": Envelope(
+        aws.open_cloudwatch_logs,
+        "awslogs logEvents logStreamName ingestionTime PartitionKey aws:kinesis",
+        "messageType owner logGroup searchedLogStreams events nextToken nextForwardToken",
+        "events",
+    ),
+    "sns": Envelope(
+        aws.open_sns,
+        "TopicArn MessageAttributes ReceiptHandle receiptHandle",
+        "Type Message Subject Id EventSource Sns PublishBatchRequestEntries",
+        "Message",
+    ),
+    "sqs": Envelope(
+        aws.open_sqs,
+        "ReceiptHandle receiptHandle aws:sqs",
+        "Messages MessageId messageId Attributes attributes Body body",
+    ),
+    "kinesis": Envelope(
+        aws.open_kinesis,
+        "PartitionKey aws:kinesis",
+        "kinesis kinesisSchemaVersion Data SequenceNumber StreamName StreamARN",
+    ),
+    "lambda": Envelope(
+        aws.open_lambda, r"aws:\w+ SelfManagedKafka", "Records eventSource awsRegion bootstrapServers"
+    ),
+    "put-events": Envelope(
+        aws.open_put_events, "Detail DetailType", "Entries EndpointId EventBusName Source Time Resources"
+    ),
+}
+"""In the order in which ``auto`` tries them: the innermost envelope comes first."""
+
+# Opening only far enough to name the envelope.
+_LOOK_SIZE_BYTES_MAX = 1 << 20
+
+
+class Entry(NamedTuple):
+    """An event as JSON. With an `error`, `text` is what could not be converted."""
+
+    text: bytes
+    error: EventError | None = None
+
+
+def _any_of(names: Iterable[str]) -> bytes:
+    return b'"(?:%b)"' % "|".join(sorted({name for each in names for name in each.split()})).encode()
+
+
+_first_member = re.compile(
+    rb"[\s\[]*+\{\s*+" + _any_of(f"{each.markers} {each.first_members}" for each in TABLE.values())
+).match
+
+
+@functools.cache
+def _marker(envelope: str) -> re.Pattern[bytes]:
+    if envelope in TABLE:
+        return re.compile(_any_of([TABLE[envelope].markers, TABLE[envelope].weak_markers]))
+    return re.compile(_any_of(each.markers for each in TABLE.values()))
+
+
+def may_hold(text: bytes, envelope: str | None) -> bool:
+    """Return whether JSON needs a closer look under this value of the option.
+
+    Without the option, only the name of the first member is read, unless it is suspicious.
+    """
+    if envelope is None:
+        return _first_member(text) is not None and _marker("auto").search(text) is not None
+    return (envelope == "auto" or envelope in TABLE) and _marker(envelope).search(text) is not None
+
+
+def envelope_of(document: bytes) -> str | None:
+    """Return the name of the envelope that a document is, judging by `may_hold` without the option."""
+    if not may_hold(document, None) or (found := _decoded(document)) is None:
+        return None
+    context = aws.Context(False, Allowance(_LOOK_SIZE_BYTES_MAX))
+    for entry in aws.entries_of(found):
+        for name, kind in TABLE.items() if isinstance(entry, dict) else ():
+            try:
+                if (events := kind.open(entry, context)) is not None:
+                    return None if events == [found] else name
+            except (EventError, LimitError):
+                return name
+    return None
+
+
+class Opener:
+    """Opens the envelopes of one message, which share a limit on their unpacked size."""
+
+    def __init__(self, envelope: str, size_bytes_max: int = UNPACKED_SIZE_BYTES_MAX) -> None:
+        self._envelope = envelope
+        self._kinds = [kind for name, kind in TABLE.items() if envelope in (name, "auto")]
+        self._context = aws.Context(envelope != "auto", Allowance(size_bytes_max))
+        self._output = Allowance(size_bytes_max)  # each event repeats the members that a batch shares
+
+    def entries(self, document: bytes) -> list[Entry] | None:
+        """Return the events of an envelope; None for any other document. Raises `LimitError`.
+
+        An entry of another kind stays as it is. A bad one keeps its place, with its error.
+        """
+        if not may_hold(document, self._envelope) or (found := _decoded(document)) is None:
+            return None
+        entries = aws.entries_of(found)
+        opened = [self._open(entry) for entry in entries]
+        if all(each is None for each in opened):
+            return None
+        return list(self._encoded(entries, opened))
+
+    def _open(self, entry: Any) -> Iterable[Any] | EventError | None:
+        for kind in self._kinds if isinstance(entry, dict) else ():
+            try:
+                if (events := kind.open(entry, self._context)) is not None:
+                    return events
+            except EventError as error:
+                return error.detached()
+        return None
+
+    def _encoded(self, entries: list[Any], opened: list[Any]) -> Iterator[Entry]:
+        for entry, events in zip(entries, opened, strict=True):
+            error = events if isinstance(events, EventError) else None
+            for event in [entry] if events is None or error is not None else events:
+                try:
+                    text = encode_record(event)
+                except RecursionError:
+                    raise LimitError("the envelope is nested too deeply") from None
+                self._output.spend(len(text))
+                yield Entry(text, error if isinstance(event, dict) else _not_an_object(text))
+
+
+def _decoded(document: bytes) -> aws.Event | None:
+    try:
+        return parse_line(document)
+    except EventError:  # reported where it is matched
+        return None
+
+
+def _not_an_object(text: bytes) -> EventError:
+    return EventError("the entry is not a JSON object", seen=text[:80].decode(errors="replace"))

@@ -1,0 +1,145 @@
+"""Opening envelopes in files."""
+
+import gzip
+import tracemalloc
+
+import pytest
+
+from pubsub_cluster import Engine, sns_event
+from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.protocol import envelopes
+from pubsub_cluster.readers import ReadOptions
+from pubsub_cluster.readers.envelopes.table import TABLE, Opener
+from tests.readers.reading import Read
+from tests.support.envelopes import (
+    ENVELOPES,
+    HEAVY,
+    NOTIFICATION,
+    encoded,
+    kinesis_record,
+    lambda_logs,
+    log_batch,
+    put_entry,
+    sqs_record,
+)
+
+
+def value_at(event, path):
+    for name in path.split("."):
+        event = event.get(name)
+    return event
+
+
+def test_every_name_has_a_decoder():
+    assert list(envelopes.ENVELOPES) == ["cloudevents", *TABLE]
+
+
+@pytest.mark.parametrize("case", ENVELOPES)
+def test_an_envelope_is_opened_on_request_and_noted_otherwise(case):
+    name, document, path, values = ENVELOPES[case]
+    for envelope in (name, "auto"):
+        read = Read(encoded(document), envelope=envelope)
+        assert [value_at(each, path) for each in read.events] == values
+        assert not read.notes and not read.errors
+    default, kept = Read(encoded(document)), Read(encoded(document), envelope="none")
+    assert default.events == kept.events == (document if isinstance(document, list) else [document])
+    assert f"--envelope {name} " in default.notes and "--envelope" not in kept.notes
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        {"Message": "hello"},
+        {"Source": "disk", "Detail": "full", "Level": 2},
+        {"eventSource": "s3.amazonaws.com"},
+        {"eventSource": "aws:dynamodb"},
+        {"events": [{"message": "a"}]},
+        {"Records": [{"eventSource": "s3.amazonaws.com"}]},
+        {"Records": [], "Message": 1},
+    ],
+)
+def test_events_that_resemble_envelopes_stay_as_they_are(event):
+    assert Read(encoded(event), envelope="auto").events == [event]
+    assert "--envelope" not in Read(encoded(event)).notes
+
+
+def test_a_bad_entry_is_reported_by_position_and_the_others_are_read():
+    entries = [put_entry(HEAVY), put_entry("{"), 7, {"other": 1}, {"Source": "a", "Detail": "{}"}]
+    read = Read(b"{}\n" + encoded({"Entries": entries}), envelope="auto")
+    assert read.numbers == [1, 2, 2] and read.events[2] == {"other": 1}
+    assert [(each.line, each.error.fields["entry"]) for each in read.bad] == [(2, 1), (2, 2), (2, 4)]
+    assert "entry 4 (from 0): the PutEvents entry has no DetailType" in read.errors
+
+
+def test_put_events_entries_get_the_members_of_an_event():
+    (event,) = Read(encoded(put_entry(HEAVY) | {"Time": 86_400}), envelope="put-events").events
+    fixed = {"source": "shop", "detail-type": "Order", "resources": []}
+    assert event == fixed | {"detail": {"kg": 25}, "time": "1970-01-02T00:00:00Z"}
+
+
+def test_a_log_event_keeps_its_text_and_context():
+    (event,) = Read(encoded(log_batch("started")), envelope="auto").events
+    context = {"messageType": "DATA_MESSAGE", "logGroup": "app", "id": "0", "timestamp": 0}
+    assert event == {"message": "started", "$cloudwatch": context}
+
+
+def test_payloads_that_are_not_json_are_kept():
+    records = [sqs_record("text"), kinesis_record(b"text"), kinesis_record(b"\xff")]
+    events = Read(encoded({"Records": records}), envelope="auto").events
+    assert [each.get("body") or each["data"] for each in events] == ["text", "text", "/w=="]
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        lambda_logs(b" " * 20_000_000),
+        {"Records": [kinesis_record(gzip.compress(b" " * 60_000))] * 50},
+        log_batch(*["a"] * 1_000, group="g" * 20_000),
+    ],
+    ids=["one part", "many parts", "shared members"],
+)
+def test_an_envelope_does_not_grow_beyond_the_limit(document):
+    text = encoded(document)
+    tracemalloc.start()
+    try:
+        with pytest.raises(LimitError, match="too large when unpacked"):
+            Opener("auto", 100_000).entries(text)
+        assert tracemalloc.get_traced_memory()[1] < 2_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_sns_is_an_alias():
+    assert Read(encoded(NOTIFICATION), sns=True).events == [sns_event(NOTIFICATION)]
+    for options in ({"sns": True, "envelope": "sqs"}, {"envelope": "SNS"}):
+        with pytest.raises(CallerError, match="envelope"):
+            ReadOptions(**options)
+
+
+@pytest.mark.parametrize(
+    ("text", "policy", "is_match"),
+    [
+        ("120", [{"numeric": [">", 100]}], True),
+        ("120", ["120"], True),
+        ("0120", [120], False),
+        ('["a", "b"]', ["a"], True),
+        ('["a"]', [{"anything-but": "a"}], False),
+    ],
+)
+def test_lambda_strings_match_as_what_they_spell(text, policy, is_match):
+    engine = Engine()
+    engine.subscribe({"x": policy}, dialect="sns")
+    message = NOTIFICATION | {"MessageAttributes": {"x": {"Type": "String", "Value": text}}}
+    assert bool(engine.match(sns_event({"Sns": message}))) == is_match
+    assert sns_event(message)["x"] == text
+
+
+def test_large_concatenated_objects_are_all_read():
+    events = [{"n": number, "text": "x" * 300_000} for number in range(3)]
+    assert Read(b"".join(map(encoded, events))).events == events
+
+
+@pytest.mark.parametrize("word", ["NaN", "Infinity", "-Infinity"])
+def test_a_number_that_json_lacks_is_named(word):
+    assert f"JSON has no {word.lstrip('-')}" in Read(f'{{"a": {word}}}\n').errors
+    assert "JSON has no" not in Read(f'{{"a": "{word}",}}\n').errors
