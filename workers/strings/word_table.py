@@ -7,6 +7,7 @@ import threading
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U1
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
@@ -17,6 +18,8 @@ from pubsub_cluster.workers.strings.cache import SEED
 WORDS_MAX = 1 << 18
 SIZE_BYTES_MAX = 8 << 20
 """Limits over all readings. A full table is cleared."""
+
+STEP_NAME = "CONTAINS WORDS or IGNORE ACCENTS"
 
 _index_words = FixedSignature(kernels.index_words)
 _replace_words = FixedSignature(kernels.replace_words)
@@ -47,17 +50,18 @@ class _WordTable(threading.local):
 
     def _keep(self, table: kernels.WordTable, words: set[bytes], reading: Reading) -> None:
         records, count = bytearray(), 0
-        for word in words:
-            first, second = map(str.encode, reading.versions_of(word.decode()))
-            if max(len(word), len(first), len(second)) >= kernels.SIZE_BYTES_MAX:
-                continue
-            second, second_size = (b"", kernels.SAME) if first == second else (second, len(second))
-            head = bytes((self._numbers[reading], len(word), len(first), second_size))
-            record = b"".join((head, word, b" ", first, second))
-            if count == WORDS_MAX or len(records) + len(record) >= SIZE_BYTES_MAX:
-                break
-            records += record
-            count += 1
+        try:
+            for word in words:
+                check_deadline(STEP_NAME)
+                record = _record(word, reading, self._numbers[reading])
+                if count == WORDS_MAX or len(records) + len(record) >= SIZE_BYTES_MAX:
+                    break
+                records += record
+                count += bool(record)
+        finally:  # also when time is up, so that later batches stop being slow
+            self._append(table, records, count)
+
+    def _append(self, table: kernels.WordTable, records: bytearray, count: int) -> None:
         if self._word_count + count > WORDS_MAX or self._size_bytes + len(records) > SIZE_BYTES_MAX:
             table.slot.fill(kernels.FREE)
             self._word_count, self._size_bytes = 0, 1
@@ -78,6 +82,15 @@ def warm_up_word_table() -> None:
     )
     _replace_words(_rewriting(frozen(np.zeros(0, np.uint8)), none, none), table, 0, SEED, 0)
     _index_words(table, 0, 0, SEED)
+
+
+def _record(word: bytes, reading: Reading, number: int) -> bytes:
+    """Return a word's record; none if it is too long."""
+    first, second = map(str.encode, reading.versions_of(word.decode()))
+    if max(len(word), len(first), len(second)) >= kernels.SIZE_BYTES_MAX:
+        return b""
+    second, second_size = (b"", kernels.SAME) if first == second else (second, len(second))
+    return b"".join((bytes((number, len(word), len(first), second_size)), word, b" ", first, second))
 
 
 def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:

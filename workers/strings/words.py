@@ -9,13 +9,14 @@ from functools import cache
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U2, expand_slices
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of, spaced_words
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.strings import words as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.strings.word_table import WORD_TABLE, warm_up_word_table
+from pubsub_cluster.workers.strings.word_table import STEP_NAME, WORD_TABLE, warm_up_word_table
 
 NO_CLASSES: U2 = frozen(np.zeros(0, np.uint16))
 _SPARSE = 16
@@ -105,7 +106,9 @@ def _replaced(rows: TextRows, chosen: I8, source: TextRows, rewrite: Callable[[s
     data = source.data.data
     bounds = zip(source.start[chosen].tolist(), source.stop[chosen].tolist(), strict=True)
     texts = [b"" if len(chosen) == len(rows.start) else rows.data.tobytes()]
-    texts += [rewrite(str(data[first:last], "utf-8")).encode() for first, last in bounds]
+    for first, last in bounds:
+        check_deadline(STEP_NAME)
+        texts.append(rewrite(str(data[first:last], "utf-8")).encode())
     ends = np.fromiter(map(len, texts), np.int64).cumsum()
     start, stop = rows.start.copy(), rows.stop.copy()
     start[chosen], stop[chosen] = ends[:-1], ends[1:]

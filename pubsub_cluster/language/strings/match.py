@@ -12,6 +12,7 @@ import contextlib
 import ipaddress
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, NamedTuple, TypeAlias
 
 import re2
@@ -39,6 +40,8 @@ STEP_S = 1e-8  # per instruction and character, when RE2 cannot use its cache
 MEMORY_BYTES_MIN, MEMORY_BYTES_PER_STEP = 256 << 10, 4 << 10
 
 ANY_CHARACTER = object()  # `?` of a like pattern
+
+_rewritten = lru_cache(8)(Reading.text)  # predicates take turns on the same few texts
 
 
 def compile_text(predicate: Predicate) -> TextTest:
@@ -111,7 +114,7 @@ def comparable(text: str, ignore_case: bool, ignore_accents: bool) -> str:
 
 
 def _after_rewriting(reading: Reading, test: TextTest) -> TextTest:
-    return test if reading == AS_WRITTEN else lambda text: test(reading.text(text))
+    return test if reading == AS_WRITTEN else lambda text: test(_rewritten(reading, text))
 
 
 def _compile_operator(operator: str, pattern: str, ignore_case: bool, reading: Reading) -> TextTest:

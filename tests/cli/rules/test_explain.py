@@ -86,7 +86,7 @@ def test_long_lists_show_the_deciding_branches() -> None:
     assert lines[0] == "+ OR  (1 of 26 hold)"
     assert 'SUFFIX "a.exe"' in lines[3]
     assert lines[4] == "    ... and 23 more"
-    assert len(tree_lines(explained(names), shown_max=None)) == 26
+    assert sum("hint:" not in line for line in tree_lines(explained(names), shown_max=None)) == 26
 
 
 def test_shortened_strings_keep_both_ends() -> None:

@@ -7,6 +7,7 @@ from random import Random
 import numpy as np
 import pytest
 
+from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.values import encode_texts
@@ -58,3 +59,21 @@ def test_words_that_do_not_fit_the_table_are_still_rewritten(words_max, size_byt
     for _ in range(50):
         texts = [text_of(random, 5), "é" * 200, "Ⱥ" * 80 + "é", text_of(random, 9)][random.randrange(4) :]
         assert rewritten_texts(texts, how) == list(map(how.text, texts))
+
+
+class OneStep(Watch):
+    is_spent = False
+
+    def step(self, name, worst_s):
+        if self.is_spent:
+            raise OutOfTime(name)
+        self.is_spent = True
+
+
+def test_an_interrupted_batch_keeps_the_words_that_it_stemmed(monkeypatch):
+    monkeypatch.setattr(words, "WORD_TABLE", type(word_table.WORD_TABLE)())
+    how = Reading(True, False, "english")
+    with pytest.raises(OutOfTime), OneStep():
+        rewritten_texts(["bikes cars"], how)
+    with OneStep():
+        assert rewritten_texts(["bikes cars"], how) == [" bike car "]
