@@ -98,7 +98,7 @@ def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any
 dialect_option = click.option(
     "--dialect",
     type=click.Choice(DIALECTS),
-    help="Read expressions as EventBridge patterns, SNS filter policies or JMS selectors.",
+    help="Read expressions as EventBridge patterns, SNS policies, JMS selectors or Service Bus filters.",
 )
 SCHEMA_TYPE = FileOrJson(click.Path(path_type=Path, exists=True, dir_okay=False))
 schema_option = click.option(

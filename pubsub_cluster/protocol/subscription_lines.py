@@ -14,7 +14,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of, in_dialect
 from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
@@ -133,7 +133,7 @@ def _any_item(
     on_skip: Callable[[str], None] | None = None,
     on_collection: Callable[[dict[str, Any]], None] | None = None,
 ) -> dict[str, Any] | None:
-    starts_with_name = dialect == "sql" and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
+    starts_with_name = dialect in SQL_DIALECTS and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
     if starts_with_name or line[:1] not in (b"{", b'"', b"["):
         return {"expr": _text(line)}
     item = _json(line)

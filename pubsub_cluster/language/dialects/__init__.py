@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from pubsub_cluster.base.errors import ExpressionError
 
-DIALECTS: Final = ("eventbridge", "sns", "sql")
+DIALECTS: Final = ("eventbridge", "sns", "sql", "servicebus")
+SQL_DIALECTS: Final = DIALECTS[2:]
 
 
 def check_dialect(dialect: Any) -> None:

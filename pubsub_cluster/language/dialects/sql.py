@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from pubsub_cluster.base.budget import spend_expansion
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
 from pubsub_cluster.base.limits import Limits, check_depth
 from pubsub_cluster.language.dialects import sql_logic as logic
@@ -31,16 +32,31 @@ def translate_selector(given: Any, limits: Limits) -> Expression:
     """Return the tree that holds when a selector is true. An empty selector matches everything."""
     if not isinstance(given, str):
         raise ExpressionError("a SQL selector must be a string", seen=given)
-    return _Parser(given, limits).selector() if given.strip() else TRUE
+    return SelectorParser(given, limits).selector()
 
 
-class _Parser:
+class SelectorParser:
+    """Parses one selector. Another dialect overrides the public attributes and static methods."""
+
+    is_jms = True
+    null: Any = None  # the operand for NULL, if that is a value
+    comparison = staticmethod(logic.comparison)
+    arithmetic = staticmethod(logic.arithmetic)
+
+    @staticmethod
+    def reference(scope: str, name: str) -> Reference:
+        """Return a property; `scope` is what precedes the first dot, or empty."""
+        return Reference((f"{scope}.{name}" if scope else name,))
+
     def __init__(self, text: str, limits: Limits) -> None:
         self._text, self._limits = text, limits
-        self._rest = tokens_of(text)[::-1]
+        self._rest = tokens_of(text, has_octal=self.is_jms)[::-1]
         self._depth = 0
 
     def selector(self) -> Expression:
+        """Return the tree that holds when the whole text is true."""
+        if not self._text.strip():
+            return TRUE
         first, found = self._next, self._operand()
         self._expect("end", "AND, OR or the end")
         return self._apply(first, logic.condition, found).true
@@ -60,7 +76,7 @@ class _Parser:
                 left = self._test(left)
             else:
                 sign = self._rest.pop()
-                left = self._apply(sign, logic.arithmetic, sign.kind, left, self._operand(level))
+                left = self._apply(sign, self.arithmetic, sign.kind, left, self._operand(level))
         self._depth -= 1
         return left
 
@@ -73,15 +89,24 @@ class _Parser:
         match token.kind:
             case "string" | "constant":
                 return value
-            case "name" if self._next.kind == "(":
-                raise self._error(token, "JMS selectors have no functions")
+            case "word" if self._next.kind == "(":
+                return self._function(token)
+            case "word":
+                scope, _, name = token.value.partition(".")
+                return self._apply(token, self.reference, *((scope, name) if name else ("", scope)))
             case "name":
                 return Reference((token.value,))
+            case "scope":  # only Service Bus has this form, and there `user` is the default scope
+                scope = "" if token.value.lower() == "user" else token.value
+                return self._apply(token, self.reference, scope, self._expect("name", "a name").value)
+            case "NULL" if self.null is not None:
+                value = self.null
+                return value
             case "NOT":
                 return ~self._condition(_AND)
             case "+" | "-":
                 sign = -1 if token.kind == "-" else 1
-                return self._apply(token, logic.arithmetic, "*", sign, self._operand(_PRODUCT))
+                return self._apply(token, self.arithmetic, "*", sign, self._operand(_PRODUCT))
             case "(":
                 value = self._operand()
                 self._expect(")")
@@ -89,17 +114,32 @@ class _Parser:
         advice = "Write IS NULL or IS NOT NULL." if token.kind == "NULL" else ""
         raise self._error(token, "expected a property or a value", advice)
 
+    def _function(self, token: Token) -> Operand:
+        function = token.value.lower()
+        if function not in ("exists", "p", "property"):
+            raise self._error(token, "the only functions are EXISTS(property) and property('name')")
+        self._expect("(")
+        found: Operand
+        if function == "exists":
+            found = self._apply(token, logic.exists, self._operand(_TEST))
+        else:
+            found = Reference((self._string(),))
+        self._expect(")")
+        return found
+
     def _test(self, left: Operand) -> Truth:
         negated, token = self._accept("NOT"), self._rest.pop()
         if token.kind in _COMPARISONS and not negated:
-            return self._apply(token, logic.comparison, token.kind, left, self._value())
+            return self._apply(token, self.comparison, token.kind, left, self._value())
         if token.kind == "BETWEEN":
             lo = self._value()
             self._expect("AND")
-            return self._apply(token, logic.between, left, lo, self._value(), negated)
+            return self._apply(token, logic.between, left, lo, self._value(), negated, self.comparison)
         if token.kind == "IS" and not negated:
             negated = self._accept("NOT")
             self._expect("NULL")
+            if not self.is_jms and not isinstance(left, Reference):
+                raise self._error(token, "IS NULL needs a property on its left")
             found = logic.is_null(left)
         elif token.kind == "IN":
             self._expect("(")
@@ -107,7 +147,14 @@ class _Parser:
             while self._accept(","):
                 members.append(self._value())
             self._expect(")", "a comma or )")
-            found = self._apply(token, logic.membership, left, members)
+            # In a selector, `city IN (Rome)` is more likely a mistake than a comparison of properties.
+            if isinstance(left, Reference) and (self.is_jms or logic.is_plain_list(members)):
+                found = self._apply(token, logic.membership, left, members)
+            else:
+                spend_expansion(len(members))  # each member repeats the left side
+                found = logic.disjunction(
+                    [self._apply(token, self.comparison, "=", left, one) for one in members]
+                )
         elif token.kind == "LIKE":
             pattern, escape = self._string(), self._string() if self._accept("ESCAPE") else None
             found = self._apply(token, logic.likeness, left, pattern, escape)
@@ -116,13 +163,18 @@ class _Parser:
         return ~found if negated else found
 
     def _value(self) -> Operand:
-        if self._text.startswith('"', self._next.position):  # as a name, it would silently match nothing
+        # As a name, it would silently match nothing.
+        if self.is_jms and self._text.startswith('"', self._next.position):
             advice = "Put a string in single quotes, and a property's name in [brackets]."
             raise self._error(self._next, "double quotes are ambiguous here", advice)
         return self._operand(_TEST)
 
     def _string(self) -> str:
-        return str(self._expect("string", "a string in single quotes").value)
+        first = self._next
+        found = self._operand(_TEST) if first.kind in ("string", "(") else None
+        if not isinstance(found, str):
+            raise self._error(first, "expected a string in single quotes")
+        return found
 
     @property
     def _next(self) -> Token:

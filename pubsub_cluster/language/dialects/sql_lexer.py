@@ -17,6 +17,7 @@ _TOKEN = re.compile(
     r"""(?P<space>\s+|--[^\n\r]*|/\*.*?\*/)
     |(?P<integer>(?:0[xX][0-9a-fA-F]++|[0-9]++)[lL]?(?![\w.]))
     |(?P<float>(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][+-]?[0-9]++)?[fFdD]?)
+    |(?P<scope>(?i:user|sys)\.(?=[\["]))
     |(?P<word>[\w$]++(?:\.[\w$]++|(?!))*+)
     |(?P<quoted>'(?:[^']|'')*+'|"(?:[^"]|"")++"|\[(?:[^]]|\]\])++\])
     |(?P<sign><>|!=|<=|>=|/(?!\*)|[-+*%=<>(),])""",
@@ -25,14 +26,14 @@ _TOKEN = re.compile(
 
 
 class Token(NamedTuple):
-    """`kind` is ``name``, ``string``, ``constant``, ``end``, or the keyword or sign itself."""
+    """`kind` is ``word``, ``name`` (quoted), ``scope``, ``string``, ``constant``, ``end``, or the token."""
 
     kind: str
     value: Any
     position: int
 
 
-def tokens_of(text: str) -> list[Token]:
+def tokens_of(text: str, has_octal: bool = True) -> list[Token]:
     """Return the tokens and a final ``end``, or raise `TextSyntaxError`."""
     check_unicode(text)
     tokens, at = [], 0
@@ -42,34 +43,36 @@ def tokens_of(text: str) -> list[Token]:
             problem = "this is not closed" if text[at] in "'\"[/" else "unexpected character"
             raise error_at(text, at, problem, seen=text[at])
         if found.lastgroup != "space":
-            tokens.append(Token(*_classified(found), at))
+            tokens.append(Token(*_classified(found, has_octal), at))
             check_tokens(len(tokens))
         at = found.end()
     return [*tokens, Token("end", None, at)]
 
 
-def _classified(found: re.Match[str]) -> tuple[str, Any]:
+def _classified(found: re.Match[str], has_octal: bool) -> tuple[str, Any]:
     lexeme = found[0]
     if found.lastgroup == "sign":
         return lexeme.replace("!=", "<>"), lexeme
     if found.lastgroup == "quoted":
         return "string" if lexeme[0] == "'" else "name", lexeme[1:-1].replace(2 * lexeme[-1], lexeme[-1])
+    if found.lastgroup == "scope":
+        return "scope", lexeme[:-1]
     if found.lastgroup != "word":
-        return "constant", _number(found)
+        return "constant", _number(found, has_octal)
     upper = lexeme.upper() if lexeme.isascii() else ""
     if upper in ("TRUE", "FALSE"):
         return "constant", upper == "TRUE"
-    return upper if upper in _KEYWORDS else "name", lexeme
+    return upper if upper in _KEYWORDS else "word", lexeme
 
 
-def _number(found: re.Match[str]) -> float:
+def _number(found: re.Match[str], has_octal: bool) -> float:
     digits = found[0].lower()
     if found.lastgroup == "integer":
-        base = 16 if digits.startswith("0x") else 8 if digits.startswith("0") else 10
+        base = 16 if digits.startswith("0x") else 8 if has_octal and digits.startswith("0") else 10
         with contextlib.suppress(ValueError):
             if (whole := int(digits.removesuffix("l"), base)) <= -INT64_MIN:
                 return whole
     elif math.isfinite(number := float(digits.rstrip("fd"))):
         return number
-    advice = "A number must fit 64 bits, and a leading 0 means octal."
+    advice = f"A number must fit 64 bits{', and a leading 0 means octal' if has_octal else ''}."
     raise error_at(found.string, found.start(), "invalid number", seen=found[0], advice=advice)

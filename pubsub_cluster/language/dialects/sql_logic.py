@@ -6,6 +6,7 @@ Functions raise `ExpressionError` for operands that do not suit them; the parser
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
@@ -50,6 +51,7 @@ class Concatenation:
 
 
 Operand: TypeAlias = Constant | Reference | Arithmetic | Concatenation | Truth
+Compare: TypeAlias = Callable[[str, Any, Any], Truth]
 
 _NATIVE: Final = {"%": "*", "_": "?", "*": r"\*", "?": r"\?", "\\": r"\\"}
 _CONCATENATION: Final = "+ can join one property with strings, for = or <> with a string"
@@ -91,10 +93,11 @@ def comparison(sign: str, left: Operand, right: Operand) -> Truth:
         return condition(values_compare(Operator(sign), left, right))
     if Arithmetic in kinds and kinds & {str, bool}:
         raise ExpressionError("arithmetic can be compared only with a number")
-    return _if_known(_compare(sign, left, right), left, right)
+    return _if_known(compare(sign, left, right), left, right)
 
 
-def _compare(sign: str, left: Any, right: Any) -> Expression:
+def compare(sign: str, left: Any, right: Any) -> Expression:
+    """Return the native test for a comparison that has a property or arithmetic on one side."""
     if Arithmetic in (type(left), type(right)):
         return Comparison(Operator(sign), left, right)
     if not isinstance(left, Reference):
@@ -104,20 +107,26 @@ def _compare(sign: str, left: Any, right: Any) -> Expression:
     return Atom(_name(left), Operator(sign), right)
 
 
-def between(value: Operand, lo: Any, hi: Any, negated: bool) -> Truth:
+def between(value: Operand, lo: Any, hi: Any, negated: bool, compared: Compare = comparison) -> Truth:
     """Return BETWEEN or NOT BETWEEN. JMS defines each by two comparisons."""
     if negated:
-        return disjunction([comparison("<", value, lo), comparison(">", value, hi)])
+        return disjunction([compared("<", value, lo), compared(">", value, hi)])
     if isinstance(value, Reference) and {type(lo), type(hi)} <= {int, float, str}:
         return _if_known(Atom(_name(value), Operator.BETWEEN, lo=lo, hi=hi), value)
-    return conjunction([comparison(">=", value, lo), comparison("<=", value, hi)])
+    return conjunction([compared(">=", value, lo), compared("<=", value, hi)])
+
+
+def is_plain_list(members: list[Any]) -> bool:
+    """Return whether the members of IN are constants of one type."""
+    kinds = {KIND_OF.get(type(each)) for each in members}
+    return None not in kinds and len(kinds) == 1
 
 
 def membership(value: Operand, members: list[Any]) -> Truth:
     """Return IN, which is unknown for a value of another type."""
-    kinds = {KIND_OF.get(type(each)) for each in members}
-    if None in kinds or len(kinds) > 1:
-        raise ExpressionError("IN takes constants of one type", remedy="Put strings in single quotes.")
+    if not is_plain_list(members):
+        remedy = "Put strings in single quotes. The dialect servicebus takes properties too."
+        raise ExpressionError("IN takes constants of one type", remedy=remedy)
     inside, outside = (Atom(_name(value), each, tuple(members)) for each in (Operator.IN, Operator.NOT_IN))
     return Truth(inside, And((outside, Not(inside))))
 
@@ -132,6 +141,14 @@ def likeness(value: Operand, pattern: str, escape: str | None) -> Truth:
 
     escaped = "" if escape is None else "{0}[%_{0}]|".format(re.escape(escape))
     return _if_known(like(_name(value), re.sub(escaped + r"[%_*?\\]", native, pattern)), value)
+
+
+def exists(value: Operand) -> Truth:
+    """Return EXISTS, which also holds for a null."""
+    if not isinstance(value, Reference):
+        raise ExpressionError("EXISTS takes a property")
+    present = Is(value.path, Presence.PRESENT)
+    return Truth(present, Not(present))
 
 
 def is_null(value: Operand) -> Truth:

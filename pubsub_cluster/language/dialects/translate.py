@@ -8,11 +8,17 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.patterns import translate_pattern
+from pubsub_cluster.language.dialects.service_bus import translate_filter
 from pubsub_cluster.language.dialects.sns import translate_policy
 from pubsub_cluster.language.dialects.sql import translate_selector
 from pubsub_cluster.language.expression import Expression
 
-_FRONT_ENDS = {"eventbridge": translate_pattern, "sns": translate_policy, "sql": translate_selector}
+_FRONT_ENDS = {
+    "eventbridge": translate_pattern,
+    "sns": translate_policy,
+    "sql": translate_selector,
+    "servicebus": translate_filter,
+}
 
 
 def translate(wrapped: dict[str, Any], limits: Limits) -> Expression:

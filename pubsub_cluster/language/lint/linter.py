@@ -15,7 +15,7 @@ from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
-from pubsub_cluster.language.dialects import dialect_of
+from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
     And,
@@ -26,6 +26,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.lint import rules
 from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import Form, decoded
@@ -115,6 +116,11 @@ class Linter:
             yield from rules.interval_findings(decoded(expression))
         if _is_text(expression) and any(one.value_kind is ValueKind.BOOLEAN for one in predicates):
             yield from rules.stray_word_findings(decoded(expression), self.schema)
+        may_differ = (
+            b'"sql"' in expression and len(expression) <= TEXT_BYTES_MAX and MAY_DIFFER.search(expression)
+        )
+        if may_differ and dialect_of(given := decoded(expression)) == "sql":
+            yield from dict.fromkeys(dialect_findings(given["filter"]))
         if not self._clean.issuperset(predicates):
             if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
                 yield from self._of_predicates(suspects, expression)
@@ -150,9 +156,9 @@ class Linter:
             text = decoded(expression)
             yield from (rules.name_finding(one, text, self.schema) for one in doubtful[:NAMES_CHECKED_MAX])
         elif (
-            b'"sql"' in expression
+            (b'"sql"' in expression or b'"servicebus"' in expression)
             and len(expression) <= TEXT_BYTES_MAX
-            and dialect_of(given := decoded(expression))
+            and dialect_of(given := decoded(expression)) in SQL_DIALECTS
         ):
             yield from (rules.selector_finding(one, given["filter"], self.schema) for one in suspects)
 

@@ -21,12 +21,14 @@ const TYPING_PAUSE_MS = 300;
 const DIALECTS = {
   "": "Native",
   sql: "SQL or JMS selector",
+  servicebus: "Service Bus filter",
   eventbridge: "EventBridge pattern",
   sns: "SNS filter policy",
 };
 const EXAMPLES = {
   "": 'origin = "JFK" AND delay > 60',
   sql: "origin LIKE 'J%' AND delay > 60",
+  servicebus: "sys.Label = 'late' AND user.delay > 60",
   eventbridge: '{"detail": {"origin": ["JFK"]}}',
   sns: '{"delay": [{"numeric": [">", 60]}]}',
 };
