@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.readers import BadLine, Note, ReadOptions
 
-LOG_WRAPPERS = ("Records", "records")
+LOG_WRAPPERS = ("Records", "records", "Events")
 """The lists in which CloudTrail and Azure deliver events."""
 
 _Command = Callable[..., Any]
@@ -120,7 +120,9 @@ def schema_in(schema_file: Path | InlineJson | None) -> Schema:
 def options_for(options: ReadOptions, is_sigma: bool, schema: Schema | None = None) -> ReadOptions:
     """Adapt the options to the rules: Sigma compares text, and knows which logs come in wrappers."""
     if is_sigma:
-        return replace(options, text_columns=("*",), wrappers=LOG_WRAPPERS)
+        return replace(
+            options, text_columns=("*",), wrappers=LOG_WRAPPERS, detected_envelopes=("cloudwatch-logs",)
+        )
     return replace(options, schema=schema)
 
 

@@ -172,7 +172,8 @@ def match(
     their owner and metadata.
 
     Bad lines are skipped and reported by file and line. The exit code is 1 if a line or file is unreadable,
-    a rule is refused, a file has no event of a known log source, or no rule applies to the input.
+    a rule is refused, a file has no event of a known log source, no rule applies to the input, or nothing
+    matches and no event has any field that the rules read.
 
     \b
     Example:

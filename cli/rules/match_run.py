@@ -15,10 +15,11 @@ from pubsub_cluster.cli.inputs import print_bad, print_note
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
+from pubsub_cluster.cli.rules.field_search import FieldSearch
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.containers import Input
-from pubsub_cluster.readers.logs.exports import advice
+from pubsub_cluster.readers.logs.exports import advice, omissions
 from pubsub_cluster.readers.logs.origin import has_origin
 from pubsub_cluster.readers.reader import with_lines
 from pubsub_cluster.sigma_rules.detection.coverage import Coverage, probes
@@ -94,13 +95,16 @@ class MatchRun:
 
     def read(self, printer: DetectionPrinter | None) -> None:
         """Match all events of all files."""
-        tally, idle = self.detector.tally, IdleRules()
+        tally, idle, fields = self.detector.tally, IdleRules(), FieldSearch(self.book.expressions, self._form)
         with Progress("Matching", self._size_bytes, "B") as bar:
             blocks = self.reader.blocks(tables=self.detector.takes_tables)
             for path, blocks_of_file in groupby(blocks, lambda block: block.path):
                 file = Coverage()
                 for block in blocks_of_file:
+                    if path not in self._name_of_path and (lacking := omissions(b"".join(block.lines[:1]))):
+                        _warn(f"{path}: {lacking}")
                     self._name_of_path[path] = block.file
+                    fields.add(block)
                     if not self.book.is_sigma:
                         idle.add(block)
                     self._match(block, file, printer)
@@ -109,6 +113,9 @@ class MatchRun:
                 self._account_for(path, file)
         for cause in idle.causes(self.book, self._form, {each.rule.id for each in self.totals.sorted()}):
             _warn(cause)
+        if tally.event_count and not fields.is_found and not self.coverage.uncovered_count:
+            _warn(fields.warning())
+            self.has_gaps |= not self.totals.detection_count
         for old in sorted(self._form.unused):
             _warn(f"the mapping {old}={self._form.renamed[old]} applied to no event.")
         if not (self.reader.file_count or self.reader.bad_count):

@@ -40,6 +40,8 @@ class ReadOptions:
         Names that subscriptions use. A CSV column that differs from one only in case is noted.
     records : str, optional
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
+    detected_envelopes : sequence of str
+        Without `envelope`, these are opened where they are noticed, instead of causing a warning.
     wrappers : sequence of str
         Keys to use as `records` if a file is a wrapper around one of them.
     plain_text : bool
@@ -71,6 +73,7 @@ class ReadOptions:
     sns: bool = False
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
+    detected_envelopes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         try:

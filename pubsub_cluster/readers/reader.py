@@ -19,7 +19,7 @@ from pubsub_cluster.readers.containers import (
     expand,
     reporting,
 )
-from pubsub_cluster.readers.envelopes.files import note_unopened, opened_blocks
+from pubsub_cluster.readers.envelopes.files import detect_envelope, opened_blocks
 from pubsub_cluster.readers.formats.registry import Format, choose_format, event_text_format, format_named
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import Source
@@ -132,8 +132,7 @@ class Reader:
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
                     done_bytes += block.stored_bytes
-                    if (envelope := self.options.envelope) is None:
-                        note_unopened(block, source)
+                    envelope = self.options.envelope or detect_envelope(block, source)
                     if envelope is not None and envelope != "none":
                         yield from opened_blocks(with_lines(block), source, envelope)
                     else:

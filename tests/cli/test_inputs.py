@@ -17,6 +17,7 @@ from pubsub_cluster.cli.config_file import read_settings
 from pubsub_cluster.cli.data.batches import Batcher
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.readers import ReadOptions, read_batches, read_events, read_subscriptions
+from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from tests.readers.reading import zipped
 from tests.readers.test_files import written
 
@@ -193,12 +194,16 @@ def test_mapping_keeps_array_elements_apart(mapping: str, rule: str) -> None:
     ]
 
 
-def test_structure_rules_decode_only_bad_lines_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr("pubsub_cluster.sigma_rules.detection.detector.EventForm.flat")
+def test_structure_rules_decode_only_the_first_and_bad_lines_in_python(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    flat, decoded = EventForm.flat, []
+    monkeypatch.setattr(EventForm, "flat", lambda form, line: decoded.append(line) or flat(form, line))
     Path("rules").write_text("ANY a (k = 1)")
     result = run("match --rules rules --json -", '{"a": []}\n\n[1]\n{"a"\n{"a": [{"k": 1}]}\n')
     assert (result.exit_code, json.loads(result.stdout)["line"]) == (1, 5)
     assert "1 blank line, 2 bad" in result.stderr and "one JSON object per line" in result.stderr
+    assert decoded == [b'{"a": []}']  # to see that some event has a field of the rules
 
 
 @pytest.mark.parametrize("text", ['q IN ("a","expr","b")', 'q MATCHES "a|expr|b"', "q\tEXISTS"])

@@ -171,6 +171,8 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
             "valid_from": row["valid_from"],
             "valid_until": row["valid_until"],
             "metadata": row["metadata"] and row["metadata"].replace(" ", "").encode(),
+            "enabled": True,
+            "member": None,
         }
         for number, row in enumerate(by_id, start=1)
     ]

@@ -16,6 +16,7 @@ from pubsub_cluster.language.dialects.trees import FALSE, TRUE, all_of, any_of
 from pubsub_cluster.language.expression import Arithmetic, Comparison, Expression, Not, Operator, Reference
 
 CASES_MAX = 16
+NODE_COST = 100  # against the budget; each quotient repeats its operands
 _SYSTEM_NAMES = (
     "ContentType CorrelationId DeadLetterSource DeliveryCount EnqueuedSequenceNumber EnqueuedTimeUtc "
     "ExpiresAtUtc ForcePersistence Label LockedUntilUtc LockToken MessageId PartitionKey ReplyTo "
@@ -68,7 +69,7 @@ class _FilterParser(SelectorParser):
             result = logic.arithmetic(sign, one, other)
             if type(result) is int and float in (type(one), type(other)):
                 result = float(result)  # it decides a later division
-            tests = [*_integer_tests(one), *_integer_tests(other)] if sign == "/" else [FALSE]
+            tests = _integer_tests(one, other) if sign == "/" else [FALSE]
             if FALSE in tests:
                 cases.append((when, result))
                 continue
@@ -97,15 +98,20 @@ def _comparison(sign: str, left: Operand, right: Operand) -> Truth:
     return truth
 
 
-def _integer_tests(operand: Any) -> list[Expression]:
-    """Return the conditions under which a term has an integer type."""
-    spend_expansion(1)  # each quotient repeats its operands
-    match operand:
-        case Reference():
-            return [Comparison(Operator.EQ, Arithmetic("%", operand, 1), 0)]
-        case Arithmetic():
-            return list(dict.fromkeys([*_integer_tests(operand.left), *_integer_tests(operand.right)]))
-    return [] if type(operand) is int else [FALSE]
+def _integer_tests(*operands: Any) -> list[Expression]:
+    """Return the conditions under which terms have an integer type."""
+    tests: dict[Expression, None] = {}
+    pending = list(operands)
+    while pending:
+        spend_expansion(NODE_COST)
+        match pending.pop():
+            case Reference() as name:
+                tests[Comparison(Operator.EQ, Arithmetic("%", name, 1), 0)] = None
+            case Arithmetic(_, left, right):
+                pending += left, right
+            case constant if type(constant) is not int:
+                return [FALSE]
+    return list(tests)
 
 
 def _quotient(dividend: Any, divisor: Any) -> Operand:

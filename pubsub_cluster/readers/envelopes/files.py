@@ -16,11 +16,14 @@ LOOKED_AT_LINES = 16
 """Of each block, when the option is not given."""
 
 
-def note_unopened(block: Block, source: Source) -> None:
-    """Warn if a block starts with envelopes, and set `Block.unopened`."""
-    block.unopened = next(filter(None, map(envelope_of, block.lines[:LOOKED_AT_LINES])), None)
-    if block.unopened is not None:
-        source.note(unopened_warning(block.unopened, "--envelope "))
+def detect_envelope(block: Block, source: Source) -> str | None:
+    """Return the envelope to open without the option. Warn of any other, and set `Block.unopened`."""
+    found = next(filter(None, map(envelope_of, block.lines[:LOOKED_AT_LINES])), None)
+    if found is None or found in source.options.detected_envelopes:
+        return found
+    block.unopened = found
+    source.note(unopened_warning(found, "--envelope "))
+    return None
 
 
 def opened_blocks(block: Block, source: Source, envelope: str) -> Iterator[Block]:

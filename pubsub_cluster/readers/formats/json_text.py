@@ -117,10 +117,11 @@ def _note_doubts(source: Source) -> None:
     if _SURROGATE.search(head) and repair_json(head) != head:
         source.note("half of a surrogate pair was read as U+FFFD.")
     path = next(_lists(source.head), None)
+    opened = [source.options.envelope] if source.options.envelope else source.options.detected_envelopes
     if (
         path
         and source.options.records is None
-        and not (source.options.envelope and may_hold(source.head, source.options.envelope))
+        and not any(may_hold(source.head, one) for one in opened)
         and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
     ):
         source.note(

@@ -1,4 +1,4 @@
-"""Unwraps events exported by evtx_dump, Winlogbeat, Elasticsearch, EvtxECmd and Splunk.
+"""Unwraps events exported by evtx_dump, Winlogbeat, Elasticsearch, EvtxECmd, Splunk, AWS and Microsoft 365.
 
 The export's own fields stay, so rules and field mappings that name them still work.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
-from pubsub_cluster.readers.logs import auditd, syslog, web
+from pubsub_cluster.readers.logs import auditd, cloudtrail, syslog, web
 from pubsub_cluster.readers.logs.windows import (
     EVENT_START,
     Event,
@@ -29,6 +29,10 @@ MARKERS = (
     "preview",
     "result._raw",
     "CloudTrailEvent",
+    "detail-type",
+    "eventsource",
+    "Event source",
+    "AuditData",
 )
 """Every export has one of these fields, so a scanner can pass over other events without decoding them."""
 
@@ -57,7 +61,25 @@ def unwrapped(event: Event) -> Event:
         return _from_evtxecmd(event)
     if isinstance(record := event.get("CloudTrailEvent"), str):  # aws cloudtrail lookup-events
         return event | _embedded_json(record, "CloudTrailEvent")
+    if str(event.get("detail-type")).endswith("via CloudTrail"):  # EventBridge
+        return event | as_object(event.get("detail"))
+    if cloudtrail.is_athena(event):
+        return event | cloudtrail.from_athena(event)
+    if cloudtrail.is_history(event):
+        return event | cloudtrail.from_history(event)
+    if (record := event.get("AuditData")) and ("RecordType" in event or "CreationDate" in event):
+        return event | (_embedded_json(record, "AuditData") if isinstance(record, str) else as_object(record))
     return event
+
+
+def omissions(first_line: bytes) -> str | None:
+    """Return a warning if a file is an export that is recognised, but lacks fields that rules read."""
+    if b'"Event source"' in first_line and b'"AWS region"' in first_line:
+        return (
+            "CloudTrail's CSV download lacks requestParameters, responseElements and most of userIdentity, "
+            "so rules on those cannot match. Download the events as JSON."
+        )
+    return None
 
 
 def advice(event: Event) -> str | None:

@@ -13,7 +13,7 @@ from typing import Any
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.readers.blocks import Block, parse_line
-from pubsub_cluster.readers.logs import auditd, syslog, web
+from pubsub_cluster.readers.logs import auditd, syslog, web, zeek
 from pubsub_cluster.readers.logs.windows import EVENT_END, EVENT_START, Event, as_object, from_tree, from_xml
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
@@ -137,6 +137,12 @@ LOG_FORMATS: tuple[tuple[str, Callable[[bytes], bool], Callable[[Source], Iterat
         "w3c",
         lambda head: head.lstrip().startswith((b"#Software:", b"#Version:", b"#Fields:")),
         lambda source: _read_lines(web.W3cParser(), "as #Fields describes it", source),
+        False,
+    ),
+    (
+        "zeek",
+        lambda head: head.lstrip().startswith((b"#separator ", b"#fields\t")),
+        lambda source: _read_lines(zeek.ZeekParser(), "as #fields describes it", source),
         False,
     ),
     ("syslog", partial(_starts_with, _has_program), partial(_read_lines, _syslog_line, "syslog"), False),

@@ -1,9 +1,10 @@
-"""Parses web server logs: the common and combined formats of Apache and nginx, and W3C extended (IIS)."""
+"""Parses web server logs: the common and combined formats of Apache and nginx, and W3C (IIS, CloudFront)."""
 
 from __future__ import annotations
 
 import re
 from typing import Any
+from urllib.parse import unquote
 
 from pubsub_cluster.readers.columns import check_columns
 
@@ -19,7 +20,8 @@ _ACCESS_FIELDS = (
 _REQUEST = re.compile(r"(\S+) (.*?)(?: (HTTP/[\d.]+))?", re.DOTALL)
 _ESCAPE = re.compile(rb'\\(?:x([0-9a-fA-F]{2})|(["\\]))')
 _W3C_VALUE = re.compile(r'"((?:[^"]|"")*+)"(?!\S)|(\S+)')
-_NUMBERS = ("sc-status", "sc-bytes", "cs-bytes", "s-port", "time-taken")
+_NUMBERS = ("sc-status", "sc-bytes", "cs-bytes", "s-port", "time-taken", "time-to-first-byte")
+_NUMBER = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})?")
 
 
 def parse_access(line: str) -> dict[str, Any] | None:
@@ -58,16 +60,18 @@ class W3cParser:
         event = _event(dict(zip(self._names, values, strict=True)))
         if "date" in event and "time" in event:
             event["timestamp"] = f"{event['date']}T{event['time']}Z"
-        if "+" in (agent := event.get("cs-user-agent", "")):  # IIS writes a space as +
-            event["cs-user-agent"] = [agent, agent.replace("+", " ")]
+        agent = event.get("cs-user-agent", "")
+        # CloudFront percent-encodes it, and IIS writes a space as +.
+        if agent != (decoded := unquote(agent) if "x-edge-location" in event else agent.replace("+", " ")):
+            event["cs-user-agent"] = [agent, decoded]
         return event
 
 
 def _event(fields: dict[str, str]) -> dict[str, Any]:
     event: dict[str, Any] = {name: value for name, value in fields.items() if value not in ("", "-")}
     for name in _NUMBERS:
-        if re.fullmatch("[0-9]{1,18}", event.get(name, "")):
-            event[name] = int(event[name])
+        if found := _NUMBER.fullmatch(event.get(name, "")):
+            event[name] = float(found[0]) if found[1] else int(found[0])
     if stem := event.get("cs-uri-stem"):
         query = event.get("cs-uri-query")
         target = f"{stem}?{query}" if query else stem
