@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pubsub_cluster import Attribute, Cluster, Engine, Finding, Preview, Schema, SharedIndex, client
+from pubsub_cluster import Attribute, Cluster, Engine, Finding, Plan, Preview, Schema, SharedIndex, client
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.user_warnings import (
     EventValueWarning,
@@ -31,6 +31,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     client.Matches: None,
     client.Subscription: (),
     Preview: ("match_rate", "to_json"),
+    Plan: ("to_json",),
     Finding: (),
     **dict.fromkeys((PubSubWarning, SubscriptionWarning, RefusedEventWarning, EventValueWarning), ()),
     client.Notification: (),

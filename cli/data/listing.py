@@ -15,14 +15,13 @@ from pubsub_cluster.base.errors import LimitError, PubSubError, UnknownIdError
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_lines, error_text, json_option, note
 from pubsub_cluster.language.dialects import item_fields
 from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX
-from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pubsub_cluster.client import Client
 
-LINE_KEYS = ("id", "owner", "dialect", "expr", *OPTIONAL_KEYS[2:])
+LINE_KEYS = ("id", "owner", "dialect", "expr", "valid_from", "valid_until", "metadata", "enabled")
 
 
 @click.command("list")

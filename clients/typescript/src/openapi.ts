@@ -765,7 +765,7 @@ export interface components {
         ExplainRequest: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /** Event */
@@ -1095,7 +1095,7 @@ export interface components {
         Patched: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /** Enabled */
@@ -1250,7 +1250,7 @@ export interface components {
         PreviewRequest: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /**
@@ -1744,7 +1744,7 @@ export interface components {
         Subscription: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /** Enabled */
@@ -1811,7 +1811,7 @@ export interface components {
         SubscriptionItem: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /**
@@ -1899,7 +1899,7 @@ export interface components {
         SubscriptionPatch: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
              */
             dialect?: string | null;
             /**

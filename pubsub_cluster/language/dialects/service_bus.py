@@ -43,7 +43,7 @@ def translate_filter(given: Any, limits: Limits) -> Expression:
 
 class _FilterParser(SelectorParser):
     is_jms = False
-    null = _Cases(())  # without a case, every comparison is unknown
+    null: Any = _Cases(())  # without a case, every comparison is unknown
 
     @staticmethod
     def reference(scope: str, name: str) -> Reference:

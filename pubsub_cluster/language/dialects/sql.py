@@ -39,7 +39,7 @@ class SelectorParser:
     """Parses one selector. Another dialect overrides the public attributes and static methods."""
 
     is_jms = True
-    null: Any = None  # the operand for NULL, if that is a value
+    null: Operand | None = None  # the operand for NULL, if that is a value
     comparison = staticmethod(logic.comparison)
     arithmetic = staticmethod(logic.arithmetic)
 
@@ -100,8 +100,7 @@ class SelectorParser:
                 scope = "" if token.value.lower() == "user" else token.value
                 return self._apply(token, self.reference, scope, self._expect("name", "a name").value)
             case "NULL" if self.null is not None:
-                value = self.null
-                return value
+                return self.null
             case "NOT":
                 return ~self._condition(_AND)
             case "+" | "-":
