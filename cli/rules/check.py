@@ -35,7 +35,6 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.language.dialects.exports import is_filter_criteria
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -109,6 +108,8 @@ def check(
     candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json)
     if not candidates:
         raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
+    from pubsub_cluster.language.dialects.exports import is_filter_criteria  # imports NumPy
+
     read_options = with_envelope_for(
         read_options,
         all(origin.get("dialect", dialect) == "sns" for origin, _ in candidates),

@@ -22,6 +22,7 @@ from pubsub_cluster.api.changes import (
     subscription_from,
     with_restart_remedy,
 )
+from pubsub_cluster.api.changes import Listed as Listed  # a released import path
 from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.base.errors import (
     CallerError,

@@ -784,8 +784,13 @@ export interface components {
          * @description Why an event satisfies an expression or not.
          */
         Explanation: {
-            /** Children */
-            children?: components["schemas"]["ExplanationNode"][] | null;
+            /**
+             * Children
+             * @description Each has these same members.
+             */
+            children?: {
+                [key: string]: unknown;
+            }[] | null;
             /** Connective */
             connective?: ("and" | "or" | "not") | null;
             /**
@@ -820,36 +825,6 @@ export interface components {
              * @description With `id`: whether its validity includes the present.
              */
             valid_now?: boolean | null;
-        };
-        /**
-         * ExplanationNode
-         * @description A part of an expression: a `connective` with `children`, or a `predicate`.
-         */
-        ExplanationNode: {
-            /** Children */
-            children?: components["schemas"]["ExplanationNode"][] | null;
-            /** Connective */
-            connective?: ("and" | "or" | "not") | null;
-            /** Hint */
-            hint?: string | null;
-            /** Holds */
-            holds: boolean;
-            /**
-             * Misses
-             * @description How many predicates would have to change for it to hold.
-             */
-            misses: number;
-            /** Predicate */
-            predicate?: string | null;
-            /** Quantifier */
-            quantifier?: ("any" | "all") | null;
-            /**
-             * Seen
-             * @description The event's values, by attribute.
-             */
-            seen?: {
-                [key: string]: unknown[];
-            } | null;
         };
         /**
          * ExtendRequest

@@ -101,7 +101,8 @@ class ExplanationNode(BaseModel):
     seen: dict[str, list[Any]] | None = Field(None, description="The event's values, by attribute.")
     hint: str | None = None
     quantifier: Literal["any", "all"] | None = None
-    children: list[ExplanationNode] | None = None
+    # Not a recursive type: tools that expand references could read the released document.
+    children: list[dict[str, Any]] | None = Field(None, description="Each has these same members.")
 
 
 class Explanation(ExplanationNode):
