@@ -287,17 +287,21 @@ class Components:
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
             "access": self.access.status(self.config.listen),
-            **self.delivery_status(None),
+            **self.traffic_status(None),
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
             "durable": self.maintenance.status(),
             "encoder": self.layouts.encoder(),
         }
 
-    def delivery_status(self, tenant: str | None) -> dict[str, Any]:
-        """Return the status of the receivers and queues of one tenant, or of all."""
+    def traffic_status(self, tenant: str | None) -> dict[str, Any]:
+        """Return the status of the receivers, queues and unopened envelopes of one tenant, or of all."""
         queues = queue_status(self.durable, tenant, time.monotonic())
-        return {"durable_receivers": self.receivers.status(tenant), "delivery_queues": queues}
+        return {
+            "durable_receivers": self.receivers.status(tenant),
+            "delivery_queues": queues,
+            "unopened_envelopes": self.ledger.unopened.status(tenant, time.monotonic()),
+        }
 
     def _children(self) -> Iterator[Watched]:
         """Yield every child process. The scheduler has its own deadlines for workers."""

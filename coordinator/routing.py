@@ -172,4 +172,4 @@ class RequestRouter:
         else:
             status = parts.accounts.tenant_status(tenant)
             status["subscriptions"] = status["usage"]["subscriptions"]
-        return {**status, **parts.delivery_status(tenant)}
+        return {**status, **parts.traffic_status(tenant)}

@@ -21,7 +21,7 @@ def headline(status: dict[str, Any]) -> list[str]:
     workers = status["workers"]
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
     first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
-    notes = [*open_port_warning(status), *bottleneck_note(status)]
+    notes = [*open_port_warning(status), *envelope_warning(status), *bottleneck_note(status)]
     return [first, *notes, *(f"  ! {printable(problem)}" for problem in problems)]
 
 
@@ -33,6 +33,19 @@ def bottleneck_note(status: dict[str, Any]) -> list[str]:
     return [
         f"NOTE     The coordinator is the bottleneck: it uses {load['busy_share']:.0%} of a core.",
         "         More workers will not help. Publish larger batches, or use SharedIndex.",
+    ]
+
+
+def envelope_warning(status: dict[str, Any]) -> list[str]:
+    """Return the lines that warn of envelopes that were matched as they stand, if there were any."""
+    found = status.get("unopened_envelopes")
+    if not found:
+        return []
+    names = ", ".join(each["envelope"] for each in found)
+    batches = counted(sum(each["batch_count"] for each in found), "batch", "batches")
+    return [
+        f"WARNING  Envelopes were matched unopened in {batches}: {names}.",
+        "         Publish with --envelope or ?envelope= set to auto, or to none.",
     ]
 
 

@@ -29,12 +29,16 @@ class Batch(NamedTuple):
         What `Client.publish` takes, or the reason why a single event could not be read.
     lines : sequence of int
         The line of each event; empty if the file has no lines to count.
+    entries, unopened
+        As in `Block`.
     """
 
     data: Any
     event_count: int
     lines: Sequence[int]
     path: str
+    entries: Sequence[int | None] = ()
+    unopened: str | None = None
 
 
 class Batcher:
@@ -105,35 +109,35 @@ class Batcher:
             row_overhead_bytes = CELL_OVERHEAD_BYTES * rows.num_columns
             while len(rows) > 1 and rows.nbytes + len(rows) * row_overhead_bytes > self._size_bytes_max:
                 rows = rows[: len(rows) // 2]
-            yield _batch(block, rows, block.numbers[start : start + len(rows)])
+            yield _batch(block, rows, range(start, start + len(rows)))
             start += len(rows)
 
     def _line_batches(self, block: Block, start: int, stop: int) -> Iterator[Batch]:
         lines: list[bytes] = []
-        numbers: list[int] = []
+        idxs: list[int] = []
         size_bytes = OFFSET_SIZE_BYTES
-        for number, line in zip(
-            block.numbers[start:stop], map(bytes.strip, block.lines[start:stop]), strict=True
-        ):
+        for record_idx, line in enumerate(map(bytes.strip, block.lines[start:stop]), start):
             if not line:
                 continue
             line_bytes = len(line) + 1 + OFFSET_SIZE_BYTES
             if lines and (len(lines) == self._events_max or size_bytes + line_bytes > self._size_bytes_max):
-                yield _batch(block, b"\n".join([*lines, b""]), numbers)
-                lines, numbers, size_bytes = [], [], OFFSET_SIZE_BYTES
+                yield _batch(block, b"\n".join([*lines, b""]), idxs)
+                lines, idxs, size_bytes = [], [], OFFSET_SIZE_BYTES
             if not lines and line.startswith(b"["):  # the client would take the batch for an array
                 error = EventError("the event is not a JSON object", seen=line[:80].decode(errors="replace"))
-                yield _batch(block, error, [number])
+                yield _batch(block, error, [record_idx])
                 continue
             lines.append(line)
-            numbers.append(number)
+            idxs.append(record_idx)
             size_bytes += line_bytes
         if lines:
-            yield _batch(block, b"\n".join([*lines, b""]), numbers)
+            yield _batch(block, b"\n".join([*lines, b""]), idxs)
 
 
-def _batch(block: Block, data: Any, numbers: Sequence[int]) -> Batch:
-    return Batch(data, len(numbers), numbers if block.has_line_numbers else [], block.path)
+def _batch(block: Block, data: Any, idxs: Sequence[int]) -> Batch:
+    lines = [block.numbers[at] for at in idxs] if block.has_line_numbers else []
+    entries = [block.entries[at] for at in idxs] if block.entries else []
+    return Batch(data, len(idxs), lines, block.path, entries, block.unopened)
 
 
 def _refused(bad: BadLine) -> Batch:

@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import EXIT_INTERRUPTED, cluster_options, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
+from pubsub_cluster.cli.inputs import ENVELOPE_SETTINGS
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.gateway.kafka.settings import Settings, parse_properties
 
@@ -36,7 +37,7 @@ def bridge() -> None:
 @bridge.command()
 @click.option("--brokers", metavar="HOST:PORT,...", help="Bootstrap servers, unless --kafka-config has them.")
 @click.option("--from", "inputs", metavar="TOPIC", multiple=True, required=True,
-              help="Topic with one JSON event per record; repeatable.")  # fmt: skip
+              help="Topic with events as JSON; repeatable.")  # fmt: skip
 @click.option("--to", "output", metavar="TOPIC", required=True, help="Topic for the matches.")
 @click.option("--dead-letter", metavar="TOPIC", help="Topic for refused records [default: TO.rejects].")
 @click.option("--group", help="Consumer group [default: pubsub-cluster.TO].")
@@ -45,6 +46,7 @@ def bridge() -> None:
 @click.option("--event/--no-event", "with_event", default=True, show_default=True,
               help="Include the event in its result.")  # fmt: skip
 @click.option("--unmatched", "with_unmatched", is_flag=True, help="Also write results without matches.")
+@click.option("--envelope", **ENVELOPE_SETTINGS)
 @click.option("--kafka-config", type=click.File(encoding="utf-8-sig", errors="replace"), metavar="FILE",
               help="librdkafka properties, one NAME=VALUE per line. Put passwords here.")  # fmt: skip
 @click.option("--kafka-option", "kafka_options", multiple=True, metavar="NAME=VALUE",

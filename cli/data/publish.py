@@ -33,6 +33,8 @@ def _published(client: Client, batch: Batch, **how: Any) -> Matches:
 
     if isinstance(batch.data, PubSubError):
         return Matches(1, 0, None, None, None, {0: batch.data}, 0, 0)
+    if batch.unopened is not None:
+        client.report_unopened(batch.unopened)
     try:
         return client.publish(batch.data, **how)
     except LimitError as error:
@@ -138,7 +140,9 @@ def publish_all(
     try:
         for batch in batches:
             matches = _published(client, batch, **how)
-            for record in event_records(matches, done.event_count, batch.lines):
+            for at, record in enumerate(event_records(matches, done.event_count, batch.lines)):
+                if batch.entries and batch.entries[at] is not None:
+                    record["entry"] = batch.entries[at]
                 if "error" in record and batch.path not in obvious_paths:
                     record["path"] = batch.path
                 _print(record, as_json)
@@ -202,6 +206,7 @@ def _print(record: dict[str, Any], as_json: bool) -> None:
     name = f"event {record['event_index']}"
     if "error" in record:
         place = f" (line {record['line']})" if "line" in record else ""
+        place += f", entry {record['entry']} of its envelope" if "entry" in record else ""
         place += f" in {record['path']}" if "path" in record else ""
         note(error_text(error_from_dict(record["error"]), title=f"Error: {name}{place}"))
     elif "match_count" in record:

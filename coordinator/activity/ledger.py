@@ -13,6 +13,7 @@ from itertools import groupby
 
 import numpy as np
 
+from pubsub_cluster.coordinator.activity.envelopes import UnopenedEnvelopes
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
@@ -49,6 +50,7 @@ class Ledger:
     def __post_init__(self) -> None:
         self.latency = LatencyHistogram()
         self.recent: dict[str, RecentEvents] = defaultdict(RecentEvents)  # by tenant
+        self.unopened = UnopenedEnvelopes()
         self.accepted = self.refused = self._size_bytes = 0
         self.latencies_s: list[float] = []
         self._finished: list[tuple[OpenBatch, Answered, float]] = []

@@ -109,6 +109,8 @@ class PublishHandler:
             reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             raise
         self.ledger.accepted += 1
+        if request.header.unopened is not None:
+            self.ledger.unopened.add(tenant, request.header.unopened, now_s)
         self.quotas.charge(tenant, publication.form.event_count, now_s)
         self._accepted_s = now_s
         return None

@@ -31,6 +31,7 @@ def greeting(resources: Resources, schema: Schema) -> dict[str, Any]:
         "version": PROTOCOL_VERSION,
         "requests": REQUESTS_MAX,
         "bulk": True,
+        "unopened": True,
         # Outside `limits`, where released clients accept no new key.
         "values_per_event_max": limits.pop("values_per_event_max"),
         "limits": limits,

@@ -153,6 +153,7 @@ class Client:
     preview = _blocking(Calls.preview)
     sample = _blocking(Calls.sample)
     dry_run = _blocking(Calls.dry_run)
+    report_unopened = _blocking(Calls.report_unopened)
     search = _blocking(Calls.search)
     history = _blocking(Calls.history)
     tail = _blocking(Calls.tail)

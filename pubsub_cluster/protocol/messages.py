@@ -106,7 +106,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.LIST: Fields(optional=frozenset({"after", "owner", "limit"})),
     Op.PUBLISH: Fields(
         frozenset({"batch", "batch_id", "publisher"}),
-        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run"}),
+        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run", "unopened"}),
     ),
     Op.LISTEN: Fields(
         optional=frozenset({"owner", "durable", "window", "records", "unmatched", "all", "bulk"})
@@ -143,7 +143,17 @@ REQUEST_FIELDS: dict[Op, Fields] = {
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.HELLO: frozenset(
-        {"cluster_id", "life", "version", "requests", "limits", "values_per_event_max", "schema", "bulk"}
+        {
+            "cluster_id",
+            "life",
+            "version",
+            "requests",
+            "limits",
+            "values_per_event_max",
+            "schema",
+            "bulk",
+            "unopened",
+        }
     ),
     Op.PING: frozenset({"position"}),
     Op.SUBSCRIBE: frozenset({"results", "version"}),
@@ -341,6 +351,7 @@ class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
     valid_until: Any = None
     sizes: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
     dry_run: Any = False
+    unopened: Any = None
 
 
 class PublishRequest(NamedTuple):

@@ -50,7 +50,7 @@ class Allowance:
         module = next((name for name, magic in COMPRESSIONS.items() if re.match(magic, data)), None)
         if module is None:
             return data
-        pieces = []
+        pieces: list[bytes] = []
         with importlib.import_module(module).open(io.BytesIO(data)) as file:
             while True:
                 try:

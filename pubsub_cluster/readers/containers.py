@@ -18,6 +18,7 @@ from typing import IO, Any, NamedTuple, TypeAlias
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.readers.archives import open_zip, tar_entries
 from pubsub_cluster.readers.compression import COMPRESSIONS
+from pubsub_cluster.readers.framing import is_registry_json, without_registry_prefixes
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
 
 Input: TypeAlias = str | os.PathLike[str] | IO[bytes]
@@ -177,6 +178,8 @@ class Unpacker:
             entries = tar_entries(io.BufferedReader(stream))
             files = ((entry.name, (tar, entry)) for tar, entry in entries if not entry.isdir())
             yield from self._members(place, files, lambda pair: _open_entry(*pair), depth)
+        elif is_registry_json(head):
+            yield place, Stream(without_registry_prefixes(stream.chunks()))
         else:
             yield place, stream
 

@@ -84,7 +84,7 @@ async def test_admitted_post_is_still_fully_checked(
             (post(EVENT), 401),
             (post(EVENT, "Authorization: Bearer unknown", token), 401),
             (post(EVENT, header_of(subscriber)), 403),
-            (post(EVENT, token, "Content-Encoding: gzip"), 415),
+            (post(EVENT, token, "Content-Encoding: br"), 415),
             (post(EVENT, token, "Content-Type: multipart/form-data"), 415),
             (post(EVENT, token, target="/v1/events?unknown=1"), 422),
             (post(EVENT, token).replace(b"POST", b"PUT"), 405),

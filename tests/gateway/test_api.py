@@ -104,9 +104,9 @@ def test_a_form_upload_is_not_read_as_lines(http: httpx.Client) -> None:
     assert problem(http.post("/v1/events", files={"file": b'{"n": 1}'}))[0] == 415
 
 
-def test_compressed_body_is_refused_with_the_accepted_encoding(http: httpx.Client) -> None:
-    refused = http.post("/v1/events", content=b"x", headers={"Content-Encoding": "gzip"})
-    assert (refused.status_code, refused.headers["accept-encoding"]) == (415, "identity")
+def test_unknown_encoding_is_refused_with_the_accepted_ones(http: httpx.Client) -> None:
+    refused = http.post("/v1/events", content=b"x", headers={"Content-Encoding": "br"})
+    assert (refused.status_code, refused.headers["accept-encoding"]) == (415, "gzip, zstd")
     assert "accept-encoding" not in http.post("/v1/events", files={"file": b"{}"}).headers
 
 
@@ -204,7 +204,7 @@ def test_bad_requests_are_refused(http: httpx.Client) -> None:
     for request, body, status in [
         ("POST /v1/events", b"", 422),
         ("POST /v1/events", b"[{}", 422),
-        ("POST /v1/events", b'{"n": 1}{"n": 2}', 422),
+        ("POST /v1/events", b'{"n": 1},{"n": 2}', 422),
         ("POST /v1/events?answer=all", b"{}", 422),
         ("POST /v1/events", b" " * (5 << 20), 413),
         ("POST /v1/events", iter([b" " * (1 << 20)] * 5), 413),

@@ -65,7 +65,7 @@ def bridged(topics, cluster, properties=(), **options):
     return topics.read(topics.output), topics.read(topics.rejects)
 
 
-def test_a_record_is_one_event_whatever_it_holds(topics, cluster):
+def test_a_record_becomes_a_result_or_a_dead_letter(topics, cluster):
     good = [
         b'{\r\n  "n": 1,\n "s": "a\\nb"\n}\n',
         b'\xef\xbb\xbf{"n": 2}',
@@ -75,13 +75,13 @@ def test_a_record_is_one_event_whatever_it_holds(topics, cluster):
         b"",
         b" ",
         b"null",
-        b'[{"n": 1}]',
-        b'{"n": 1}\n{"n": 2}',
+        b"[]",
+        b'[{"n": 1},',
         b'{"n":',
         b"1}",
         b'{"n": 1, "s": "\xff"}',
     ]
-    bad += [b'{"n": 1, "s": "a\nb"}', b'{"n": 1}, "matches": []', b'\0\0\0\0\1{"n": 1}']
+    bad += [b'{"n": 1, "s": "a\nb"}', b'{"n": 1}, "matches": []', b"\0\0\0\0\1\x06tea"]
     values = [None, *bad, b'{"n": 0}', *good, None]
     topics.send(values, key=b"k", headers=[("trace", b"t")])
     results, rejects = bridged(topics, cluster)

@@ -77,6 +77,7 @@ export interface paths {
          * Publish
          * @description Publish one object, an array or NDJSON as one batch.
          *
+         *     The body may also be concatenated JSON or a form, and compressed with gzip or zstd.
          *     Invalid events do not affect the others; `refused` lists the first 1,000. If none is valid, it fails.
          */
         post: operations["publish"];
@@ -1278,6 +1279,11 @@ export interface components {
              * @description For each event, the number of matches.
              */
             counts?: number[] | null;
+            /**
+             * Documents
+             * @description If envelopes were opened: for each event, the position of its document in the body.
+             */
+            documents?: number[] | null;
             /** Event Count */
             event_count: number;
             /** Match Count */
@@ -1297,6 +1303,8 @@ export interface components {
              * @description The number of all invalid events.
              */
             refused_count: number;
+            /** Warnings */
+            warnings?: components["schemas"]["UnopenedEnvelope"][] | null;
         };
         /**
          * Queue
@@ -2016,6 +2024,21 @@ export interface components {
             };
         };
         /**
+         * UnopenedEnvelope
+         * @description A warning that an envelope was matched as it stands, because `envelope` was not given.
+         */
+        UnopenedEnvelope: {
+            /**
+             * Code
+             * @constant
+             */
+            code: "unopened_envelope";
+            /** Envelope */
+            envelope: string;
+            /** Message */
+            message: string;
+        };
+        /**
          * Webhook
          * @description Where and how a queue's notifications are posted.
          *
@@ -2196,6 +2219,8 @@ export interface operations {
         parameters: {
             query?: {
                 answer?: "ids" | "counts" | "none";
+                /** @description Take the events out of this envelope. Without it, an envelope is one event, with a warning. */
+                envelope?: "auto" | "none" | "cloudevents" | "cloudwatch-logs" | "sns" | "sqs" | "kinesis" | "lambda" | "put-events";
                 /** @description Retain the events until this time. */
                 valid_until?: string;
             };

@@ -105,3 +105,9 @@ test("arguments that would be misread are refused", async () => {
   assert.throws(() => new Client({ url: "localhost:8080", token: "t" }), /`url` must be like/);
   assert.equal(requests.length, 0);
 });
+
+test("publish passes on the envelope", async () => {
+  const { client, requests } = scripted([Response.json({})]);
+  await client.publish({}, { envelope: "sns" });
+  assert.equal(requests[0]?.url, "http://gateway.test/prefix/v1/events?envelope=sns");
+});

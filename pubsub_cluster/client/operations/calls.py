@@ -61,6 +61,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         self._limits = (0, 0)  # bytes and events per batch
         self._limits_hello: dict[str, Any] = {}  # the reply that they are from
         self._batch_count = 0
+        self._unopened: str | None = None
 
     @property
     def publisher(self) -> str:
@@ -321,6 +322,10 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         fields = {**publication.fields, "dry_run": True}
         return _matches(await self._session.ask(Op.PUBLISH, fields, publication.buffers), publication)
 
+    async def report_unopened(self, envelope: str) -> None:
+        """Say that the next batch holds an unopened envelope, such as ``sns``, so that `status` warns."""
+        self._unopened = envelope
+
     async def receive(self, timeout_s: float = 0.0) -> int:
         """Process `publish_soon` replies and notification callbacks; return how many there were.
 
@@ -427,6 +432,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             batch = payload_of(batch)
             self._units.look_at(batch)
         fields = self._batch_fields(batch_id)
+        if self._unopened is not None and self._limits_hello.get("unopened"):  # older clusters refuse it
+            fields["unopened"], self._unopened = self._unopened, None
         if at is not None:
             fields["at"] = _timestamp("at", at)
         if valid_until is not None:

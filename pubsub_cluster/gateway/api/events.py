@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Callable
 from itertools import islice, pairwise
@@ -11,23 +12,36 @@ import numpy as np
 from fastapi import APIRouter, Query, Request, Response
 
 from pubsub_cluster.api.matches import matches_from_reply
-from pubsub_cluster.base.errors import CallerError, LimitError
+from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.transport.connection import Request as ClusterRequest
 from pubsub_cluster.gateway.api.documents import documents_of
 from pubsub_cluster.gateway.api.models import Published, raw_body
-from pubsub_cluster.gateway.http.bodies import PIECE_BYTES
+from pubsub_cluster.gateway.http.bodies import EXEMPT_BYTES, PIECE_BYTES, Exchange
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, problem_of
 from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
 from pubsub_cluster.protocol.messages import Answer
+from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, Headers, is_binary_mode
+from pubsub_cluster.readers.messages import (
+    ARRAY_START,
+    decode_message,
+    is_plain,
+    is_plain_array,
+    too_many_events,
+)
 
 UNCOUNTED_SEPARATORS_MAX = 1 << 18
 """With no more commas or lines than this, splitting a body takes little memory whatever it holds."""
-_ARRAY_START = re.compile(rb"(\xef\xbb\xbf)?\s*+\[")
 _ANSWERS = {"ids": Answer.HANDLES, "counts": Answer.COUNTS, "none": Answer.NONE}
+_ENVELOPE = Query(
+    description="Take the events out of this envelope. Without it, an envelope is one event, with a warning.",
+    json_schema_extra={"enum": list(ENVELOPE_CHOICES)},
+)
 router = APIRouter(tags=["events"])
 
 
@@ -37,49 +51,106 @@ async def publish(
     caller: CurrentCaller,
     answer: Literal["ids", "counts", "none"] = "ids",
     valid_until: Annotated[str, Query(description="Retain the events until this time.")] = "",
+    envelope: Annotated[str | None, _ENVELOPE] = None,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Publish one object, an array or NDJSON as one batch.
 
+    The body may also be concatenated JSON or a form, and compressed with gzip or zstd.
     Invalid events do not affect the others; `refused` lists the first 1,000. If none is valid, it fails.
     """
     options: dict[str, Any] = {"batch_id": idempotency_key} if idempotency_key else {}
     if valid_until:
         is_number = re.fullmatch("[0-9]{1,18}", valid_until)
         options["valid_until"] = int(valid_until) if is_number else validity_us("valid_until", valid_until)
-    publisher = _Publisher(caller.client, _ANSWERS[answer], options, await caller.limits())
-    response = await publisher.start(await request.body()).response()
+    check_envelope(envelope)
+    # Only the HTTP binding's names: the short path does not look for others.
+    sent = request.state.sent_headers
+    headers = {name.decode(): value for name, value in sent if name.startswith((b"ce-", b"content-type"))}
+    publisher = _Publisher(caller.client, _ANSWERS[answer], options, await caller.limits(), envelope, headers)
+    response = await publisher.start(await request.body(), exchange=request.state.exchange).response()
     request.app.state.admissions.add(request.scope, publisher)
     return response
 
 
 class _Publisher:
-    """Publishes request bodies for one caller, with one set of query parameters."""
+    """Publishes request bodies for one caller, with one set of query parameters and content headers."""
 
     route_name = "publish"
 
     def __init__(
-        self, client: PublishingClient, answer: Answer, options: dict[str, Any], limits: Limits
+        self,
+        client: PublishingClient,
+        answer: Answer,
+        options: dict[str, Any],
+        limits: Limits,
+        envelope: str | None,
+        headers: Headers,
     ) -> None:
         self._client, self._answer, self._options = client, answer, options
         self._limits = limits.batch_size_bytes_max, limits.events_per_batch_max
+        self._envelope, self._headers = envelope, headers
+        self._is_cloud_event = envelope != "none" and is_binary_mode(headers)
 
-    def start(self, body: bytes, on_finish: Callable[[], object] | None = None) -> _Post:
-        if not body:
+    def start(
+        self, body: bytes, on_finish: Callable[[], object] | None = None, exchange: Exchange | None = None
+    ) -> _Post:
+        if not self._is_cloud_event:
+            if is_plain(body, self._envelope):
+                return self._start_plain(body, on_finish)
+            if is_plain_array(body, self._envelope):
+                with contextlib.suppress(CallerError):  # it may be several arrays
+                    return self._start_plain(body, on_finish)
+        if not body and not (self._is_cloud_event and self._envelope in OPENING_CLOUDEVENTS):
             raise CallerError("the body is empty", remedy="Send a JSON object, an array or NDJSON.")
+        return self._start_decoded(body, on_finish, exchange)
+
+    def _start_plain(self, body: bytes, on_finish: Callable[[], object] | None) -> _Post:
         if len(body) > UNCOUNTED_SEPARATORS_MAX:
             _check_event_count(body, self._limits[1])
         sent = self._client.start_publish(body, self._answer, self._options, self._limits, on_finish)
-        return _Post(self._client, sent, self._answer)
+        return _Post(self._client, sent, self._answer, {}, {})
+
+    def _start_decoded(
+        self, body: bytes, on_finish: Callable[[], object] | None, exchange: Exchange | None
+    ) -> _Post:
+        # The short path has no share of the budget, so a body that grows beyond it goes the long way.
+        size_bytes_max, events_max = self._limits
+        if exchange is None:
+            size_bytes_max = min(size_bytes_max, EXEMPT_BYTES)
+        decoded = decode_message(body, self._headers, self._envelope, size_bytes_max, events_max)
+        refused = {at: entry.error for at, entry in enumerate(decoded.entries) if entry.error is not None}
+        for event_idx, error in refused.items():
+            error.fields["event_index"] = event_idx
+        texts = [b"null" if entry.error else entry.text for entry in decoded.entries]
+        payload = payload_from_documents("json", texts)
+        if exchange is not None:
+            exchange.reserve(max(0, payload.size_bytes - len(body)))
+        options = self._options
+        extras: dict[str, Any] = {} if decoded.documents is None else {"documents": decoded.documents}
+        if (name := decoded.unopened) is not None:
+            options = options | {"unopened": name}
+            message = unopened_warning(name, "?envelope=")
+            extras["warnings"] = [{"code": "unopened_envelope", "envelope": name, "message": message}]
+        sent = self._client.start_publish(payload, self._answer, options, self._limits, on_finish)
+        return _Post(self._client, sent, self._answer, refused, extras)
 
 
 class _Post:
-    """A batch that has been sent to the cluster."""
+    """A batch that has been sent to the cluster, with the errors and reply members of its decoding."""
 
-    __slots__ = ("_answer", "_body", "_client", "_sent")
+    __slots__ = ("_answer", "_body", "_client", "_extras", "_refused", "_sent")
 
-    def __init__(self, client: PublishingClient, sent: ClusterRequest, answer: Answer) -> None:
+    def __init__(
+        self,
+        client: PublishingClient,
+        sent: ClusterRequest,
+        answer: Answer,
+        refused: dict[int, EventError],
+        extras: dict[str, Any],
+    ) -> None:
         self._client, self._sent, self._answer = client, sent, answer
+        self._refused, self._extras = refused, extras
         self._body = b""
 
     def small_body(self) -> bytes | None:
@@ -97,7 +168,9 @@ class _Post:
 
     def _result(self) -> dict[str, Any]:
         assert self._sent.reply is not None
-        matches = matches_from_reply(self._sent.reply, self._answer, self._answer is Answer.HANDLES, {})
+        matches = matches_from_reply(
+            self._sent.reply, self._answer, self._answer is Answer.HANDLES, self._refused
+        )
         refused = matches.refused
         if 0 < len(refused) == matches.event_count:
             raise refused[0]
@@ -112,20 +185,14 @@ class _Post:
             {**problem_of(refused[at]), "index": at} for at in sorted(refused)[:REPORTED_MAX]
         ]
         result["refused_count"] = len(refused)
-        return result
+        return result | self._extras if self._extras else result
 
 
 def _check_event_count(body: bytes, events_max: int) -> None:
     """Stop at the first event beyond the limit; the client would split the whole body first."""
-    separator = ord("," if _ARRAY_START.match(body) else "\n")
+    separator = ord("," if ARRAY_START.match(body) else "\n")
     if np.count_nonzero(np.frombuffer(body, np.uint8) == separator) <= UNCOUNTED_SEPARATORS_MAX:
         return
     events = filter(bytes.strip, documents_of(body, malformed_status=422))
     if next(islice(events, events_max, None), None) is not None:
-        raise LimitError(
-            "too many events in one batch",
-            seen=f"more than {events_max:,}",
-            limit=events_max,
-            remedy="Split it into several requests.",
-            limit_name="events_per_batch_max",
-        )
+        raise too_many_events(events_max)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
@@ -181,6 +181,14 @@ class Loaded(BaseModel):
     warnings: list[ItemFinding]
 
 
+class UnopenedEnvelope(BaseModel):
+    """A warning that an envelope was matched as it stands, because `envelope` was not given."""
+
+    code: Literal["unopened_envelope"]
+    envelope: str
+    message: str
+
+
 class Published(BaseModel):
     """The result of publishing."""
 
@@ -190,6 +198,11 @@ class Published(BaseModel):
     counts: list[int] | None = Field(None, description="For each event, the number of matches.")
     refused: list[Refusal] = Field(description="The first 1,000 invalid events.")
     refused_count: int = Field(description="The number of all invalid events.")
+    documents: list[int] | None = Field(
+        None,
+        description="If envelopes were opened: for each event, the position of its document in the body.",
+    )
+    warnings: list[UnopenedEnvelope] | None = None
 
 
 def raw_body(item: dict[str, Any]) -> dict[str, Any]:

@@ -16,8 +16,10 @@ from pubsub_cluster.gateway.http.bodies import EXEMPT_BYTES
 from pubsub_cluster.gateway.http.parsing import Incoming
 
 ADMISSIONS_MAX = 1_024
-_CHECKED_HEADERS = (b"authorization", b"content-type", b"content-encoding")
-_FRAMEWORK_HEADERS = frozenset({b"idempotency-key", b"expect", b"transfer-encoding"})
+_CHECKED_HEADERS = (b"authorization", b"content-type")
+_FRAMEWORK_HEADERS = frozenset(
+    {b"idempotency-key", b"expect", b"transfer-encoding", b"content-encoding", b"ce-specversion"}
+)
 
 Key: TypeAlias = tuple[bytes | None, ...]
 

@@ -16,8 +16,10 @@ from starlette.types import Message, Send
 
 from pubsub_cluster.base.errors import BusyError, CallerError
 from pubsub_cluster.base.limits import check_limit
+from pubsub_cluster.readers.compression import Allowance
 
 BUDGET_BYTES = 128 << 20
+ENCODINGS = ("identity", "gzip", "x-gzip", "zstd")
 EXEMPT_BYTES = 16 << 10  # smaller bodies are bounded by the number of connections
 PIECE_BYTES = 256 << 10
 SLOW_S = 1.0
@@ -63,14 +65,14 @@ class Exchange:
         self.held_bytes = 0
 
     async def read(self, request: Request, size_bytes_max: int) -> bytes:
-        """Return the whole body; raise `PubSubError` if it is too large or too slow, or has no room."""
-        if (encoding := request.headers.get("content-encoding", "identity")) != "identity":
+        """Return the whole body, unpacked; raise `PubSubError` if it is too large or slow, or has no room."""
+        if (encoding := request.headers.get("content-encoding", "identity").lower()) not in ENCODINGS:
             raise CallerError(
                 "unsupported Content-Encoding",
                 seen=encoding,
-                remedy="Send it uncompressed.",
+                remedy="Use gzip or zstd, or send it uncompressed.",
                 status=415,
-                accept_encoding="identity",
+                accept_encoding="gzip, zstd",
             )
         if request.headers.get("content-type", "").lower().startswith("multipart/"):
             remedy = "Send the file as the body: curl --data-binary @FILE."
@@ -83,10 +85,13 @@ class Exchange:
                 async for piece in request.stream():
                     size_bytes += len(piece)
                     _check_size(size_bytes, size_bytes_max)
-                    if not self._hold(len(piece)):
-                        raise BusyError("too many bytes in flight", limit=BUDGET_BYTES, remedy="Retry later.")
+                    self.reserve(len(piece))
                     pieces.append(piece)
-            return b"".join(pieces)
+            body = b"".join(pieces)
+            if encoding != "identity":
+                body = Allowance(size_bytes_max).unpacked(body)
+                self.reserve(len(body))
+            return body
         except TimeoutError:
             limit = f"{TRANSFER_S_MAX:g} s, or less under load"
             raise CallerError(
@@ -94,6 +99,11 @@ class Exchange:
             ) from None
         finally:
             pieces.clear()  # a traceback may keep this frame alive
+
+    def reserve(self, size_bytes: int) -> None:
+        """Add to the share; raise `BusyError` if the budget has no room."""
+        if not self._hold(size_bytes):
+            raise BusyError("too many bytes in flight", limit=BUDGET_BYTES, remedy="Retry later.")
 
     async def write(self, send: Send, message: Message) -> None:
         """Send a message, a large one at the reader's pace; raises `TimeoutError` if it is cut off."""

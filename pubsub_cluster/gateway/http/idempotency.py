@@ -46,7 +46,8 @@ class ResponseCache:
             )
         key = repr(request.state.caller.identity), request.method, name
         target = request.scope["path"], request.scope["query_string"]
-        fingerprint = hash((target, len(body), zlib.crc32(body)))
+        attributes = frozenset(header for header in request.headers.raw if header[0].startswith(b"ce-"))
+        fingerprint = hash((target, attributes, len(body), zlib.crc32(body)))
         if key in self._running:
             raise CallerError(
                 "a request with this Idempotency-Key is in progress", seen=name, status=409, retry_after_s=1

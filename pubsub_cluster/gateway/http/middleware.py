@@ -41,7 +41,7 @@ log = logging.getLogger("pubsub_cluster.gateway")
 
 
 class GatewayMiddleware:
-    """ASGI middleware; routes find their caller in ``request.state``."""
+    """ASGI middleware; routes find their caller, exchange and original headers in ``request.state``."""
 
     def __init__(self, app: ASGIApp, callers: Callers, drain: Drain, cors: CorsPolicy) -> None:
         self._app, self._callers, self._drain, self._cors = app, callers, drain, cors
@@ -101,7 +101,7 @@ class GatewayMiddleware:
         # A plain publish always reaches the coordinator, which checks the token; this saves a round trip.
         age_s_max = PUBLISHER_VERIFIED_S if path == "/v1/events" and not has_key else 0.0
         async with self._callers.use(_bearer_token(request), age_s_max) as caller:
-            request.state.caller = caller
+            request.state.caller, request.state.exchange = caller, exchange
             body = b""
             if needed := needed_rights(request.method, path):
                 await check_rights(caller, needed)
@@ -121,6 +121,7 @@ class GatewayMiddleware:
             return unread.pop() if unread else await request.receive()
 
         # `curl -d` labels JSON as a form. Without cookies, ignoring the label allows no cross-site request.
+        request.state.sent_headers = request.scope["headers"]
         headers = [header for header in request.scope["headers"] if header[0] != b"content-type"]
         request.scope["headers"] = [*headers, (b"content-type", b"application/json")]
         await self._app(request.scope, receive, send)

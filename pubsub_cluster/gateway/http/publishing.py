@@ -9,6 +9,7 @@ from typing import Any
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import Answer
 
 
@@ -35,7 +36,7 @@ class PublishingClient(AsyncClient):
 
     def start_publish(
         self,
-        body: bytes,
+        batch: bytes | Payload,
         answer: Answer,
         options: dict[str, Any],
         limits: tuple[int, int],
@@ -44,7 +45,7 @@ class PublishingClient(AsyncClient):
         """Publish JSON, with ids if `answer` is handles; `limits` are those of bytes and events."""
         self.used_s = time.monotonic()
         fields = self._batch_fields(None) | options
-        publication = publication_of(body, answer, answer is Answer.HANDLES, fields, *limits)
+        publication = publication_of(batch, answer, answer is Answer.HANDLES, fields, *limits)
         request = self._session.publish_combined(publication.fields, publication.buffers)
         request.on_finish = on_finish
         return request

@@ -42,7 +42,12 @@ SECURITY_HEADERS = (
     (b"referrer-policy", b"no-referrer"),
     (b"cache-control", b"no-store"),
 )
-SIZE_LIMITS = ("body_size_bytes_max", "batch_size_bytes_max", "events_per_batch_max")
+SIZE_LIMITS = (
+    "body_size_bytes_max",
+    "batch_size_bytes_max",
+    "events_per_batch_max",
+    "unpacked_size_bytes_max",
+)
 
 
 def json_body(body: Any) -> bytes:

@@ -20,12 +20,14 @@ from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPa
 from pubsub_cluster.base.errors import ForbiddenError, PubSubError
 from pubsub_cluster.client import Client
 from pubsub_cluster.gateway.kafka.clients import check_topic, closing_clients, new_client
+from pubsub_cluster.gateway.kafka.decoding import Events, events_of
 from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERVAL_S, describe
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
 from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, read_positions, store
 from pubsub_cluster.gateway.kafka.outbox import Outbox
-from pubsub_cluster.gateway.kafka.records import Outgoing, dead_letter, document_of, results
+from pubsub_cluster.gateway.kafka.records import Outgoing, Place, dead_letter, results
 from pubsub_cluster.gateway.kafka.settings import Settings
+from pubsub_cluster.protocol.envelopes import unopened_warning
 
 BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0
@@ -46,9 +48,9 @@ class Totals:
 
 
 class _Batch(NamedTuple):
-    events: list[Message]  # the records that are not tombstones
-    tombstone_count: int
-    offsets: list[TopicPartition]
+    events: Events
+    undecoded: list[Message]  # further records, if the events are too large to hold at once
+    offsets: list[TopicPartition]  # after all of them
     request: MatchRequest
 
 
@@ -65,6 +67,7 @@ class Bridge:
         self._unpolled_s_max = min(UNPOLLED_S_MAX, settings.poll_interval_s_max() / 3)
         self._batches: deque[_Batch] = deque()  # only the first is in flight, so listeners keep the order
         self._outbox = Outbox(self._producer)
+        self._unopened: set[str] = set()  # the envelopes that the log has warned of
         self._is_paused = False
         self._deadline_s = math.inf
         self._warned_s = -math.inf
@@ -126,12 +129,17 @@ class Bridge:
             else:
                 raise KafkaException(error)
         if records or not self._batches:  # a transaction marker moves the position without a record
-            events = [record for record in records if record.value() is not None]
-            request = MatchRequest(self._client, list(map(document_of, events)))
-            offsets = read_positions(self._consumer)
-            self._batches.append(_Batch(events, len(records) - len(events), offsets, request))
+            self._batches.append(self._batch_of(records, read_positions(self._consumer)))
             self._batches[0].request.start()
         return bool(records)
+
+    def _batch_of(self, records: list[Message], offsets: list[TopicPartition]) -> _Batch:
+        events = events_of(records, self._settings.envelope)
+        if events.unopened is not None and events.unopened not in self._unopened:
+            self._unopened.add(events.unopened)
+            log.warning("%s", unopened_warning(events.unopened, "--envelope "))
+        request = MatchRequest(self._client, events.documents(), events.unopened)
+        return _Batch(events, records[len(events.records) :], offsets, request)
 
     def _work(self, unmatched_max: int, pending_max: int) -> bool:
         """Work until only so many batches wait for the cluster and for Kafka; False if time ran out."""
@@ -156,11 +164,12 @@ class Bridge:
             self._outbox.poll(0)
             return
         batch = self._batches.popleft()
+        if batch.undecoded:
+            self._batches.appendleft(self._batch_of(batch.undecoded, batch.offsets))
         if self._batches:
             self._batches[0].request.start()
-        self._outbox.write(batch.offsets, self._outgoing(batch.events, outcomes))
-        self.totals.tombstone_count += batch.tombstone_count
-        self.totals.record_count += len(batch.events) + batch.tombstone_count
+        self._outbox.write([] if batch.undecoded else batch.offsets, self._outgoing(batch.events, outcomes))
+        self.totals.record_count += len(batch.events.records)
 
     def _set_paused(self, is_paused: bool) -> None:
         if is_paused:  # every time, since partitions may have been assigned in between
@@ -169,16 +178,28 @@ class Bridge:
             self._consumer.resume(self._consumer.assignment())
         self._is_paused = is_paused
 
-    def _outgoing(self, events: list[Message], outcomes: list[Outcome]) -> Iterator[tuple[str, Outgoing]]:
-        settings = self._settings
-        for record, outcome in zip(events, outcomes, strict=True):
-            if not isinstance(outcome, list):
-                self._count_dead_letter()
-                yield settings.dead_letters, dead_letter(record, outcome, self._size_bytes_max)
-            elif outcome or settings.with_unmatched:
-                self.totals.match_count += len(outcome)
-                for result in results(record, outcome, settings.with_event, self._size_bytes_max):
-                    yield settings.output, result
+    def _outgoing(self, events: Events, outcomes: list[Outcome]) -> Iterator[tuple[str, Outgoing]]:
+        settings, size_bytes_max, stop = self._settings, self._size_bytes_max, 0
+        for event_idx, error in events.errors.items():
+            outcomes[event_idx] = error
+        for record, count in events.records:
+            first, stop = stop, stop + count
+            if not count:
+                self.totals.tombstone_count += 1
+            elif count > 1 and not any(isinstance(outcome, list) for outcome in outcomes[first:stop]):
+                count = 1  # nothing was published, so the whole record can be sent again
+            for event_idx in range(first, first + count):
+                outcome, text = outcomes[event_idx], events.texts[event_idx]
+                place = Place(event_idx - first, count) if count > 1 else None
+                if not isinstance(outcome, list):
+                    self._count_dead_letter()
+                    value = text if place else record.value() or b""
+                    yield settings.dead_letters, dead_letter(record, place, value, outcome, size_bytes_max)
+                elif outcome or settings.with_unmatched:
+                    self.totals.match_count += len(outcome)
+                    event = text if settings.with_event else None
+                    for result in results(record, place, outcome, event, size_bytes_max):
+                        yield settings.output, result
 
     def _count_dead_letter(self) -> None:
         self.totals.dead_letter_count += 1

@@ -31,8 +31,8 @@ class _Part:
 class MatchRequest:
     """A batch that has been sent to the cluster. No call waits for longer than it is told to."""
 
-    def __init__(self, client: Client, documents: list[bytes]) -> None:
-        self._client = client
+    def __init__(self, client: Client, documents: list[bytes], unopened: str | None = None) -> None:
+        self._client, self._unopened = client, unopened
         self._parts = deque([_Part(documents)] if documents else [])  # only the first is in flight
         self._outcomes: list[Outcome] = []
         self._retry_at_s: float | None = None
@@ -67,7 +67,9 @@ class MatchRequest:
 
     def _sent(self, part: _Part) -> Pending:
         if part.pending is None:
-            # Not NDJSON: a record is one event, however many lines it has.
+            if self._unopened is not None:
+                self._client.report_unopened(self._unopened)
+            # Not NDJSON: a document may have several lines.
             payload = payload_from_documents("json", part.documents)
             part.pending = self._client.publish_soon(payload, ids=True, batch_id=part.batch_id)
         return part.pending

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import orjson
 
@@ -14,28 +13,42 @@ if TYPE_CHECKING:
 
 # Upper bounds on Kafka's framing.
 RECORD_OVERHEAD_BYTES, HEADER_OVERHEAD_BYTES = 128, 10
+# Of CloudEvents, Spring, Schema Registry and compression.
+_VALUE_HEADERS = (
+    "ce_",
+    "ce-",
+    "__typeid__",
+    "__contenttypeid__",
+    "__keytypeid__",
+    "__value_schema_id",
+    "content-encoding",
+)
 
 Headers: TypeAlias = list[tuple[str, Any]]
 Outgoing: TypeAlias = tuple[bytes, bytes | None, Headers]
 """Value, key and headers."""
 
 
-def document_of(record: Message) -> bytes:
-    """Return the JSON text of a record."""
-    return (record.value() or b"").removeprefix(codecs.BOM_UTF8)
+class Place(NamedTuple):
+    """Which of a record's several events is meant."""
+
+    event_index: int
+    event_count: int
 
 
-def results(record: Message, ids: list[str], with_event: bool, size_bytes_max: int) -> list[Outgoing]:
-    """Return a record's result. One that is too large becomes numbered parts, without event and headers."""
-    body = _position(record)
+def results(
+    record: Message, place: Place | None, ids: list[str], event: bytes | None, size_bytes_max: int
+) -> list[Outgoing]:
+    """Return an event's result. One that is too large becomes numbered parts, without event and headers."""
+    body = _position(record, place)
     body["matches"] = ids
-    if with_event:  # the cluster has validated it, so line breaks occur only between tokens
-        body["event"] = orjson.Fragment(document_of(record).replace(b"\n", b"").replace(b"\r", b""))
-    value, key, headers = orjson.dumps(body), record.key(), _headers(record)
+    if event is not None:  # the cluster has validated it, so line breaks occur only between tokens
+        body["event"] = orjson.Fragment(event.replace(b"\n", b"").replace(b"\r", b""))
+    value, key, headers = orjson.dumps(body), record.key(), _forwarded_headers(record)
     if len(value) <= _room(key, headers, size_bytes_max):
         return [(value, key, headers)]
     key = _short_key(key, size_bytes_max)
-    body = _position(record) | {"part": len(ids), "parts": len(ids), "matches": []}
+    body = _position(record, place) | {"part": len(ids), "parts": len(ids), "matches": []}
     parts = _split(ids, _room(key, [], size_bytes_max) - len(orjson.dumps(body)))
     return [
         (orjson.dumps(body | {"part": number, "parts": len(parts), "matches": part}), key, [])
@@ -43,12 +56,14 @@ def results(record: Message, ids: list[str], with_event: bool, size_bytes_max: i
     ]
 
 
-def dead_letter(record: Message, error: PubSubError, size_bytes_max: int) -> Outgoing:
-    """Return a refused record with its position and error in headers, truncated if it is too large."""
-    value, key = record.value() or b"", record.key()
-    source = ("pubsub.source", orjson.dumps(_position(record)))
+def dead_letter(
+    record: Message, place: Place | None, value: bytes, error: PubSubError, size_bytes_max: int
+) -> Outgoing:
+    """Return a refused record or event with its position and error in headers, truncated if too large."""
+    key, own = record.key(), headers_of(record) if place is None else _forwarded_headers(record)
+    source = ("pubsub.source", orjson.dumps(_position(record, place)))
     reason = {name: one for name, one in error.to_dict().items() if name != "event_index"}
-    headers = [*_headers(record), source, ("pubsub.error", orjson.dumps(reason))]
+    headers = [*own, source, ("pubsub.error", orjson.dumps(reason))]
     if len(value) <= _room(key, headers, size_bytes_max):
         return value, key, headers
     key = _short_key(key, size_bytes_max)
@@ -57,11 +72,25 @@ def dead_letter(record: Message, error: PubSubError, size_bytes_max: int) -> Out
     return value[: max(0, _room(key, headers, size_bytes_max))], key, headers
 
 
-def _position(record: Message) -> dict[str, Any]:
-    return {"topic": record.topic(), "partition": record.partition(), "offset": record.offset()}
+def _position(record: Message, place: Place | None) -> dict[str, Any]:
+    position = {"topic": record.topic(), "partition": record.partition(), "offset": record.offset()}
+    return position if place is None else position | place._asdict()
 
 
-def _headers(record: Message) -> Headers:
+def _forwarded_headers(record: Message) -> Headers:
+    """Return the headers but those that describe the value, with which another value would pose as it."""
+    headers = headers_of(record)
+    return headers and [header for header in headers if not _describes_value(*header)]
+
+
+def _describes_value(name: str, value: bytes | None) -> bool:
+    if name.lower() == "content-type":
+        return not (value or b"").lower().startswith(b"application/json")
+    return name.lower().startswith(_VALUE_HEADERS)
+
+
+def headers_of(record: Message) -> Headers:
+    """Return a record's headers; none if they cannot be read."""
     try:
         headers: Any = record.headers()
     except (UnicodeDecodeError, SystemError):  # a header's name is not UTF-8

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.protocol.envelopes import check_envelope
 
 DEFAULTS = {
     "consumer": {
@@ -60,8 +61,10 @@ class Settings:
     batch_records: int = 1_000
     with_event: bool = True
     with_unmatched: bool = False
+    envelope: str | None = None
 
     def __post_init__(self) -> None:
+        check_envelope(self.envelope)
         topics = [*self.inputs, self.output, self.dead_letters]
         for topic in topics:
             if not _TOPIC.fullmatch(topic):

@@ -99,7 +99,7 @@ def open_put_events(entry: Event, _: Context) -> list[Event] | None:
         return None
     if missing:
         raise EventError(f"the PutEvents entry has no {missing[0]}", limit=list(_PUT_REQUIRED))
-    event = {"resources": []} | _renamed(entry, _PUT_NAMES)
+    event: Event = {"resources": []} | _renamed(entry, _PUT_NAMES)
     if isinstance(detail := entry["Detail"], str):
         event["detail"] = _object_in(detail.encode(), None)
     if not isinstance(event["detail"], dict):
@@ -121,7 +121,7 @@ def open_cloudwatch_logs(entry: Event, context: Context) -> Iterable[Any] | None
     elif (record := _kinesis_record(entry)) is not None and str(record["data"]).startswith(_GZIP_BASE64):
         event = _with_payload(record, "data", context)
         if not (isinstance(event["data"], dict) and _is_log_batch(event["data"])):
-            return None if context.is_named else [event]  # `open_kinesis` would unpack it again
+            return [event]  # `open_kinesis` would unpack it again
         entry = event["data"]
     if _is_log_batch(entry) or (context.is_named and _has_log_events(entry.get("logEvents"))):
         shared = {name: value for name, value in entry.items() if name != "logEvents"}

@@ -15,6 +15,8 @@ from pubsub_cluster.protocol.batch.decode_rows import decode_event
 Headers: TypeAlias = Mapping[str, bytes]
 """Of an HTTP request or a Kafka record, with names in lower case."""
 
+OPENING_CLOUDEVENTS = ("auto", "cloudevents")
+"""The values of the option that apply this conversion."""
 _HTTP, _KAFKA = "ce-", "ce_"
 _REQUIRED = ("specversion", "id", "source", "type")
 _QUOTED = re.compile(rb'"((?:[^"\\]|\\.)*+)"')

@@ -85,9 +85,11 @@ def _any_of(names: Iterable[str]) -> bytes:
     return b'"(?:%b)"' % "|".join(sorted({name for each in names for name in each.split()})).encode()
 
 
-_first_member = re.compile(
-    rb"[\s\[]*+\{\s*+" + _any_of(f"{each.markers} {each.first_members}" for each in TABLE.values())
+starts_like_envelope = re.compile(
+    rb"[\s\[\xef\xbb\xbf]*+\{\s*+"
+    + _any_of(f"{each.markers} {each.first_members}" for each in TABLE.values())
 ).match
+"""Matches JSON whose first member is one that an envelope may start with."""
 
 
 @functools.cache
@@ -103,7 +105,7 @@ def may_hold(text: bytes, envelope: str | None) -> bool:
     Without the option, only the name of the first member is read, unless it is suspicious.
     """
     if envelope is None:
-        return _first_member(text) is not None and _marker("auto").search(text) is not None
+        return starts_like_envelope(text) is not None and _marker("auto").search(text) is not None
     return (envelope == "auto" or envelope in TABLE) and _marker(envelope).search(text) is not None
 
 

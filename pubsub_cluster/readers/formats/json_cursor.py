@@ -23,8 +23,8 @@ _scan = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
 class JsonCursor:
     """A position in chunks of UTF-8. Its generators yield None before each read, which may block."""
 
-    def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks = chunks
+    def __init__(self, chunks: Iterator[bytes], errors: str = "strict") -> None:
+        self._chunks, self._errors = chunks, errors
         self._text = ""
         self._position = 0
         self._first_line = 1
@@ -36,6 +36,10 @@ class JsonCursor:
         """
         while (yield from self._peek()):
             yield from self._records(path)
+
+    def rest(self) -> str:
+        """Return the text that has been read but not yielded."""
+        return self._text[self._position :]
 
     def _records(self, path: Sequence[str], is_element: bool = False) -> Iterator[str | EventError | None]:
         first = yield from self._peek()
@@ -117,7 +121,7 @@ class JsonCursor:
         chunk = next(self._chunks, b"")
         if chunk:
             self._first_line += self._text.count("\n", 0, self._position)
-            self._text, self._position = self._text[self._position :] + chunk.decode(), 0
+            self._text, self._position = self._text[self._position :] + chunk.decode(errors=self._errors), 0
         return bool(chunk)
 
     def _malformed(self, reason: str, position: int) -> EventError:

@@ -17,7 +17,7 @@ from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source
 WRAPPER_SIZE_BYTES_MAX = 4096
 """How far into a file the list of a wrapper may start."""
 
-ADJACENT_OBJECTS = re.compile(rb"\} *\{")
+ADJACENT_OBJECTS = re.compile(rb"\}[ \t\r]*+\{")
 _OBJECT_LINE = re.compile(rb'^\{ ?"[^"\n]+" ?:.*\}\s*$', re.MULTILINE)
 _OPEN_DOCUMENT = re.compile(rb'\{(\s*\n(?!\{)|[^\n]*\[\s*\n|[^\n]*\n\s*["}])')
 _TOKEN = re.compile(rb'"((?:[^"\\]|\\.)*+)"\s*(:\s*(?=(\[\s*\{)?))?|[\[\]{}]')
@@ -36,7 +36,7 @@ def is_documents(head: bytes) -> bool:
     except (ValueError, RecursionError):
         # Objects without a comma between them are lines, after a first line that was cut off.
         return bool(_OPEN_DOCUMENT.match(head)) and not re.match(rb".*\n\{.*\}\s*\n\{", head)
-    return "\n" in text[:end] or text[end:].lstrip(" ").startswith("{")
+    return "\n" in text[:end] or text[end:].lstrip(" \t\r").startswith("{")
 
 
 def is_lines(head: bytes) -> bool:

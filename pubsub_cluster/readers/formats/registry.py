@@ -10,7 +10,8 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import detect_encoding
-from pubsub_cluster.readers.formats import columnar, csv_rows, json_text
+from pubsub_cluster.readers.formats import columnar, csv_rows, forms, json_text
+from pubsub_cluster.readers.framing import is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
 from pubsub_cluster.readers.source import Source
 
@@ -42,6 +43,7 @@ CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
 _formats = {
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
+    "form": Format("form", is_payload_form, forms.read_forms),
     **{fields[0]: Format(*fields) for fields in LOG_FORMATS},  # before JSON, which a message may contain
     "json": JSON,
     "ndjson": NDJSON,

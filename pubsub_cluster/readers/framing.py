@@ -1,0 +1,70 @@
+"""What senders put around JSON without changing it: Schema Registry's prefix, and form encoding."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+from urllib.parse import parse_qsl
+
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.readers.blocks import parse_line
+
+REGISTRY_PREFIX_BYTES = 5
+"""A zero, and the schema's id as four bytes."""
+FORM_FIELDS_MAX = 10_000
+
+# An id is never 0, and in UTF-16 a zero follows the brace.
+_REGISTRY_JSON = re.compile(rb'\0(?!\0{4}).{4}[\s\[]*+\{\s*+["}]', re.DOTALL)
+_REGISTRY_PREFIX = re.compile(rb"\0.{0,4}", re.DOTALL)
+_PAYLOAD_FORM = re.compile(rb"payload=(%7B|\{)", re.IGNORECASE)
+_FORM = re.compile(rb"[\w.%+*~-][\w.%+*~\[\]-]*+=\S*+\s*+")
+
+
+def is_registry_json(head: bytes) -> bool:
+    """Return whether JSON follows Schema Registry's prefix."""
+    return _REGISTRY_JSON.match(head) is not None
+
+
+def without_registry_prefixes(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Remove the prefix of each record from a stream. JSON itself has no zero bytes."""
+    rest = b""
+    for chunk in chunks:
+        data = rest + chunk
+        prefixes = _REGISTRY_PREFIX.findall(data)
+        rest = prefixes[-1] if prefixes and len(prefixes[-1]) < REGISTRY_PREFIX_BYTES else b""
+        yield _REGISTRY_PREFIX.sub(b"", data)
+    yield rest
+
+
+def is_payload_form(head: bytes) -> bool:
+    """Return whether a form starts with JSON in the field ``payload``, as GitHub and Slack send it."""
+    return _PAYLOAD_FORM.match(head) is not None
+
+
+def is_form(body: bytes) -> bool:
+    """Return whether a body can be a form. Its content type does not tell: `curl -d` gives it to JSON."""
+    return _FORM.fullmatch(body) is not None
+
+
+def form_event(form: bytes) -> dict[str, Any]:
+    """Return the JSON object in a form's only field ``payload``, or else its fields as text.
+
+    Raises
+    ------
+    EventError
+        The form is not UTF-8 or has too many fields, or its payload is not valid JSON.
+    """
+    try:
+        pairs = parse_qsl(form.strip().decode(), True, errors="strict", max_num_fields=FORM_FIELDS_MAX)
+    except ValueError as error:
+        limit = f"UTF-8, and {FORM_FIELDS_MAX:,} fields"
+        raise EventError("the form cannot be read", seen=str(error), limit=limit) from None
+    fields: dict[str, list[Any]] = {}
+    for name, value in pairs:
+        fields.setdefault(name, []).append(value)
+    if is_payload_form(form):
+        fields["payload"][0] = payload = parse_line(pairs[0][1].encode()) or {}
+        if len(pairs) == 1:
+            return payload
+    return {name: values[0] if len(values) == 1 else values for name, values in fields.items()}

@@ -1,0 +1,267 @@
+"""The same bytes through HTTP, Kafka, `publish`, `match` and `read_events`."""
+
+import contextlib
+import gzip
+import importlib
+import json
+import re
+from collections import defaultdict
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+
+from pubsub_cluster import Engine, read_events
+from pubsub_cluster.coordinator.activity.envelopes import SHOWN_S, UnopenedEnvelopes
+from pubsub_cluster.readers.compression import COMPRESSIONS
+from pubsub_cluster.readers.framing import without_registry_prefixes
+from tests.cli.rules.test_check import run
+from tests.support.envelopes import (
+    ENVELOPES,
+    HEAVY,
+    LIGHT,
+    LOGS,
+    NOTIFICATION,
+    encoded,
+    lambda_logs,
+    put_entry,
+)
+from tests.support.gateways import tenant_client
+from tests.support.kafka_bridges import Topics, running
+from tests.support.kafka_mock import MockBroker
+
+pytestmark = pytest.mark.cluster
+zstd = importlib.import_module(list(COMPRESSIONS)[1])
+
+RULES = [
+    {"id": "heavy", "expr": "kg > 20 OR body.kg > 20 OR data.kg > 20 OR value.kg > 20 OR detail.kg > 20"},
+    {"id": "late", "expr": 'type = "late" AND subject = "Zoë" AND data.kg = 25'},
+]
+YES, NO, REFUSED = ["heavy"], [], None
+BOTH = (HEAVY + LIGHT).encode()
+BAD_ENTRY = encoded({"Entries": [put_entry(HEAVY), put_entry("{"), put_entry(LIGHT), put_entry(HEAVY)]})
+INPUTS = {
+    "object": (HEAVY.encode(), [YES]),
+    "lines": (f'{HEAVY}\r\n{{"kg": NaN}}\r\n{LIGHT}\r\n'.encode(), [YES, REFUSED, NO]),
+    "array": (f"[{LIGHT},\n{HEAVY}]".encode(), [NO, YES]),
+    "arrays": (f"[{LIGHT}]\n[{HEAVY}]".encode(), [NO, YES]),
+    "carriage returns": (f"{HEAVY}\r{LIGHT}\r".encode(), [YES, NO]),
+    "concatenated": (BOTH, [YES, NO]),
+    "indented": (b'{\n "kg": 25\n}\n{\n "kg": 1\n}\n', [YES, NO]),
+    "braces in text": (b'{"kg": 25, "s": "}{"}', [YES]),
+    "UTF-16": (HEAVY.encode("utf-16"), [YES]),
+    "gzip": (gzip.compress(HEAVY.encode()) + gzip.compress(LIGHT.encode()), [YES, NO]),
+    "zstd": (zstd.compress(BOTH), [YES, NO]),
+    "form": (urlencode({"payload": HEAVY}).encode(), [YES]),
+    "registry": (b"\0\0\0\0\n" + HEAVY.encode(), [YES]),
+    "Firehose": (gzip.compress(LOGS + LOGS), [YES, NO, YES, NO]),
+    "bad entry": (BAD_ENTRY, [YES, REFUSED, NO, YES]),
+    "mixed": (LIGHT.encode() + b"\n" + encoded(NOTIFICATION), [NO, YES]),
+} | {
+    case: (encoded(document), [YES if kg == 25 else NO for kg in values])
+    for case, (_, document, _, values) in ENVELOPES.items()
+}
+ATTRIBUTES = {"specversion": "1.0", "id": "1", "source": "/depot", "type": "late"}
+CE_HTTP = {f"ce-{name}": value for name, value in ATTRIBUTES.items()} | {"ce-subject": '"Zo%C3%AB"'}
+CE_KAFKA = {f"ce_{name}": value for name, value in ATTRIBUTES.items()} | {"ce_subject": "Zoë"}
+
+
+@pytest.fixture(scope="module")
+def cluster(served):
+    with served.client() as client:
+        client.subscribe_many(RULES)
+    return served
+
+
+@pytest.fixture
+def http(served):
+    with tenant_client(served) as client:
+        client.post("/v1/subscriptions", json=RULES).raise_for_status()
+        yield client
+
+
+@pytest.fixture
+def topics():
+    with contextlib.closing(MockBroker()) as broker, contextlib.closing(Topics(broker.servers)) as topics:
+        yield topics
+
+
+def post(http, body, envelope=None, **headers):
+    query = {} if envelope is None else {"envelope": envelope}
+    return http.post("/v1/events", content=body, params=query, headers=headers)
+
+
+def printed(*arguments):
+    return list(map(json.loads, run(*map(str, arguments), "--json").stdout.splitlines()))
+
+
+def bridged(topics, cluster, **options):
+    count = topics.count(topics.input)
+    with cluster.client() as client:
+        bridge = topics.bridge(client, with_unmatched=True, **options)
+        with running(bridge) as until:
+            until(lambda: bridge.totals.record_count == count)
+    assert topics.committed() == count
+    return topics.read(topics.output), topics.read(topics.rejects)
+
+
+def through_http(http, body):
+    reply = post(http, body, "auto").json()
+    refused = {each["index"] for each in reply["refused"]}
+    return [REFUSED if at in refused else ids for at, ids in enumerate(reply["matches"])]
+
+
+def through_kafka(topics, cluster, bodies):
+    topics.send(bodies)
+    results, rejects = bridged(topics, cluster, envelope="auto")
+    records = [json.loads(each.value()) for each in results]
+    records += [json.loads(dict(each.headers())["pubsub.source"]) for each in rejects]
+    found = defaultdict(list)
+    for each in sorted(records, key=lambda each: each.get("event_index", 0)):
+        found[each["offset"]].append(each.get("matches"))
+    return [found[offset] for offset in range(len(bodies))]
+
+
+def through_reader(engine, path):
+    found = []
+    for event in read_events(path, envelope="auto", on_bad=lambda _: found.append(REFUSED)):
+        found.append(engine.match(event))
+    return found
+
+
+def test_every_entrance_gives_the_same_answers(cluster, http, topics, tmp_path, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.gateway.kafka.decoding.BATCH_SIZE_BYTES", 2_000)
+    engine, rules = Engine(), tmp_path / "rules.json"
+    engine.subscribe_many(RULES)
+    rules.write_text(json.dumps(RULES))
+    from_kafka = through_kafka(topics, cluster, [body for body, _ in INPUTS.values()])
+    for (case, (body, expected)), in_kafka in zip(INPUTS.items(), from_kafka, strict=True):
+        path = tmp_path / case
+        path.write_bytes(body)
+        published = printed("publish", path, "--envelope", "auto", "--data", cluster.data_dir)
+        answers = {
+            "HTTP": through_http(http, body),
+            "HTTP again, on the short path": through_http(http, body),
+            "Kafka": in_kafka,
+            "publish": [each.get("matches") for each in published],
+            "read_events": through_reader(engine, path),
+        }
+        assert answers == dict.fromkeys(answers, expected), case
+        matched = printed("match", "--rules", rules, path, "--envelope", "auto", "--with-event")
+        events = read_events(path, envelope="auto", on_bad=lambda _: None)
+        assert [each["event"] for each in matched] == list(filter(engine.match, events)), case
+
+
+def test_events_of_one_envelope_can_be_told_apart(cluster, http, tmp_path):
+    reply = post(http, b"{}\n" + BAD_ENTRY, "auto").json()
+    assert reply["documents"] == [0, 1, 1, 1, 1]
+    assert [(each["index"], "Detail" in each["detail"]) for each in reply["refused"]] == [(2, True)]
+    (path := tmp_path / "events").write_bytes(b"{}\n" + BAD_ENTRY)
+    _, *published = printed("publish", path, "--envelope", "auto", "--data", cluster.data_dir)
+    assert [each.get("error", each)["entry"] for each in published] == [0, 1, 2, 3]
+    matched = printed("match", "--rules", json.dumps(RULES), path, "--envelope", "auto")
+    assert [(each["line"], each["entry"]) for each in matched] == [(2, 0), (2, 3)]
+
+
+def test_an_unopened_envelope_warns_in_the_reply_and_in_the_status(http, served):
+    assert "warnings" not in post(http, encoded(NOTIFICATION), "none").json()
+    assert http.get("/v1/status").json()["unopened_envelopes"] == []
+    for body in (encoded(NOTIFICATION), encoded([NOTIFICATION]), json.dumps(NOTIFICATION, indent=1)):
+        reply = post(http, body).json()
+        assert reply["matches"] == [NO] and "?envelope=sns" in reply["warnings"][0]["message"]
+    (found,) = http.get("/v1/status").json()["unopened_envelopes"]
+    assert (found["envelope"], found["batch_count"]) == ("sns", 3) and "envelope=sns" in found["warning"]
+    assert post(http, encoded(NOTIFICATION), "sns").json()["matches"] == [YES]
+    assert post(http, HEAVY, "SNS").status_code == 422
+    with tenant_client(served) as other:
+        assert other.get("/v1/status").json()["unopened_envelopes"] == []
+
+
+def test_publish_and_the_bridge_report_unopened_envelopes(cluster, topics, caplog):
+    data = ("--data", str(cluster.data_dir))
+    assert "--envelope put-events" in run("publish", json.dumps(put_entry(HEAVY)), *data).stderr
+    topics.send([LOGS])
+    (result,), _ = bridged(topics, cluster)
+    assert json.loads(result.value())["matches"] == NO and "--envelope cloudwatch-logs" in caplog.text
+    with cluster.client() as client:
+        names = {each["envelope"] for each in client.status()["unopened_envelopes"]}
+    assert names >= {"put-events", "cloudwatch-logs"} and "--envelope" in run("status", *data).stdout
+
+
+def test_the_status_forgets_an_envelope_that_no_longer_comes():
+    unopened = UnopenedEnvelopes()
+    for name in ("sns", "unknown", []):
+        unopened.add("", name, 0.0)
+    assert len(unopened.status(None, SHOWN_S - 1)) == 1 and unopened.status(None, SHOWN_S) == []
+
+
+def test_cloudevents_match_alike_in_both_modes_over_http(http):
+    structured = encoded(ATTRIBUTES | {"subject": "Zoë", "data": {"kg": 25}})
+    repeated = CE_HTTP | {"content-type": "application/cloudevents+json"}
+    for body, headers in ((structured, {}), (HEAVY, CE_HTTP), (structured, repeated), (HEAVY, CE_HTTP)):
+        assert post(http, body, "auto", **headers).json()["matches"] == [["heavy", "late"]]
+    assert post(http, HEAVY, "auto").json()["matches"] == [YES]
+    assert post(http, HEAVY, **CE_HTTP).json()["warnings"][0]["envelope"] == "cloudevents"
+    assert post(http, b"", "auto", **CE_HTTP).json()["event_count"] == 1
+    for wrong in ({"ce-id": ""}, {"ce-subject": "%C0%A0"}, {"content-type": "application/json"}):
+        assert post(http, b"text", "auto", **CE_HTTP | wrong).status_code == 422
+    keyed = CE_HTTP | {"idempotency-key": "k"}
+    assert [post(http, HEAVY, "auto", **keyed | {"ce-id": id}).status_code for id in "112"] == [200, 200, 422]
+
+
+def test_kafka_results_do_not_pose_as_their_records(cluster, topics):
+    own = CE_KAFKA | {"__TypeId__": "Parcel", "trace": "t"}
+    topics.send([HEAVY.encode(), None], headers=own)
+    topics.send([b"\xff"], headers=own | {"content-type": "image/png"})
+    results, _ = bridged(topics, cluster, envelope="cloudevents")
+    assert [each.headers() for each in results] == [[("trace", b"t")]] * 3
+    first, empty, image = (json.loads(each.value()) for each in results)
+    assert first["matches"] == ["heavy", "late"] and empty["event"] == ATTRIBUTES | {"subject": "Zoë"}
+    assert image["event"]["data_base64"] == "/w=="
+
+
+def test_dead_letters_hold_what_was_not_published(cluster, topics):
+    avro, cut = b"\0\0\0\0\7\6tea", gzip.compress(BOTH)[:-9]
+    topics.send([BAD_ENTRY, BOTH + b'{"kg":', avro, cut, b"a\nb"])
+    results, rejects = bridged(topics, cluster, envelope="auto")
+    entry, *others = (each.value() for each in rejects)
+    assert len(results) == 5 and json.loads(entry) == put_entry("{")
+    assert others == [b'{"kg":', avro, cut, b"a\nb"]
+    assert b"Avro" in dict(rejects[2].headers())["pubsub.error"]
+
+
+def test_unpacking_over_http_is_limited(http):
+    large = b'{"kg": 25' + b" " * (5 << 20) + b"}"
+    for name, compress in (("gzip", gzip.compress), ("zstd", zstd.compress)):
+        for headers in ({"content-encoding": name}, {}):
+            assert post(http, compress(large[:99_999] + b"}"), **headers).json()["matches"] == [YES]
+            refused = post(http, compress(large), **headers).json()
+            assert (refused["status"], refused["limit_name"]) == (413, "unpacked_size_bytes_max")
+            assert "damaged" in post(http, compress(BOTH)[:-3], **headers).json()["detail"]
+    assert post(http, encoded(lambda_logs(large)), "auto").status_code == 413
+    assert post(http, b"{}" * 70_000).status_code == 413
+
+
+def test_a_form_is_an_event_of_text_fields(http):
+    http.post("/v1/subscriptions", json={"id": "form", "expr": 'to = "a b" AND n = "2"'})
+    form = {"content-type": "application/x-www-form-urlencoded"}
+    assert post(http, "to=a+b&n=1&n=2", **form).json()["matches"] == [["form"]]
+    assert post(http, HEAVY, **form).json()["matches"] == [YES]
+    assert post(http, "to=a+b").status_code == post(http, "payload=%7Ba", **form).status_code == 422
+
+
+def test_nan_is_named_over_http(http):
+    assert "JSON has no NaN" in post(http, '{"kg": NaN}').json()["remedy"]
+
+
+def test_registry_prefixes_may_span_chunks():
+    data = b'\0\0\0\0\n{"a":1}\n\0\0\0\1\0{"a":2}\n'
+    for cut in range(len(data)):
+        assert b"".join(without_registry_prefixes([data[:cut], data[cut:]])) == b'{"a":1}\n{"a":2}\n'
+
+
+def test_the_guide_example_runs():
+    guide = (Path(__file__).parents[2] / "docs" / "guides" / "envelopes.md").read_text()
+    (code,) = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    exec(code, names := {})
+    assert names["event"]["detail-type"] == "Order"
