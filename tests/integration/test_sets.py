@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import (
     UnknownIdError,
 )
 from pubsub_cluster.client.blocking import run
+from pubsub_cluster.client.operations.sets import SetCalls
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
@@ -206,6 +207,35 @@ def test_declared_queues_are_stored_once_and_take_the_first_match(client):
     changed = client.apply("s", rules(a="n = 1"), owner="ann", queues={"q": {"attempts_max": 2}})
     assert changed.queues == [{"name": "q", "change": "changed"}]
     assert [item.ids for item in client.queue_receive("q")] == [("a",)]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({"owners": ["ann"]}, {"owners": ["bob"]}),
+        ({}, {"owners": ["bob"]}),
+        ({"owner_prefix": "a"}, {}),
+        ({}, {"owner_prefix": "b"}),
+    ],
+)
+def test_a_queue_misses_no_match_while_its_rule_changes_owner(
+    cluster, client, tenant, monkeypatch, before, after
+):
+    client.apply("s", rules(a="n = 1"), owner="ann", queues={"q": before})
+    attempt, published = SetCalls._attempt, []
+
+    async def between_publications(*arguments):
+        with Client(cluster.data_dir, tenant=tenant) as other:
+            published.append(other.publish([{"n": 1}]))
+            plan = await attempt(*arguments)
+            published.append(other.publish([{"n": 1}]))
+        return plan
+
+    monkeypatch.setattr(SetCalls, "_attempt", between_publications)
+    client.apply("s", rules(a="n = 1"), owner="bob", queues={"q": after})
+    monkeypatch.undo()
+    assert len(client.queue_receive("q", max=100)) == len(published) > 0
+    assert not client.apply("s", rules(a="n = 1"), owner="bob", queues={"q": after})
 
 
 def test_quotas_apply_to_the_result_and_a_refusal_uses_none(cluster, client, tenant):

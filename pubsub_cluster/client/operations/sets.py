@@ -14,6 +14,7 @@ from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import QueueCalls
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.queues import OWNERS_MAX
 
 ATTEMPTS_MAX = 5
 WAIT_S_PER_CHANGE = 0.002
@@ -72,12 +73,20 @@ class SetCalls(PreviewCalls, QueueCalls):
             plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)
             if dry_run:
                 return await self._with_effects(replace(plan, queues=queue_changes), definition)
+        narrowed = {}
         for change in queue_changes:  # before the rules, so that no match misses its queue
             settings = dict((queues or {})[change["name"]])
+            if change["change"] == "changed" and (
+                wider := _wider_selection(await self._queue_request("get", change["name"]), settings)
+            ):  # the old rules match until they are replaced
+                narrowed[change["name"]], settings = settings, settings | wider
             stored = await self._queue_request("put", change["name"], settings=settings)
             if "secret" in stored:
                 change["secret"] = stored["secret"]
-        return replace(await self._apply_rules(definition, False, allow_empty, adopt), queues=queue_changes)
+        plan = await self._apply_rules(definition, False, allow_empty, adopt)
+        for queue, settings in narrowed.items():
+            await self._queue_request("put", queue, settings=settings)
+        return replace(plan, queues=queue_changes)
 
     async def sets(self) -> dict[str, int]:
         """Return the number of subscriptions in each named set. A set exists while it has any."""
@@ -151,3 +160,24 @@ class SetCalls(PreviewCalls, QueueCalls):
             versions[id] = None if isinstance(before, PubSubError) else before, definition.rules.get(id)
         effects, event_count = await self._effects(versions)
         return replace(plan, effects=effects, event_count=event_count)
+
+
+def _wider_selection(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Return queue settings that select exactly the owners of both; None if `new` does, or none can."""
+    if _covers(new, old):
+        return None
+    if _covers(old, new):
+        return {"owners": old["owners"], "owner_prefix": old["owner_prefix"]}
+    if old["owners"] and new.get("owners"):
+        owners = sorted({*old["owners"], *new["owners"]})
+        return {"owners": owners} if len(owners) <= OWNERS_MAX else None
+    return None
+
+
+def _covers(outer: Mapping[str, Any], inner: Mapping[str, Any]) -> bool:
+    """Return whether the queue settings `outer` select every owner that `inner` select."""
+    owners = inner.get("owners")
+    if outer.get("owners"):
+        return owners is not None and set(owners) <= set(outer["owners"])
+    prefix = outer.get("owner_prefix") or ""
+    return all(name.startswith(prefix) for name in owners or [inner.get("owner_prefix") or ""])
