@@ -1,6 +1,6 @@
 """One `apply` request: all the changes that make a named set equal to its definition, or none.
 
-It runs in two passes, both in short steps. The first compiles the expressions, beside other requests. The
+It runs in two passes, both in short steps. The first compiles and lints, beside other requests. The
 second stages the changes, and needs the registry to itself, because one refusal discards everything staged.
 """
 
@@ -21,7 +21,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
-from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.language.subscription import DEFAULT_OWNER, window_given
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart
@@ -94,7 +94,13 @@ class SetChange:
         try:
             if not isinstance(item.id, str):
                 raise ExpressionError("a subscription in a set needs a text as its id", seen=body.get("id"))
-            self._compiled.append((digest, body, self._registry.staging.compile(body)))
+            compiled = self._registry.staging.compile(body)
+            window = window_given(body.get("valid_from"), body.get("valid_until"))
+            for code, message in self._registry.linter.check(*compiled, *window):
+                self._warning_counts[code] += 1
+                if self._warning_counts[code] <= REPORTED_MAX:
+                    self._warnings.append({"id": item.id, "code": code, "message": message})
+            self._compiled.append((digest, body, compiled))
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
@@ -136,15 +142,11 @@ class SetChange:
                 self._add(staging.unsubscribe(stored)[0], live)
                 live = None
         if live is None:
-            change, answer = staging.subscribe(body | {"id": stored, "owner": owner}, compiled, member)
+            change, _ = staging.subscribe(body | {"id": stored, "owner": owner}, compiled, member)
         else:
             fields = {field: body.get(field, cleared) for field, cleared in _CLEARED.items()}
-            change, answer = staging.update({"id": stored, "expr": body["expr"], **fields}, compiled, member)
+            change, _ = staging.update({"id": stored, "expr": body["expr"], **fields}, compiled, member)
         self._add(change, live)
-        for finding in answer.get("warnings", ()):
-            self._warning_counts[finding["code"]] += 1
-            if self._warning_counts[finding["code"]] <= REPORTED_MAX:
-                self._warnings.append({"id": name, **finding})
 
     def _check_claim(self, live: LiveSubscription, is_owner_intended: bool) -> None:
         """Raise `DuplicateIdError` unless the set may replace this subscription."""

@@ -413,7 +413,7 @@ class Staging:
     ) -> tuple[Change, Answer]:
         """Stage a new subscription; return its change and the answer for its sender.
 
-        `compiled` is its expression, if `compile` has seen it already; `member` is as in `Change`.
+        With `compiled`, the caller has compiled and linted its expression. `member` is as in `Change`.
 
         Raises
         ------
@@ -433,7 +433,7 @@ class Staging:
             self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata,
             enabled, member,
         )  # fmt: skip
-        answer = self._stage_row(change, form)
+        answer = self._stage_row(change, form, is_linted=compiled is not None)
         self.next_handle += 1
         return change, answer
 
@@ -459,7 +459,7 @@ class Staging:
             self.next_version, UPDATE, live.handle, name, live.owner, expression, *window, metadata, enabled,
             member,
         )  # fmt: skip
-        return change, self._stage_row(change, form)
+        return change, self._stage_row(change, form, is_linted=compiled is not None)
 
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
@@ -469,12 +469,12 @@ class Staging:
         self._stage(change, None)
         return change, {"ok": True, "id": name, "handle": live.handle}
 
-    def _stage_row(self, change: Change, form: Form) -> Answer:
+    def _stage_row(self, change: Change, form: Form, is_linted: bool) -> Answer:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
         if not change.enabled:
             stored = PAUSED
         self._stage(change, stored, self._reserve(change, stored))
-        return self.answer_of(change, form)
+        return {} if is_linted else self.answer_of(change, form)
 
     def _stage(self, change: Change, form: Form | None, reserved: CatalogueCounts = NO_COUNTS) -> None:
         if self.guard is not None:
