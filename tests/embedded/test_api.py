@@ -144,7 +144,7 @@ def test_listing_returns_subscriptions_with_metadata() -> None:
     assert (len(engine), list(engine), "x" in engine, 1 in engine) == (2, ["x", "y"], True, False)
     known, unknown = engine.describe_many(["x", "z"], expressions=True)
     kept = {"owner": "ann", "valid_from": 5, "valid_until": None, "metadata": {"level": 3}}
-    assert known == {"id": "x", "handle": 1, "expr": "a = 3", **kept}
+    assert known == {"id": "x", "handle": 1, "expr": "a = 3", "enabled": True, "set": None, **kept}
     assert isinstance(unknown, errors.UnknownIdError)
     engine.update("x", "a = 3", metadata=None)
     assert engine.describe("x")["metadata"] is None
