@@ -42,6 +42,7 @@ NEAREST_MAX = 1_000
 @click.option("--event", "event_file", required=True, type=FileOrJson(),
               help="The event, or a file with it as for `match`; - is standard input.")  # fmt: skip
 @click.option("--line", type=click.IntRange(1), help="Line or record number [default: the first event].")
+@click.option("--entry", type=click.IntRange(0), help="Position from 0 in an envelope of several events.")
 @click.option("--member", help="File within a folder or archive: its name, or the end of its path.")
 @click.option("--rules", "rule_paths", multiple=True, metavar="PATH",
               type=FileOrJson(click.Path(path_type=Path, exists=True)),
@@ -63,6 +64,7 @@ def explain(
     rule: str | None,
     event_file: str | InlineJson,
     line: int | None,
+    entry: int | None,
     member: str | None,
     rule_paths: tuple[Path | InlineJson, ...],
     nearest_count: int | None,
@@ -120,7 +122,7 @@ def explain(
         )
         is_sns = dialect == "sns" or (source is not None and source.is_sns)
         options = with_envelope_for(options, is_sns, source is not None and source.has_filter_criteria)
-        values, number = read_event(form, event_file, line, options)
+        values, number = read_event(form, event_file, line, options, entry)
         result: dict[str, Any] = {"line": number}
         if rule is not None:
             result |= _explain_one(
@@ -199,7 +201,11 @@ def _form(
 
 
 def read_event(
-    form: EventForm, source: str | InlineJson, line: int | None, options: ReadOptions
+    form: EventForm,
+    source: str | InlineJson,
+    line: int | None,
+    options: ReadOptions,
+    entry: int | None = None,
 ) -> tuple[Values, int]:
     """Return the canonical values of one event of a file, and the number of its line.
 
@@ -213,20 +219,25 @@ def read_event(
 
     errors: list[BadLine] = []
 
+    def is_wanted(number: int, position: int | None) -> bool:
+        return line in (None, number) and entry in (None, position or 0)
+
     def on_bad(bad: BadLine) -> None:
-        if not errors and (line is None or bad.line in (0, line)):
+        if not errors and (bad.line == 0 or is_wanted(bad.line, bad.error.fields.get("entry", entry))):
             errors.append(bad)
 
     found: dict[str, tuple[int, bytes]] = {}
     last = 0
     for block in Reader(source, options, on_bad=on_bad, on_note=print_note).blocks():
         last = block.numbers[-1]
-        if line is not None and line in block.numbers:
-            found.setdefault(block.path, (line, block.lines[block.numbers.index(line)]))
-            if block.entry(block.numbers.index(line)) is not None:
-                print_note(Note(block.path, f"line {line} holds several events; the first is explained."))
-        elif line is None and (first := next(block.numbered(), None)):
-            found.setdefault(block.path, first)
+        for at, number in enumerate(block.numbers if line is None or line in block.numbers else ()):
+            if block.path in found:
+                break
+            if is_wanted(number, position := block.entry(at)) and (line or block.lines[at].strip()):
+                found[block.path] = number, block.lines[at]
+                if entry is None and position is not None:
+                    shown = f"line {number} holds several events; this is --entry {position}."
+                    print_note(Note(block.path, shown))
         if len(found) > 1:
             raise EventError(
                 "--member names several files", seen=list(found), remedy="Give more of the path."
@@ -244,7 +255,7 @@ def read_event(
         return form.values(event), number
     raise EventError(
         "the file has no such event",
-        seen={"line": line, "member": options.member},
+        seen={"line": line, "member": options.member} | ({} if entry is None else {"entry": entry}),
         limit=f"lines 1 to {last}" if last else None,
         remedy="Lines are numbered from 1; --member names a file within an archive.",
     )
