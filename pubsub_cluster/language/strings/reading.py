@@ -58,8 +58,8 @@ class Reading(NamedTuple):
         first = second = word if self.stemmed is None else stem(word, self.stemmed)
         if self.ignore_accents:
             first = second = unaccented(first)
-            if self.stemmed is not None and not word.isascii():
-                second = unaccented(stem(unaccented(word), self.stemmed))
+            if self.stemmed is not None and (not word.isascii() or "I" in word):  # dotless in Turkish
+                second = unaccented(stem(unaccented(word).replace("I", "i"), self.stemmed))
         return first and f"{first} ", second and f"{second} "
 
     def _versions(self, spaced: str) -> tuple[str, ...]:

@@ -18,6 +18,8 @@ _of_thread = threading.local()  # a stemmer has state
 
 def stem(word: str, language: str) -> str:
     """Return the stem of a word in lower case, the only case that the stemmers know."""
+    if language == "turkish":
+        word = word.replace("I", "\u0131")
     word = fold(word.replace("İ", "i"))
     if len(word) > STEMMED_LENGTH_MAX:
         return word

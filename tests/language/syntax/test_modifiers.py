@@ -73,3 +73,19 @@ def test_an_order_comparison_with_a_relative_time_gets_a_warning(constant):
     for written in ('ts < "{}"', 'a = 1 OR ts >= "{}"', 'ALL a (ts > "{}")'):
         assert [each.code for each in lint(written.format(constant))] == ["relative_time"]
     assert not lint(f'ts = "{constant}" OR ts PREFIX "{constant}" OR ts < "nowhere"')
+
+
+@pytest.mark.parametrize(
+    ("phrase", "text", "accents"),
+    [
+        ("k\u0131rm\u0131z\u0131", "KIRMIZI", ""),
+        ("ISPARTA", "\u0131sparta", ""),
+        ("istanbul", "İSTANBUL", ""),
+        ("iphone", "IPHONE", "IGNORE ACCENTS"),
+        ("kirmizi", "KIRMIZI", "IGNORE ACCENTS"),
+    ],
+)
+def test_turkish_stems_follow_turkish_case(phrase, text, accents):
+    engine = Engine()
+    engine.subscribe(f't CONTAINS WORDS "{phrase}" STEMMED "turkish" {accents}', id="found")
+    assert engine.match({"t": text}) == ["found"]
