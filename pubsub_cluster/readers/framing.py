@@ -63,8 +63,12 @@ def form_event(form: bytes) -> dict[str, Any]:
     fields: dict[str, list[Any]] = {}
     for name, value in pairs:
         fields.setdefault(name, []).append(value)
-    if is_payload_form(form):
-        fields["payload"][0] = payload = parse_line(pairs[0][1].encode()) or {}
+    if (text := fields.get("payload", [""])[0]).lstrip().startswith("{"):
+        try:
+            fields["payload"][0] = payload = parse_line(text.encode()) or {}
+        except EventError:
+            remedy = "Percent-encode it: with curl, --data-urlencode payload@FILE."
+            raise EventError("the form's payload is not valid JSON", seen=text[:80], remedy=remedy) from None
         if len(pairs) == 1:
             return payload
     return {name: values[0] if len(values) == 1 else values for name, values in fields.items()}

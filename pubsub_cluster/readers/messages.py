@@ -36,6 +36,7 @@ from pubsub_cluster.readers.source import encode_record
 
 ARRAY_START = re.compile(rb"(\xef\xbb\xbf)?\s*+\[")
 _ARRAY_HEAD_BYTES = 2 << 10
+_OBJECT_LINE = re.compile(rb"\n\{.*\}\r?$", re.MULTILINE)
 _CLOSING = ord("}")
 _has_adjacent = ADJACENT_OBJECTS.search
 
@@ -90,9 +91,9 @@ def decode_message(
     """
     is_cloud_event = is_binary_mode(headers)
     if is_cloud_event and envelope in OPENING_CLOUDEVENTS:
-        is_framed = framing.is_registry_json(body) and media_type(headers).endswith((b"/json", b"+json"))
-        data = body[framing.REGISTRY_PREFIX_BYTES :] if is_framed else body
-        return Decoded([Entry(encode_record(structured_event(headers, data)))])
+        if media_type(headers).endswith((b"/json", b"+json")):
+            body = _json_text(Allowance(size_bytes_max).unpacked(body), headers)
+        return Decoded([Entry(encode_record(structured_event(headers, body)))])
     text = _json_text(Allowance(size_bytes_max).unpacked(body), headers)
     entries = list(islice(_split(text), events_max + 1))
     if len(entries) > events_max:
@@ -107,7 +108,7 @@ def decode_message(
     documents: list[int] = []
     is_opened = False
     for document_idx, entry in enumerate(entries):
-        opened = opener.entries(entry.text)
+        opened = opener.entries(entry.text, events_max + 1)
         is_opened |= opened is not None
         events += opened or [entry]
         if len(events) > events_max:
@@ -156,7 +157,11 @@ def _split(text: bytes) -> Iterator[Entry]:
     elif is_array or is_documents(text[: max(SAMPLE_SIZE_BYTES, _line_end(text))]):
         yield from _values(text, is_array)
     else:
-        yield from map(Entry, filter(None, map(bytes.strip, io.BytesIO(text))))
+        yield from _lines(text)
+
+
+def _lines(text: bytes) -> Iterator[Entry]:
+    return map(Entry, filter(None, map(bytes.strip, io.BytesIO(text))))
 
 
 def _values(text: bytes, is_array: bool) -> Iterator[Entry]:
@@ -174,8 +179,12 @@ def _values(text: bytes, is_array: bool) -> Iterator[Entry]:
                 seen=reason,
                 remedy="Send one object per line, so that only the invalid lines are rejected.",
             ) from None
+        rest = cursor.rest().encode(errors="surrogateescape")
+        if _OBJECT_LINE.search(rest):  # NDJSON after all, where a bad line affects no other
+            yield from _lines(rest)
+            return
         refusal = EventError("the rest of the message is not valid JSON", seen=reason, remedy=error.remedy)
-        yield Entry(cursor.rest().encode(errors="surrogateescape"), refusal)
+        yield Entry(rest, refusal)
 
 
 def _line_end(text: bytes) -> int:

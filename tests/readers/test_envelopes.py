@@ -1,6 +1,8 @@
 """Opening envelopes in files."""
 
+import codecs
 import gzip
+import json
 import tracemalloc
 
 import pytest
@@ -10,6 +12,8 @@ from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.protocol import envelopes
 from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.envelopes.table import TABLE, Opener
+from pubsub_cluster.readers.formats.json_cursor import JsonCursor
+from pubsub_cluster.readers.messages import decode_message
 from tests.readers.reading import Read
 from tests.support.envelopes import (
     ENVELOPES,
@@ -51,6 +55,9 @@ def test_an_envelope_is_opened_on_request_and_noted_otherwise(case):
     [
         {"Message": "hello"},
         {"Source": "disk", "Detail": "full", "Level": 2},
+        {"Source": "disk", "Detail": "full"},
+        {"MessageBody": "hello", "From": "ann"},
+        {"requestId": "r", "records": [{"data": "text", "kg": 1}]},
         {"eventSource": "s3.amazonaws.com"},
         {"eventSource": "aws:dynamodb"},
         {"events": [{"message": "a"}]},
@@ -61,6 +68,63 @@ def test_an_envelope_is_opened_on_request_and_noted_otherwise(case):
 def test_events_that_resemble_envelopes_stay_as_they_are(event):
     assert Read(encoded(event), envelope="auto").events == [event]
     assert "--envelope" not in Read(encoded(event)).notes
+
+
+@pytest.mark.parametrize("first", ["SignatureVersion", "Signature", "TargetArn", "MessageStructure"])
+def test_a_notification_is_noted_whichever_member_comes_first(first):
+    assert "--envelope sns " in Read(encoded({first: "1"} | NOTIFICATION)).notes
+
+
+@pytest.mark.parametrize("envelope", [None, "auto"])
+def test_a_long_list_of_other_entries_is_not_tried_entry_by_entry(monkeypatch, envelope):
+    tried = []
+    monkeypatch.setitem(TABLE, "sqs", TABLE["sqs"]._replace(open=lambda entry, _: tried.append(entry)))
+    body = encoded({"TopicArn": "t", "Entries": [{}] * 5_000})
+    assert [each.text for each in decode_message(body, {}, envelope, 1 << 20, 100).entries] == [body]
+    assert 0 < len(tried) <= 101
+
+
+def test_an_envelope_with_too_many_entries_is_refused():
+    body = encoded({"Records": [sqs_record(HEAVY)] * 200})
+    with pytest.raises(LimitError, match="too many events"):
+        decode_message(body, {}, "auto", 1 << 20, 100)
+
+
+def test_empty_arrays_are_skipped_without_being_entered(monkeypatch):
+    opened, original = [], JsonCursor._open
+    monkeypatch.setattr(JsonCursor, "_open", lambda *given: opened.append(1) or original(*given))
+    decoded = decode_message(b"[] [ ]\n" * 1_000 + b"[{}][]", {}, None, 1 << 20, 100)
+    assert [each.text for each in decoded.entries] == [b"{}"] and len(opened) == 1
+
+
+@pytest.mark.parametrize(
+    "form", [b"payload=%7B%22kg%22:25%7D&token=t", b"token=t&payload=+%7B%22kg%22:25%7D"]
+)
+def test_a_payload_is_decoded_wherever_it_is_in_a_form(form):
+    assert Read(form, format="form").events == [{"payload": {"kg": 25}, "token": "t"}]
+
+
+def test_a_form_with_a_bad_payload_names_the_field():
+    assert "the form's payload is not valid JSON" in Read(b'payload={"a": "x & y"}').errors
+
+
+@pytest.mark.parametrize("packed", [gzip.compress, codecs.BOM_UTF8.__add__])
+def test_the_json_of_a_binary_cloud_event_is_decoded_like_any_other(packed):
+    headers = {f"ce_{name}": b"1" for name in ("specversion", "id", "source", "type")}
+    headers["content-type"] = b"application/json"
+    (entry,) = decode_message(packed(HEAVY.encode()), headers, "auto", 1 << 20, 100).entries
+    assert json.loads(entry.text)["data"] == {"kg": 25}
+
+
+def test_records_are_suggested_only_where_they_reach_the_events():
+    assert "--records" not in Read(encoded(ENVELOPES["log search"][1])).notes
+    assert "--records records" in Read(encoded({"records": [{"kg": 1}]}), envelope="auto").notes
+
+
+@pytest.mark.parametrize("start", [b'{"a":1}{"a":2}\noops', b'{"a":[', b"{\noops"])
+def test_lines_of_a_message_survive_a_start_that_looks_like_another_form_of_json(start):
+    entries = decode_message(start + b'\n{"kg":1}\n{"kg":2}\n', {}, None, 1 << 20, 100).entries
+    assert entries[-2:] == [(b'{"kg":1}', None), (b'{"kg":2}', None)]
 
 
 def test_a_bad_entry_is_reported_by_position_and_the_others_are_read():

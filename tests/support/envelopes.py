@@ -56,12 +56,35 @@ ENVELOPES = {
     "PublishBatch": ("sns", PUBLISH_BATCH, "kg", [25, None]),
     "SQS": ("sqs", {"Records": [sqs_record(HEAVY), sqs_record(LIGHT)]}, "body.kg", [25, 1]),
     "ReceiveMessage": ("sqs", {"Messages": [{"ReceiptHandle": "h", "Body": HEAVY}]}, "body.kg", [25]),
+    "SendMessage": ("sqs", {"QueueUrl": "q", "MessageBody": HEAVY, "MessageAttributes": {}}, "body.kg", [25]),
+    "SendMessageBatch": (
+        "sqs",
+        {"QueueUrl": "q", "Entries": [{"Id": "1", "MessageBody": LIGHT}, {"Id": "2", "MessageBody": HEAVY}]},
+        "body.kg",
+        [1, 25],
+    ),
     "Kinesis": ("kinesis", {"Records": [kinesis_record(HEAVY.encode())]}, "data.kg", [25]),
     "GetRecords": (
         "kinesis",
         {"Records": [{"Data": base64_of(HEAVY.encode()), "PartitionKey": "1"}]},
         "data.kg",
         [25],
+    ),
+    "Firehose delivery": (
+        "kinesis",
+        {"requestId": "r", "timestamp": 1, "records": [{"data": base64_of(HEAVY.encode())}]},
+        "data.kg",
+        [25],
+    ),
+    "logs in Firehose": (
+        "cloudwatch-logs",
+        {
+            "invocationId": "i",
+            "deliveryStreamArn": "a",
+            "records": [{"data": base64_of(gzip.compress(LOGS))}],
+        },
+        "kg",
+        [25, None],
     ),
     "Kafka in Lambda": (
         "lambda",

@@ -26,10 +26,22 @@ _SQS_NAMES = {
     "MessageId": "messageId",
     "ReceiptHandle": "receiptHandle",
     "Body": "body",
+    "MessageBody": "body",
     "Attributes": "attributes",
     "MessageAttributes": "messageAttributes",
     "MD5OfBody": "md5OfBody",
 }
+_SEND_MEMBERS = {
+    "QueueUrl",
+    "Id",
+    "MessageBody",
+    "DelaySeconds",
+    "MessageAttributes",
+    "MessageSystemAttributes",
+    "MessageDeduplicationId",
+    "MessageGroupId",
+}
+_FIREHOSE_SOURCE = "aws:firehose"
 _KINESIS_NAMES = {
     "Data": "data",
     "PartitionKey": "partitionKey",
@@ -53,6 +65,8 @@ def entries_of(document: Event) -> list[Any]:
     if isinstance(partitions := document.get("records"), dict) and "eventSource" in document:  # Kafka
         lists = [each if isinstance(each, list) else [each] for each in partitions.values()]
         return _with(document, "eventSource", [entry for each in lists for entry in each])
+    if _is_firehose(document):
+        return _with({"eventSource": _FIREHOSE_SOURCE}, "eventSource", document["records"])
     for name in _LISTS:
         if isinstance(entries := document.get(name), list) and entries:
             return _with(document, "TopicArn", entries)
@@ -61,14 +75,16 @@ def entries_of(document: Event) -> list[Any]:
 
 def open_sns(entry: Event, context: Context) -> list[Event] | None:
     """Open a notification, its Lambda or SQS record, or the arguments of ``Publish`` or ``PublishBatch``."""
+    if not context.is_named and _is_sent_to_queue(entry):  # it has MessageAttributes too
+        return None
     if context.is_named and entry.keys() == {"Id", "Message"}:  # listed without its topic
         entry = entry | {"MessageAttributes": {}}
     return [sns_event(entry)] if is_notification(entry) or (context.is_named and is_queued(entry)) else None
 
 
 def open_sqs(entry: Event, _: Context) -> list[Event] | None:
-    """Open a Lambda record, or a message from ``ReceiveMessage``."""
-    if not is_queued(entry) and entry.get("eventSource") != "aws:sqs":
+    """Open a Lambda record, a message from ``ReceiveMessage``, or one for ``SendMessage`` or its batch."""
+    if not (is_queued(entry) or _is_sent_to_queue(entry) or entry.get("eventSource") == "aws:sqs"):
         return None
     event = _renamed(entry, _SQS_NAMES)
     if isinstance(body := event.get("body"), str):
@@ -77,7 +93,7 @@ def open_sqs(entry: Event, _: Context) -> list[Event] | None:
 
 
 def open_kinesis(entry: Event, context: Context) -> list[Event] | None:
-    """Open a Lambda record, or one of ``GetRecords`` or ``PutRecords``."""
+    """Open a record of Lambda, Firehose, ``GetRecords`` or ``PutRecords``."""
     event = _kinesis_record(entry)
     return None if event is None else [_with_payload(event, "data", context)]
 
@@ -92,11 +108,13 @@ def open_lambda(entry: Event, context: Context) -> list[Event] | None:
     return open_sqs(entry, context) or open_kinesis(entry, context) or [entry]
 
 
-def open_put_events(entry: Event, _: Context) -> list[Event] | None:
+def open_put_events(entry: Event, context: Context) -> list[Event] | None:
     """Open an entry of EventBridge's ``PutEvents``."""
     missing = [name for name in _PUT_REQUIRED if name not in entry]
     if len(missing) > 1 or not entry.keys() <= _PUT_MEMBERS:
         return None
+    if missing == ["DetailType"] and not (context.is_named or str(entry["Detail"]).startswith("{")):
+        return None  # Source and Detail are ordinary names
     if missing:
         raise EventError(f"the PutEvents entry has no {missing[0]}", limit=list(_PUT_REQUIRED))
     event: Event = {"resources": []} | _renamed(entry, _PUT_NAMES)
@@ -133,6 +151,19 @@ def open_cloudwatch_logs(entry: Event, context: Context) -> Iterable[Any] | None
     return None
 
 
+def _is_sent_to_queue(entry: Event) -> bool:
+    return "MessageBody" in entry and len(entry) > 1 and entry.keys() <= _SEND_MEMBERS
+
+
+def _is_firehose(document: Event) -> bool:
+    """Return whether a document is Firehose's request to an HTTP endpoint or to a Lambda function."""
+    records = document.get("records")
+    first = records[0] if isinstance(records, list) and records else None
+    if not (isinstance(first, dict) and "data" in first):
+        return False
+    return "deliveryStreamArn" in document or ("requestId" in document and len(first) == 1)
+
+
 def _is_log_batch(document: Event) -> bool:
     return "logGroup" in document and _has_log_events(document.get("logEvents"))
 
@@ -151,7 +182,7 @@ def _log_event(logged: Any, shared: Event) -> Any:
 
 
 def _kinesis_record(entry: Event) -> Event | None:
-    if entry.get("eventSource") == "aws:kinesis":
+    if entry.get("eventSource") in ("aws:kinesis", _FIREHOSE_SOURCE):
         inner = entry.get("kinesis")
         return {"data": None} | entry | (inner if isinstance(inner, dict) else {})
     if isinstance(entry.get("Data"), str) and "PartitionKey" in entry:

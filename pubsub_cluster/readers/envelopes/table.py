@@ -38,40 +38,44 @@ class Envelope(NamedTuple):
     weak_markers: str = ""
 
 
+_STREAM_MARKERS = r'PartitionKey aws:kinesis deliveryStreamArn records"\s*+:\s*+\[\s*+\{\s*+"data'
 TABLE = {
     "cloudwatch-logs": Envelope(
         aws.open_cloudwatch_logs,
-        "awslogs logEvents logStreamName ingestionTime PartitionKey aws:kinesis",
+        f"awslogs logEvents logStreamName ingestionTime {_STREAM_MARKERS}",
         "messageType owner logGroup searchedLogStreams events nextToken nextForwardToken",
         "events",
     ),
     "sns": Envelope(
         aws.open_sns,
         "TopicArn MessageAttributes ReceiptHandle receiptHandle",
-        "Type Message Subject Id EventSource Sns PublishBatchRequestEntries",
+        "Type Message Subject Id EventSource EventVersion EventSubscriptionArn Sns Signature "
+        "SignatureVersion TargetArn PhoneNumber MessageStructure PublishBatchRequestEntries",
         "Message",
     ),
     "sqs": Envelope(
         aws.open_sqs,
-        "ReceiptHandle receiptHandle aws:sqs",
-        "Messages MessageId messageId Attributes attributes Body body",
+        "ReceiptHandle receiptHandle aws:sqs MessageBody",
+        "QueueUrl Messages MessageId messageId Attributes attributes Body body",
     ),
     "kinesis": Envelope(
         aws.open_kinesis,
-        "PartitionKey aws:kinesis",
-        "kinesis kinesisSchemaVersion Data SequenceNumber StreamName StreamARN",
+        _STREAM_MARKERS,
+        "kinesis kinesisSchemaVersion Data SequenceNumber StreamName StreamARN requestId invocationId",
     ),
     "lambda": Envelope(
         aws.open_lambda, r"aws:\w+ SelfManagedKafka", "Records eventSource awsRegion bootstrapServers"
     ),
     "put-events": Envelope(
-        aws.open_put_events, "Detail DetailType", "Entries EndpointId EventBusName Source Time Resources"
+        aws.open_put_events,
+        "Detail DetailType",
+        "Entries EndpointId EventBusName Source Time Resources TraceHeader",
     ),
 }
 """In the order in which ``auto`` tries them: the innermost envelope comes first."""
 
 # Opening only far enough to name the envelope.
-_LOOK_SIZE_BYTES_MAX = 1 << 20
+_LOOK_SIZE_BYTES_MAX, _LOOK_ENTRIES_MAX = 1 << 20, 16
 
 
 class Entry(NamedTuple):
@@ -114,7 +118,7 @@ def envelope_of(document: bytes) -> str | None:
     if not may_hold(document, None) or (found := _decoded(document)) is None:
         return None
     context = aws.Context(False, Allowance(_LOOK_SIZE_BYTES_MAX))
-    for entry in aws.entries_of(found):
+    for entry in aws.entries_of(found)[:_LOOK_ENTRIES_MAX]:
         for name, kind in TABLE.items() if isinstance(entry, dict) else ():
             try:
                 if (events := kind.open(entry, context)) is not None:
@@ -133,14 +137,15 @@ class Opener:
         self._context = aws.Context(envelope != "auto", Allowance(size_bytes_max))
         self._output = Allowance(size_bytes_max)  # each event repeats the members that a batch shares
 
-    def entries(self, document: bytes) -> list[Entry] | None:
+    def entries(self, document: bytes, entries_max: int | None = None) -> list[Entry] | None:
         """Return the events of an envelope; None for any other document. Raises `LimitError`.
 
-        An entry of another kind stays as it is. A bad one keeps its place, with its error.
+        An entry of another kind stays as it is. A bad one keeps its place, with its error. Entries beyond
+        `entries_max` are left out, so give one more than is acceptable.
         """
         if not may_hold(document, self._envelope) or (found := _decoded(document)) is None:
             return None
-        entries = aws.entries_of(found)
+        entries = aws.entries_of(found)[:entries_max]
         opened = [self._open(entry) for entry in entries]
         if all(each is None for each in opened):
             return None

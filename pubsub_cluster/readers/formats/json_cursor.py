@@ -16,6 +16,7 @@ from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, too_long
 _T = TypeVar("_T")
 _Step = Generator[None, None, _T]
 _TOKEN = re.compile(r"[^ \t\r\n\ufeff]")
+_EMPTY_ARRAYS = re.compile(r"(?:\[[ \t\r\n\ufeff]*+\][ \t\r\n\ufeff]*+){1,1000}")
 _NUMBER_TAIL = re.compile(r"[-+.eE]*\Z")
 _scan = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
 
@@ -35,7 +36,10 @@ class JsonCursor:
         A document without the path yields an error; malformed JSON raises one.
         """
         while (yield from self._peek()):
-            yield from self._records(path)
+            if empty := _EMPTY_ARRAYS.match(self._text, self._position):  # no limit on events counts them
+                self._position = empty.end()
+            else:
+                yield from self._records(path)
 
     def rest(self) -> str:
         """Return the text that has been read but not yielded."""

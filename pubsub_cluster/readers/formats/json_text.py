@@ -122,6 +122,7 @@ def _note_doubts(source: Source) -> None:
         path
         and source.options.records is None
         and not any(may_hold(source.head, one) for one in opened)
+        and not (path in ("events", "logEvents") and may_hold(source.head, None))  # messages would stay text
         and (path.lower() == "records" or not _NEXT_DOCUMENT.search(source.head))
     ):
         source.note(
