@@ -31,7 +31,8 @@ _FILE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
     "encoding": ("--encoding", {"metavar": "NAME", "help": "Text encoding [default: detected]."}),
     "records": ("--records", {"metavar": "PATH", "help": "JSON: read the list at this dotted path."}),
     "separator": ("--separator", {"metavar": "CHAR", "help": "CSV: field separator, or `tab`."}),
-    "header_line": ("--header-line", {"type": int, "metavar": "N", "help": "CSV: line of the column names."}),
+    "header_line": ("--header-line", {"type": int, "metavar": "N", "help": "Line of the column names."}),
+    "sheet": ("--sheet", {"metavar": "NAME", "help": "Excel: the sheet to read [default: the first table]."}),
     "expansion_max": (
         "--expansion-max",
         {
@@ -43,10 +44,13 @@ _FILE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
 }
 _VALUE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
     "decimal": ("--decimal", {"metavar": "MARK", "help": "CSV: decimal point or comma."}),
-    "date_format": ("--date-format", {"metavar": "FORMAT", "help": "CSV: format of dates, like %d/%m/%Y."}),
+    "date_format": (
+        "--date-format",
+        {"metavar": "FORMAT", "multiple": True, "help": "Format of dates, like %d/%m/%Y; repeatable."},
+    ),
     "text_columns": (
         "--text",
-        {"metavar": "COLUMN", "multiple": True, "help": "CSV: keep this column as text; repeatable."},
+        {"metavar": "COLUMN", "multiple": True, "help": "Keep this column as text; repeatable."},
     ),
 }
 ENVELOPE_SETTINGS: dict[str, Any] = {
@@ -62,7 +66,8 @@ _ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
 
 def event_options(command: _Command) -> _Command:
     """Add the options for event files; the command receives them as `read_options`."""
-    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | _ENVELOPE_OPTIONS)
+    lower = ("--lower-names", {"is_flag": True, "help": "Convert column and field names to lower case."})
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | {"lower_names": lower} | _ENVELOPE_OPTIONS)
 
 
 def csv_options(command: _Command, with_separator: bool = True) -> _Command:
@@ -73,7 +78,7 @@ def csv_options(command: _Command, with_separator: bool = True) -> _Command:
 
 def subscription_options(command: _Command) -> _Command:
     """Add the options for subscription files; the command receives them as `read_options`."""
-    return _with_options(command, _FILE_OPTIONS)
+    return _with_options(command, _FILE_OPTIONS | {"date_format": _VALUE_OPTIONS["date_format"]})
 
 
 def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any]]]) -> _Command:

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.readers import BadLine, Reader, ReadOptions
 
 # A mistyped file name would otherwise parse as a Boolean attribute.
-_FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|parquet|gz|zst|zip|ya?ml)|[\w.~-]*/[\w./-]*")
+_FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|xlsx|parquet|gz|zst|zip|ya?ml)|[\w.~-]*/[\w./-]*")
 
 
 @click.command()
@@ -105,7 +105,7 @@ def check(
         with connect() as client:
             cluster_schema, limits, payloads = client.sample()
         schema = schema if schema_file else cluster_schema
-    candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json)
+    candidates, invalid_count = _read_candidates(subject, dialect, schema, limits, as_json, read_options)
     if not candidates:
         raise CallerError("there is no valid subscription to check", seen=" ".join(subject))
     from pubsub_cluster.language.dialects.exports import is_filter_criteria  # imports NumPy
@@ -143,7 +143,12 @@ def _is_file(subject: str) -> bool:
 
 
 def _read_candidates(
-    subjects: Sequence[str], dialect: str | None, schema: Schema, limits: Limits, as_json: bool
+    subjects: Sequence[str],
+    dialect: str | None,
+    schema: Schema,
+    limits: Limits,
+    as_json: bool,
+    event_options: ReadOptions,
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.api.changes import expression_json
@@ -160,7 +165,10 @@ def _read_candidates(
         if as_json:
             emit_json({"file": bad.path, "line": bad.line, "error": bad.error.to_dict()})
 
-    reader, found = SubscriptionReader(subjects, on_bad=on_bad, on_note=print_note, dialect=dialect), []
+    reader = SubscriptionReader(
+        subjects, on_bad=on_bad, on_note=print_note, dialect=dialect, event_options=event_options
+    )
+    found = []
     for block, number, item in reader.items():
         origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
         try:

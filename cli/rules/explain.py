@@ -114,7 +114,16 @@ def explain(
     if schema_file is not None and needs_source and not rule_paths:
         raise click.UsageError("--schema is for an expression or --rules; a cluster has its own")
     with _source(
-        rule_paths, logsources_file, schema_file, connect, is_sigma, assumed, pipelines, dialect, needs_source
+        rule_paths,
+        logsources_file,
+        schema_file,
+        connect,
+        is_sigma,
+        assumed,
+        pipelines,
+        dialect,
+        needs_source,
+        read_options,
     ) as source:
         form = _form(source, renamed, logsources_file, schema_file, is_sigma)
         options = options_for(
@@ -164,13 +173,16 @@ def _source(
     pipelines: tuple[Path, ...],
     dialect: str | None,
     is_needed: bool,
+    event_options: ReadOptions,
 ) -> Iterator[Source | None]:
     """Give the rules of the files, else the cluster's subscriptions if they are needed."""
     from pubsub_cluster.base.errors import ClusterError
     from pubsub_cluster.cli.rules.explain_sources import ClusterSource, RuleSource
 
     if rule_paths:
-        yield RuleSource(*read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect))
+        yield RuleSource(
+            *read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect, event_options)
+        )
     elif is_needed:
         try:
             client = connect()

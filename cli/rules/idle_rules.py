@@ -1,13 +1,17 @@
-"""Explains why subscriptions matched nothing in a run of ``match``, if their events show a likely cause."""
+"""Explains why subscriptions matched nothing, or compared dates wrongly, in a run of ``match``."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+import re
+from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.events import FlatEvent
+from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.lint.mismatches import is_local_date
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
@@ -15,6 +19,8 @@ from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 EVENTS_MAX, RULES_MAX, SIZE_BYTES_MAX = 100, 20, 1 << 16
+DATE_RULES_MAX = 200
+_YEAR = re.compile(rb"\d\d")
 
 
 class IdleRules:
@@ -36,19 +42,51 @@ class IdleRules:
 
     def causes(self, book: RuleBook, form: EventForm, matched: Container[str]) -> Iterator[str]:
         """Yield a message for each distinct cause; `matched` has the ids of the other rules."""
+        dates = dict(_date_findings(book, _events(form, filter(_YEAR.search, self._lines))))
+        yield from (f"{name} may match the wrong events: {finding}" for name, finding in dates.items())
         pairs = zip(book.rules, book.expressions, strict=True)
         idle = dict(islice(((rule.id, tree) for rule, tree in pairs if rule.id not in matched), RULES_MAX))
         profile = EventProfile({name for tree in idle.values() for name in names_in(tree)}, book.schema)
-        for line in self._lines if idle else ():
-            with suppress(EventError):  # reported while matching
-                if (event := form.flat(line)) is not None:
-                    profile.add(dict(form.values(event)))
+        events = _events(form, self._lines if idle else ())
+        for event in events:
+            profile.add(event)
+        seen = {name for event in events for name in event}
+        folded = {name.casefold() for name in seen}
         reported = set()
         for name, tree in idle.items():
+            if any(each not in seen and each.casefold() in folded for each in names_in(tree)):
+                continue  # the reader gives one note for all names in another case
             for finding in profile.findings(tree):
                 # Beside rules that match, a rule for another kind of event is normal.
                 is_normal = matched and finding.code == "unknown_attribute" and "?" not in finding.message
-                if finding not in reported and not is_normal and finding.code != "timestamp_unit":
+                is_told = finding.code == "timestamp_unit" or finding in dates.values()
+                if finding not in reported and not is_normal and not is_told:
                     reported.add(finding)
                     yield f"{name} never matched. At the start of the input, {finding}"
                     break
+
+
+def _events(form: EventForm, lines: Iterable[bytes]) -> list[FlatEvent]:
+    events = []
+    for line in lines:
+        with suppress(EventError):  # reported while matching
+            if (event := form.flat(line)) is not None:
+                events.append(dict(form.values(event)))
+    return events
+
+
+def _date_findings(book: RuleBook, events: list[FlatEvent]) -> Iterator[tuple[str, Finding]]:
+    """Name the first rule that misreads each attribute with dates; it may have matched too much."""
+    dated = {name for event in events for name, values in event.items() if any(map(is_local_date, values))}
+    tries_left = DATE_RULES_MAX
+    for rule, tree in zip(book.rules, book.expressions, strict=True):
+        if not dated or not tries_left:
+            return
+        if not dated.isdisjoint(names := names_in(tree)):
+            tries_left -= 1
+            profile = EventProfile(names, book.schema)
+            for event in events:
+                profile.add(event)
+            if found := [each for each in profile.findings(tree) if each.code == "date_format"]:
+                dated.difference_update(names)
+                yield rule.id, found[0]

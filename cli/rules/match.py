@@ -101,6 +101,7 @@ def read_rules(
     assumed: Sequence[str] = (),
     pipelines: Sequence[Path] = (),
     dialect: str | None = None,
+    event_options: ReadOptions | None = None,
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.base.errors import StartError
@@ -121,6 +122,7 @@ def read_rules(
             on_note=print_note,
             pipelines=pipelines,
             dialect=dialect,
+            event_options=event_options,
         )
     except ImportError as error:
         raise StartError(f"Sigma rules cannot be read: {error}", remedy=install_advice("sigma")) from None
@@ -192,7 +194,9 @@ def match(
     if as_csv and as_json:
         raise click.UsageError("--csv and --json are mutually exclusive: choose one")
     renamed = renames(maps, map_file)
-    book, table = read_rules(rule_paths, logsources_file, schema_file, assumed, pipelines, dialect)
+    book, table = read_rules(
+        rule_paths, logsources_file, schema_file, assumed, pipelines, dialect, read_options
+    )
     if min_level is not None:
         book = book.at_least(min_level)
     enabled = book.without_paused()
@@ -205,7 +209,8 @@ def match(
     options = replace(options_for(read_options, book.is_sigma, book.schema), plain_text=bool(assumed))
     if not book.is_sigma:
         options = with_envelope_for(options, book.is_sns, book.has_filter_criteria)
-        options = replace(options, attributes=attribute_names(book.expressions))
+        names = attribute_names(book.expressions).difference(renamed.values()).union(renamed)
+        options = replace(options, attributes=names)
     run = MatchRun(book, table, renamed, events, options)
     _print_refused(book)
     note_some("Warning", book.warnings)

@@ -1,4 +1,4 @@
-"""Limits on the columns of a file. Every event repeats their names, so a small file could be a huge input."""
+"""The names of a file's columns. Every event repeats them, so without limits a small file could be huge."""
 
 from __future__ import annotations
 
@@ -30,6 +30,20 @@ def check_columns(names: Sequence[str]) -> None:
             limit=NAME_LENGTH_MAX,
             remedy="Check the header's quotes and separator, or shorten the name.",
         )
+
+
+def column_names(header: Sequence[str], is_lower: bool) -> list[str]:
+    """Return the attribute of each column: a second ``amount`` is ``amount_2``. Empty names stay empty."""
+    names = [name.lower() for name in header] if is_lower else list(header)
+    taken, numbers = set(names), dict[str, int]()
+    for i, name in enumerate(names):
+        if name and name in numbers:
+            while names[i] in taken:
+                numbers[name] += 1
+                names[i] = f"{name}_{numbers[name]}"
+            taken.add(names[i])
+        numbers.setdefault(name, 1)
+    return names
 
 
 def table_rows_max(names: Sequence[str]) -> int:

@@ -38,9 +38,9 @@ _COMPRESSIONS = {
     "lzma": rb"\xfd7zXZ\x00",
 }
 _COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
-_METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$)")
+_METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$|~\$.*\.xls.$)")
 _OFFICE = {
-    "xl/workbook.xml": "an Excel workbook",
+    "xl/workbook.bin": "a binary Excel workbook",
     "[Content_Types].xml": "an Office document",
     "META-INF/manifest.xml": "an OpenDocument file",
 }
@@ -169,6 +169,10 @@ class Unpacker:
                 yield from self._unpack(inner, Stream(self._limited(file)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
             with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
+                if "xl/workbook.xml" in archive.NameToInfo:
+                    file.seek(0)
+                    yield place, Stream(read_chunks(file), file)
+                    return
                 for marker, what in _OFFICE.items():
                     if marker in archive.NameToInfo:
                         raise UnsupportedFormatError(what)

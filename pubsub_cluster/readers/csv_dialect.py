@@ -1,4 +1,4 @@
-"""Detects how a CSV file was saved: encoding, separator, title rows and decimal mark.
+"""Detects how a CSV file was saved: encoding, separator and title rows.
 
 `csv.Sniffer` is not used because title rows and decimal commas mislead it.
 """
@@ -9,9 +9,7 @@ import contextlib
 import csv
 import io
 import re
-from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import NamedTuple
 
@@ -23,12 +21,6 @@ SAMPLE_ROWS = 200
 SEPARATORS = "\t;,|"
 REGULAR_SHARE_MIN = 0.8
 
-AMBIGUOUS_NUMBER = re.compile(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
-"""``1,234`` and ``1.234``: the mark may separate decimals or thousands."""
-_FRACTIONS = {
-    ".": re.compile(r"[-+]?(\d*|\d{1,3}([,'\s]\d{3})+)\.\d+([eE][-+]?\d+)?"),
-    ",": re.compile(r"[-+]?(\d+|\d{1,3}([.'\s]\d{3})+),\d+([eE][-+]?\d+)?"),
-}
 _VALUE = re.compile(r"[-+]?\d[-+\d.,:/ TZ]*")
 _EXCEL_HINT = re.compile(r'"?sep=(.)"?\r?\n', re.IGNORECASE)
 
@@ -42,12 +34,12 @@ class CsvDialect:
     encoding : str
         A Python codec; ``cp1252`` is a guess for anything that is not Unicode.
     separator : str
-    decimal : str or None
-        None if the sample does not tell. A cell that matches `AMBIGUOUS_NUMBER` then needs an option.
     header_line, data_line : int
         The first line of the header and the line after it, from 1.
     columns : tuple of str
         Trimmed names; empty for an unnamed column.
+    sample : list of list of str
+        The trimmed cells of the first rows below the header.
     is_padded : bool
         A space follows each separator.
     is_regular : bool
@@ -58,16 +50,18 @@ class CsvDialect:
 
     encoding: str
     separator: str
-    decimal: str | None
     header_line: int
     data_line: int
     columns: tuple[str, ...]
+    sample: list[list[str]]
     is_padded: bool
     is_regular: bool
     has_names: bool
 
 
-class _Row(NamedTuple):
+class Row(NamedTuple):
+    """The cells of a row, its first line, and the line after it."""
+
     line: int
     next_line: int
     cells: list[str]
@@ -78,7 +72,6 @@ def detect_dialect(
     *,
     encoding: str | None = None,
     separator: str | None = None,
-    decimal: str | None = None,
     header_line: int | None = None,
 ) -> CsvDialect:
     """Detect the dialect from a file's first `SAMPLE_SIZE_BYTES`; the other arguments override detection.
@@ -102,49 +95,43 @@ def detect_dialect(
     rows = tables[separator]
     if not rows:
         raise EventError("the CSV file has no header", remedy="Check the file and --header-line.")
-    header, *body = rows if header_line else rows[_header_idx(rows) :]
+    found = dialect_of_rows(rows, separator, has_header_first=header_line is not None)
+    is_padded = 0 < len(found.columns) - 1 <= lines[found.header_line - 1].count(f"{separator} ")
+    return replace(found, encoding=encoding, is_padded=is_padded)
+
+
+def dialect_of_rows(rows: list[Row], separator: str, has_header_first: bool) -> CsvDialect:
+    """Find the header among the first rows of a table that are not empty."""
+    header, *body = rows if has_header_first else rows[_header_idx(rows) :]
     width = len(header.cells)
     regular_count = sum(len(row.cells) == width for row in body)
     return CsvDialect(
-        encoding,
+        "utf-8",
         separator,
-        decimal or detect_decimal((cell for row in body for cell in row.cells), separator),
         header.line,
         header.next_line,
-        tuple(header.cells),
-        is_padded=0 < width - 1 <= lines[header.line - 1].count(f"{separator} "),
+        tuple(map(str, header.cells)),
+        [row.cells for row in body],
+        is_padded=False,
         is_regular=width > 1 and regular_count >= int(REGULAR_SHARE_MIN * len(body) + 0.5),
-        has_names=header_line is not None or _is_names(header),
+        has_names=has_header_first or _is_names(header),
     )
 
 
-def detect_decimal(cells: Iterable[str], separator: str) -> str | None:
-    """Return the decimal mark that most unambiguous numbers use; None if there is no majority."""
-    votes: Counter[str] = Counter()
-    for cell in cells:
-        for mark, fraction in _FRACTIONS.items():
-            if mark in cell and fraction.fullmatch(cell) and not AMBIGUOUS_NUMBER.fullmatch(cell):
-                votes[mark] += 1
-    # Between commas, a quoted "1,2" is more likely a list than a reason to read 1.5 as text.
-    if votes["."] > votes[","] or (votes["."] and separator == ","):
-        return "."
-    return "," if votes[","] > votes["."] else None
-
-
-def _rows(lines: list[str], separator: str, first_line: int) -> list[_Row]:
+def _rows(lines: list[str], separator: str, first_line: int) -> list[Row]:
     """Parse the first rows, leaving out empty ones."""
     reader = csv.reader(lines[first_line - 1 :], delimiter=separator, skipinitialspace=True)
     rows, line = [], first_line
     with contextlib.suppress(csv.Error):  # a huge field ends the sample
         for cells in islice(reader, SAMPLE_ROWS):
-            row = _Row(line, first_line + reader.line_num, [cell.strip() for cell in cells])
+            row = Row(line, first_line + reader.line_num, [cell.strip() for cell in cells])
             if any(row.cells):
                 rows.append(row)
             line = row.next_line
     return rows
 
 
-def _score(rows: list[_Row]) -> tuple[bool, int, int]:
+def _score(rows: list[Row]) -> tuple[bool, int, int]:
     """Rate a separator: it should split a header, and many rows into as many fields."""
     if not rows:
         return False, 0, 0
@@ -153,7 +140,7 @@ def _score(rows: list[_Row]) -> tuple[bool, int, int]:
     return width > 1, sum(len(row.cells) == width for row in rows), width
 
 
-def _header_idx(rows: list[_Row]) -> int:
+def _header_idx(rows: list[Row]) -> int:
     """Find the first row that names nearly all the columns in use below it; titles are narrower."""
     filled = [{i for i, cell in enumerate(row.cells) if cell} for row in rows]
     for i, row in enumerate(rows[:-1]):
@@ -173,9 +160,9 @@ def _header_idx(rows: list[_Row]) -> int:
     return _widest_names_idx(rows, filled, max(len(rows) - 2, 0))
 
 
-def _widest_names_idx(rows: list[_Row], filled: list[set[int]], last_idx: int) -> int:
+def _widest_names_idx(rows: list[Row], filled: list[set[int]], last_idx: int) -> int:
     return max(range(last_idx + 1), key=lambda i: (len(filled[i]) > 1 and _is_names(rows[i]), len(filled[i])))
 
 
-def _is_names(row: _Row) -> bool:
+def _is_names(row: Row) -> bool:
     return not any(map(_VALUE.fullmatch, row.cells))

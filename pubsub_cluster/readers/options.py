@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.envelopes import check_envelope
+from pubsub_cluster.readers.dates import check_date_format
 
 if TYPE_CHECKING:
     from pubsub_cluster.language.schema import Schema
@@ -23,21 +24,25 @@ class ReadOptions:
     Attributes
     ----------
     format : str, optional
-        ``ndjson``, ``json``, ``csv``, ``parquet``, ``arrow`` or the name of a registered format.
+        ``ndjson``, ``json``, ``csv``, ``xlsx``, ``parquet``, ``arrow`` or the name of a registered format.
     encoding : str, optional
         A Python codec name.
     separator, decimal : str, optional
         The CSV field separator and decimal mark.
     header_line : int, optional
-        The CSV line with the column names, from 1.
-    date_format : str, optional
-        The `strptime` format of dates in CSV, which are converted to ISO 8601.
+        The line of a CSV file or a sheet with the column names, from 1.
+    sheet : str, optional
+        The name of the sheet to read in a workbook.
+    date_format : str or sequence of str, optional
+        The `strptime` formats of dates, which are converted to ISO 8601. The first that fits applies.
+    lower_names : bool
+        Convert the names of columns and fields to lower case.
     text_columns : sequence of str
-        CSV columns that stay text, exactly as written; ``*`` means all.
+        Columns that stay text, exactly as written; ``*`` means all.
     schema : Schema, optional
         Gives the types of the CSV columns that it declares.
     attributes : collection of str
-        Names that subscriptions use. A CSV column that differs from one only in case is noted.
+        Names that subscriptions use. A column or field that differs from one only in case is noted.
     records : str, optional
         Dotted path of the list of records in each JSON document; ``.`` is the document itself.
     detected_envelopes : sequence of str
@@ -62,7 +67,9 @@ class ReadOptions:
     separator: str | None = None
     decimal: str | None = None
     header_line: int | None = None
-    date_format: str | None = None
+    sheet: str | None = None
+    date_format: str | Sequence[str] | None = None
+    lower_names: bool = False
     text_columns: Sequence[str] = ()
     schema: Schema | None = None
     attributes: Collection[str] = ()
@@ -75,7 +82,14 @@ class ReadOptions:
     expansion_max: int = EXPANSION_MAX
     detected_envelopes: Sequence[str] = ()
 
+    @property
+    def date_formats(self) -> Sequence[str]:
+        """`date_format` as a sequence."""
+        return [self.date_format] if isinstance(self.date_format, str) else self.date_format or ()
+
     def __post_init__(self) -> None:
+        for date_format in self.date_formats:
+            check_date_format(date_format)
         try:
             "a".encode(self.encoding or "utf-8")
         except (LookupError, ValueError):

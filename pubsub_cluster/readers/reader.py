@@ -6,6 +6,7 @@ import contextlib
 import os
 import warnings
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any, TypeAlias, cast
 
@@ -19,8 +20,17 @@ from pubsub_cluster.readers.containers import (
     expand,
     reporting,
 )
+from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.envelopes.files import detect_envelope, opened_blocks
-from pubsub_cluster.readers.formats.registry import Format, choose_format, event_text_format, format_named
+from pubsub_cluster.readers.fields import SAMPLE_EVENTS, FieldReader
+from pubsub_cluster.readers.formats.registry import (
+    CSV,
+    XLSX,
+    Format,
+    choose_format,
+    event_text_format,
+    format_named,
+)
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import Source
 
@@ -66,6 +76,7 @@ class Reader:
             format_named(self.options.format)
         self.on_bad = on_bad or _raise
         self._on_note = on_note or _warn
+        self._dates, self._first_path = DateReader(self.options.date_formats), ""
         self.file_count = self.skipped_count = self.bad_count = 0
 
     def size_bytes(self) -> int | None:
@@ -82,6 +93,7 @@ class Reader:
         has_blocks = False
         try:
             for place, given in expand(self._inputs, self._on_failure):
+                self._first_path = self._first_path or place.path
                 with reporting(place, self._on_failure), contextlib.ExitStack() as stack:
                     file = stack.enter_context(given.open("rb")) if isinstance(given, Path) else given
                     for block in self._file_blocks(place, file, tables):
@@ -89,6 +101,7 @@ class Reader:
                         yield block
         except _CallbackError as stopped:
             raise stopped.args[0] from None
+        self._note_unused_dates()
         if self.skipped_count and not has_blocks and not self.bad_count:
             error = EventError("none of the files could be read", remedy="See the notes on skipped files.")
             self.bad(BadLine(str(self._inputs[0]), 0, error))
@@ -124,21 +137,34 @@ class Reader:
                 continue
             with reporting(place, self._on_failure):
                 source = Source(place, stream, self.options, unpacker.is_live, self._report, self._on_note)
-                chosen = choose_format(source, self._text_format)
+                chosen = self._format(source)
                 self.file_count += 1
                 is_empty = True
+                fields = self._field_reader(source, chosen)
                 for block in chosen.read(source):
-                    is_empty = False
                     block.format, block.stored_bytes = chosen.name, unpacker.stored_bytes() - done_bytes
                     block.folder = place.folder
                     done_bytes += block.stored_bytes
-                    envelope = self.options.envelope or detect_envelope(block, source)
-                    if envelope is not None and envelope != "none":
-                        yield from opened_blocks(with_lines(block), source, envelope)
-                    else:
-                        yield block if tables else with_lines(block)
+                    for each in _opened(block, source, self.options.envelope):
+                        if fields is not None:
+                            _apply(fields, each, is_first=is_empty)
+                        is_empty = False
+                        yield each if tables else with_lines(each)
+                    is_empty = False
+                self._dates.has_fit |= source.dates.has_fit
                 if is_empty:
                     source.note("no records were found.")
+
+    def _format(self, source: Source) -> Format:
+        return choose_format(source, self._text_format)
+
+    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
+        """Cells have been converted already."""
+        return None if chosen in (CSV, XLSX) else FieldReader(self.options, source.dates, source.note)
+
+    def _note_unused_dates(self) -> None:
+        if self.file_count and (text := self._dates.unused_note()):
+            self._on_note(Note(self._first_path, text))
 
     def _is_wanted(self, place: Place) -> bool:
         member = self.options.member
@@ -158,6 +184,25 @@ class Reader:
             self.bad(bad)
         except Exception as error:
             raise _CallbackError(error) from None
+
+
+def _opened(block: Block, source: Source, envelope: str | None) -> Iterable[Block]:
+    envelope = envelope or detect_envelope(block, source)
+    return (
+        [block]
+        if envelope is None or envelope == "none"
+        else opened_blocks(with_lines(block), source, envelope)
+    )
+
+
+def _apply(fields: FieldReader, block: Block, is_first: bool) -> None:
+    if fields.is_active:
+        block.lines = list(map(fields.converted, with_lines(block).lines))
+    if is_first:
+        start = (
+            block if block.table is None else with_lines(replace(block, table=block.table[:SAMPLE_EVENTS]))
+        )
+        fields.inspect(start.lines)
 
 
 def with_lines(block: Block) -> Block:

@@ -14,6 +14,7 @@ from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote
 from pubsub_cluster.readers.containers import Place
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
+from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.encodings import to_utf8
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.streams import CHUNK_SIZE_BYTES, Stream
@@ -34,6 +35,8 @@ class Source:
     is_named : bool
         False if it was found in a folder or an archive.
     options : ReadOptions
+    dates : DateReader
+        For the date formats of the options.
     is_live : bool
         It comes through a pipe.
     head : bytes
@@ -55,6 +58,7 @@ class Source:
         self.name, self.path, self.is_named = place.name, place.path, place.is_named
         self.suffix = PurePosixPath(place.name).suffix.lower()
         self.options = options
+        self.dates = DateReader(options.date_formats)
         self.is_live = is_live
         self.stream = stream
         self._on_bad, self._on_note = on_bad, on_note

@@ -10,12 +10,13 @@ from functools import partial
 from pathlib import PurePosixPath
 from typing import Any, TypeAlias
 
-from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
-from pubsub_cluster.readers.formats.registry import Format
+from pubsub_cluster.readers.fields import FieldReader
+from pubsub_cluster.readers.formats.registry import XLSX, Format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules.collections import items_of
@@ -25,13 +26,15 @@ from pubsub_cluster.readers.rules.file_kinds import (
     LINES,
     may_hold_rules,
     rule_format,
+    rule_workbook,
 )
+from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
 from pubsub_cluster.readers.source import Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
 
-_TABLES = ("csv", "parquet", "arrow")
+_TABLES = ("csv", "xlsx", "parquet", "arrow")
 
 
 class LineReader(Reader):
@@ -40,13 +43,22 @@ class LineReader(Reader):
     def _text_format(self, source: Source) -> Format:
         return LINES
 
+    def _format(self, source: Source) -> Format:
+        if (chosen := super()._format(source)) is XLSX:
+            raise UnsupportedFormatError("an Excel workbook", "Save the column as text.")
+        return chosen
+
+    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
+        return None
+
 
 class SubscriptionReader(Reader):
     """Reads subscriptions as `Client.subscribe_many` takes them.
 
     `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
-    record that declares a queue; without it, such a record is skipped with a note. The other parameters are
-    those of `Reader`.
+    record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
+    of a command's events, in place of `options`: their date formats and sheet apply if they fit. The other
+    parameters are those of `Reader`.
     """
 
     def __init__(
@@ -58,12 +70,16 @@ class SubscriptionReader(Reader):
         on_note: OnNote | None = None,
         dialect: str | None = None,
         on_queue: OnQueue | None = None,
+        event_options: ReadOptions | None = None,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
         self._dialect, self._on_queue = dialect, on_queue
         self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
+        self._is_for_events = event_options is not None
+        if event_options is not None:
+            options = ReadOptions(date_format=event_options.date_format, sheet=event_options.sheet)
         options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
         super().__init__(inputs, options, on_bad=on_bad, on_note=on_note)
 
@@ -112,8 +128,11 @@ class SubscriptionReader(Reader):
                 number += shift
                 try:
                     record = _row_item(line, self._dialect) if is_table else line
+                    record = with_iso_bounds(record, self._dates)
                     item = read_item(record, owner, as_it_is, self._dialect, on_skip, on_queue, on_collection)
                 except CallerError as error:
+                    if isinstance(error, WindowError):
+                        advise_format(error)
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
@@ -142,6 +161,17 @@ class SubscriptionReader(Reader):
 
     def _note(self, path: str, text: str) -> None:
         self._on_note(Note(path, text))
+
+    def _format(self, source: Source) -> Format:
+        chosen = super()._format(source)
+        return rule_workbook(source, self._is_for_events) if chosen is XLSX else chosen
+
+    def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
+        return None
+
+    def _note_unused_dates(self) -> None:
+        if not self._is_for_events:
+            super()._note_unused_dates()
 
     def _text_format(self, source: Source) -> Format:
         return rule_format(source, self._dialect)

@@ -155,7 +155,7 @@ def test_explain_gives_the_hint_about_a_wrapper() -> None:
 
 
 def test_column_in_another_case_is_noted() -> None:
-    assert "column 'K' is not the attribute 'k'" in run("match --rules rules -", "K,x\n1,2\n").stderr
+    assert "'K' is not 'k'" in run("match --rules rules -", "K,x\n1,2\n").stderr
 
 
 def test_files_guide_example_runs(capsys: pytest.CaptureFixture[str]) -> None:
@@ -223,7 +223,7 @@ def test_load_reports_a_damaged_file_at_the_first_unread_line() -> None:
     [
         ('{"k": "1"}', "[type_mismatch]"),
         ('{"data": {"k": 1}}', "Did you mean `data.k`"),
-        (written(pa.table({"K": [1]})), "Did you mean `K`"),
+        (written(pa.table({"K": [1]})), "'K' is not 'k'"),
         ('{"k": 2}', None),
         ('{"k": "1"}\n{"k": 1}', None),
     ],

@@ -300,6 +300,17 @@ def test_csv_options_resolve_ambiguity(spark: SparkSession, tmp_path: Path) -> N
     ]
 
 
+@pytest.mark.parametrize("name", ["a.ndjson", "a.parquet"])
+def test_date_formats_apply_beyond_csv(spark: SparkSession, tmp_path: Path, name: str) -> None:
+    if name == "a.ndjson":
+        put(tmp_path / name, b'{"at": {"day": "14.03.2026"}}\n')
+    else:
+        pq.write_table(pa.table({"at": [{"day": "14.03.2026"}]}), tmp_path / name)
+    given = (spark, [str(tmp_path / name)], declare(**{"at.day": "string"}), str(tmp_path / "out"))
+    made = prepare_events(*given, csv=ReadOptions(date_format="%d.%m.%Y"))
+    assert (pq.read_table(made.events).to_pylist(), made.notes) == ([{"at.day": "2026-03-14"}], ())
+
+
 def test_a_prepared_table_refuses_tests_of_lost_structure(spark: SparkSession, tmp_path: Path) -> None:
     items = [{"sku": "a", "n": 1}, {"sku": "b", "n": 2}]
     event = {"event_id": 1, "items": items, "tags": ["x", "y"], "user": {"name": None, "age": 3}}

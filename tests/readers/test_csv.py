@@ -46,7 +46,7 @@ def test_csv_variants_give_the_same_events(text: str) -> None:
 
 def test_dialect_is_detected_from_a_sample() -> None:
     found = detect_dialect(f"Preise\n\n{GERMAN}".encode("cp1252"))
-    assert (found.encoding, found.separator, found.decimal, found.header_line) == ("cp1252", ";", ",", 3)
+    assert (found.encoding, found.separator, found.header_line) == ("cp1252", ";", 3)
 
 
 def test_quoted_line_breaks_may_span_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +81,6 @@ def test_options_resolve_each_ambiguity(text: str, message: str, options: dict[s
     [
         ('a,b\n1,"x\n2,y\n', "line 2 is never closed"),
         ('a,b\n1,"x\n2,"y"\n', "up to line 3 is not valid CSV"),
-        ("a,a\n1,2\n", "repeats a column"),
         ("a,b\n1,2,3\n", "more fields"),
     ],
 )
@@ -122,6 +121,10 @@ def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatc
         "5.",
         "-007",
         "1_0",
+        "'-5",
+        "'01",
+        '"=""7"""',
+        '"1,250"',
         "a\rb",
     ]
     chance, tables, read_table = random.Random(1), [], csv_arrow.read_table
@@ -148,3 +151,27 @@ def test_pyarrow_agrees_with_the_standard_library(monkeypatch: pytest.MonkeyPatc
 def test_dates_that_would_compare_wrongly_are_noted(cell: str, message: str) -> None:
     assert message in Read(f"due_date,b\n{cell},x\n").notes
     assert not Read("due_date,price\n2026-01-02T10:00:00Z,46024\n").notes
+
+
+@pytest.mark.parametrize(
+    ("text", "values", "message"),
+    [
+        ("a;version\n1.250;2.4\n980;2.5\n", [980], "--decimal"),
+        ('a,b\n"-337,49",A-17\n"+50,00",20260302.17\n', [-337.49, 50], ""),
+        ("a;b\n1.250;2,5\n", [1250], "because 'b' has a decimal comma"),
+        ("a;b\n1.250;2.5\n1.000.000;2.5\n", [1250, 1_000_000], ""),
+        ('a,b\n1.250,"2,5"\n', [], "--decimal"),
+        ("a,b\n12.50,x\n'-75.60,y\n", [12.5, -75.6], "guard"),
+        ('a,b\n="10115",x\n', ["10115"], "guard"),
+        ("a,b\n't Zand,x\n", ["'t Zand"], ""),
+    ],
+)
+def test_each_column_has_its_own_marks(text: str, values: list[Any], message: str) -> None:
+    read = Read(text, "e.csv")
+    assert [event["a"] for event in read.events] == values
+    assert message in read.errors + read.notes
+
+
+def test_repeated_column_names_are_numbered() -> None:
+    read = Read("a,a,a_2\n1,2,3\n", "e.csv")
+    assert read.events == [{"a": 1, "a_3": 2, "a_2": 3}] and "'a_3'" in read.notes

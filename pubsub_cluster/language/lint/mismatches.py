@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import re
 import unicodedata
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -10,6 +11,7 @@ from itertools import islice
 from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError, shown
+from pubsub_cluster.language.date_formats import ISO_DATE, date_advice, formats_of
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
@@ -19,6 +21,10 @@ from pubsub_cluster.language.strings.match import comparable, compile_operator
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
 _SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.WORDS)
+_ORDERING = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN)
+_COMPARING = (*_ORDERING, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
+_ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
+_FOREIGN_DATE = re.compile(r"\d\d?\.? \w{3,10}\.? \d{4}")  # 5. März 2026
 _FLOAT32_ERROR = 2.0**-24
 
 
@@ -68,6 +74,8 @@ def value_finding(atom: Atom, seen: Mapping[str, Collection[Any]], schema: Schem
         return Finding(
             "type_mismatch", f"{name} holds {value} but is compared with {constant}; types are not converted."
         )
+    if (finding := date_finding(atom, seen)) is not None:
+        return finding
     if atom.operator is Operator.IN_NETWORK and ":" not in str(atom.value):
         if any(type(one) is str and one.lower().startswith("::ffff:") for one in values):
             advice = (
@@ -104,6 +112,49 @@ def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:
             if any(map(test, texts[:_COMPARED_MAX] if advice else texts)):
                 return advice
     return ""
+
+
+def is_local_date(value: Any) -> bool:
+    """Return whether a value is a date that is not written like 2026-01-31."""
+    return type(value) is str and bool(formats_of(value) or _FOREIGN_DATE.fullmatch(value))
+
+
+def date_finding(atom: Atom, seen: Mapping[str, Collection[Any]]) -> Finding | None:
+    """Find dates that compare wrongly as text, whether or not the predicate holds."""
+    if atom.operator not in _COMPARING:
+        return None
+    values = _texts(seen.get(atom.attribute or "", ()))
+    constants = _texts(constants_of(atom) if atom.other is None else seen.get(atom.other, ()))
+    dates = [each for each in constants if _ISO_START.match(each) or is_local_date(each)]
+    if not dates:
+        return None
+    constant, is_iso = dates[0], _ISO_START.match(dates[0]) is not None
+    formats = set(formats_of(constant))
+    if atom.operator in _ORDERING:  # only with the year first is the order of texts that of dates
+        formats = {each for each in formats if each.startswith("%Y")}
+    if constant.isdecimal():  # it may be a code
+        local = [each for each in values if is_local_date(each) and not each.isdecimal()]
+    else:
+        local = [each for each in values if is_local_date(each) and formats.isdisjoint(formats_of(each))]
+    wrong = local or [each for each in values if not is_iso and ISO_DATE.match(each)]
+    if not wrong:
+        return None
+    remedies = []
+    if local and (advice := date_advice(local)):
+        remedies.append(f"Read files with {advice}; other senders must write dates like 2026-01-31.")
+    elif local:
+        remedies.append("Write the events' dates like 2026-01-31.")
+    if not is_iso and atom.other is None:
+        remedies.append("Write the constant like 2026-01-31.")
+    elif not is_iso and not local:
+        remedies.append(f"Read files with {date_advice(dates) or 'dates like 2026-01-31'}.")
+    value, constant = cited(wrong[0], '"'), cited(constant, '"')
+    start = f"{cited(atom.attribute)} holds {value} and is compared with {constant} as text, not as a date."
+    return Finding("date_format", " ".join([start, *remedies]))
+
+
+def _texts(values: Collection[Any]) -> list[str]:
+    return list(islice((each for each in values if type(each) is str), _COMPARED_MAX))
 
 
 def kinds_of(values: Collection[Any]) -> frozenset[str]:

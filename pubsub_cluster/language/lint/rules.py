@@ -27,6 +27,7 @@ _CONTROL: Final = re.compile(rb"[\a-\r]")
 _PATH: Final = re.compile(rb"\A\*?[A-Za-z]:[\a-\r\\]|\A\\|[\a-\r][\w-]{1,64}\.[a-z]{2,4}\Z")
 _MISORDERED: Final = re.compile(
     rb"(?P<timestamp>\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d.*)"
+    rb"|(?P<date>\d\d?/\d\d?/(?:\d\d){1,2}|\d\d?[-.]\d\d?[-.](?:19|20)\d\d)"
     rb"|(?P<version>(?:v\d+|\d+\.\d+)(?:\.\d+)+(?:[-+].*)?)"
     rb"|(?P<number>-?(?:0|[1-9]\d*)(?:\.\d+)?)"
 )
@@ -37,6 +38,7 @@ _RELATIVE_TIME: Final = re.compile(
 )
 _ORDER_ADVICE: Final = {
     "timestamp": "so offsets, fractions and separators can give the wrong order. Declare it as a timestamp.",
+    "date": "so the year counts last. Write dates like 2026-01-31, here and in the events.",
     "version": 'so "2.10.0" is below "2.9.0". Compare its parts as numbers, or use an ordered enumeration.',
     "number": 'so no number matches and "9" is above "10". Remove the quotes to compare numbers.',
 }

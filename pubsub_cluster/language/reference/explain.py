@@ -28,7 +28,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
-from pubsub_cluster.language.lint.mismatches import missing_finding, value_finding
+from pubsub_cluster.language.lint.mismatches import date_finding, missing_finding, value_finding
 from pubsub_cluster.language.reference.naive import Values, compile_expression, holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import format_text
@@ -113,7 +113,7 @@ def _hint(atom: Atom, truth: bool, values: Values, schema: Schema) -> str | None
     if atom.attribute is not None and atom.attribute not in values:
         finding = missing_finding(atom.attribute, list(islice(values, HINTED_NAMES_MAX)))
     else:
-        finding = None if truth else value_finding(atom, values, schema)
+        finding = date_finding(atom, values) if truth else value_finding(atom, values, schema)
     return None if finding is None else finding.message
 
 

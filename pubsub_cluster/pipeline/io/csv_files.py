@@ -25,8 +25,10 @@ from pubsub_cluster.pipeline.io.batches import by_file, partition_values
 from pubsub_cluster.pipeline.io.frames import LINE
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX
 from pubsub_cluster.readers.blocks import Note, OnBad, OnNote
+from pubsub_cluster.readers.columns import column_names
 from pubsub_cluster.readers.containers import Place
-from pubsub_cluster.readers.formats.csv_rows import check_header, dialect_of, read_csv
+from pubsub_cluster.readers.formats.csv_rows import dialect_of, read_csv
+from pubsub_cluster.readers.formats.table_rows import check_header
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.source import Source
 from pubsub_cluster.readers.streams import Stream
@@ -111,8 +113,11 @@ def _survey(options: ReadOptions, batches: Iterable[pa.RecordBatch]) -> Iterator
         except EventError as error:
             bad.append(BadFile(file.path, str(error)))
             continue
-        columns |= dict.fromkeys([*filter(None, dialect.columns), *file.partition])
+        names = column_names(dialect.columns, options.lower_names)
+        columns |= dict.fromkeys([*filter(None, names), *file.partition])
         with contextlib.suppress(EventError):  # the job itself reports bad rows
             list(itertools.islice(read_csv(source), 2))  # the second step reaches the end of a small file
+        if unused := source.dates.unused_note():
+            source.note(f"at the start of the file, {unused}")
     found = CsvSurvey(list(columns), list(map(str, notes[:NOTES_MAX])), bad)
     yield pa.RecordBatch.from_pydict({"one": [msgspec.json.encode(found)]})

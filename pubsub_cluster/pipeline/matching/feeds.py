@@ -19,6 +19,7 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.bad_files import UNREADABLE, BadFile
 from pubsub_cluster.pipeline.io.csv_files import survey_csv, whole_files
+from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import BLOCK, FILE, INDEX, ROW, column_named, numbered, plain_file
@@ -140,7 +141,9 @@ def listed_input(
     """
     if route not in ROUTES:
         raise CallerError("unknown route", seen=route, limit=list(ROUTES))
-    footers = read_footers(listing, needs) if route == "auto" and not options else "the options ask for it"
+    csv, notes = csv or ReadOptions(), list[str]()
+    may_be_direct = route == "auto" and not options and not csv.date_formats
+    footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
     if isinstance(footers, Footers):
         found = _direct_input(spark, listing, footers, needs, tasks)
     else:
@@ -148,8 +151,12 @@ def listed_input(
         if needs.id_kind is None:
             listing.check_readable()
         if listing.format == "csv":
-            found = _csv_input(frames, listing, needs, csv or ReadOptions())
+            found = _csv_input(frames, listing, needs, csv)
         else:
+            texts = (*csv.text_columns, *filter(None, [needs.event_id]))
+            frames, notes = with_dates(
+                frames, dataclasses.replace(csv, schema=needs.schema, text_columns=texts)
+            )
             if needs.event_id is None:
                 frames = [
                     _number(one, listing) if with_ids else one.withColumn(ID, F.lit(0)) for one in frames
@@ -158,7 +165,7 @@ def listed_input(
         found = found._replace(reason=footers)
     if listing.bad or not found.feeds:
         found.feeds.append(Feed(spark.range(0, 1, 1, 1), partial(_report, listing.bad)))
-    return found._replace(notes=(*listing.notes, *found.notes), places=listing.places)
+    return found._replace(notes=(*listing.notes, *notes, *found.notes), places=listing.places)
 
 
 def _direct_input(

@@ -16,6 +16,7 @@ from pyspark.sql import types as T
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.io.csv_files import survey_csv
+from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing
 from pubsub_cluster.pipeline.io.positions import column_named
@@ -66,9 +67,10 @@ class InputValidator(NamedTuple):
         frames, listing = self._frames(listing)
         if listing.format == "csv":
             return self._csv(frames, listing)
-        if listing.format == "ndjson" or any(map(self._needs_python, frames)):
-            return self._in_python(frames, listing)
-        return self._in_spark(frames, listing)
+        frames, notes = with_dates(frames, dataclasses.replace(self.csv, schema=self._raw_schema))
+        is_nested = listing.format == "ndjson" or any(map(self._needs_python, frames))
+        found = self._in_python(frames, listing) if is_nested else self._in_spark(frames, listing)
+        return found._replace(notes=tuple(notes))
 
     @property
     def _raw_schema(self) -> Schema:

@@ -16,7 +16,14 @@ import pyarrow.compute as pc
 from pyarrow import csv as arrow_csv
 
 from pubsub_cluster.readers.csv_dialect import CsvDialect
-from pubsub_cluster.readers.formats.csv_cells import MISSING, SAMPLE_CELLS, CellReader, Column, Kind
+from pubsub_cluster.readers.formats.csv_cells import (
+    GUARD_STARTS,
+    MISSING,
+    SAMPLE_CELLS,
+    CellReader,
+    Column,
+    Kind,
+)
 
 _EXACT_FLOAT_MAX = 2.0**53
 
@@ -124,7 +131,16 @@ def _without(array: Any, missing: list[str]) -> Any:
 def _typed(array: Any, column: Column, cells: CellReader) -> Any:
     if column.kind is Kind.VERBATIM or array.null_count == len(array):
         return array
-    array = _trimmed(array)
+    if column.kind is not Kind.STRING:
+        array = _trimmed(array)
+    offsets, data = _buffers(array)
+    if len(data):
+        first = data.take(offsets[:-1], mode="clip")
+        if any((first == ord(sign)).any() for sign in GUARD_STARTS):
+            _require(not pc.match_substring_regex(array, r"""^(="|'[-+=@\pN])""").true_count)
+    if column.kind is Kind.STRING:
+        _require(not cells.dates.formats)
+        return array
     if column.kind is Kind.UNKNOWN:
         cells.infer(column, _without(array, list(MISSING)).drop_null()[:SAMPLE_CELLS].to_pylist())
     if column.kind is Kind.TEXT:
@@ -136,7 +152,7 @@ def _typed(array: Any, column: Column, cells: CellReader) -> Any:
         _require(column.domain or _buffers(array)[1].min(initial=255) > ord("9"))
         return array.cast(pa.bool_())
     if column.kind is not Kind.UNKNOWN:
-        _require(cells.date_format is None)
+        _require(not cells.dates.formats)
         if pc.match_substring_regex(array, r"^\d{4}-").false_count:
             return _numbers(array, column, cells)
     return array
@@ -158,10 +174,12 @@ def _numbers(array: Any, column: Column, cells: CellReader) -> Any:
     has_point, has_comma = ((data == ord(mark)).any() for mark in ".,")
     if not has_point and not has_comma and data.max() <= ord("9"):
         return array.cast(pa.int64())
-    _require(not has_point or cells.decimal == "." or (cells.decimal is None and cells.separator != ";"))
+    _require(not has_point or column.decimal == "." or (column.decimal is None and cells.is_point_plain))
     if has_comma:
-        _require(cells.decimal == ",")
+        _require(column.decimal == ",")
         array = pc.replace_substring(array, ",", ".")
     numbers = array.cast(pa.float64())
     _require(np.abs(np.frombuffer(numbers.buffers()[1], np.float64, len(numbers))).max() < _EXACT_FLOAT_MAX)
+    if has_point:
+        column.decimal = "."
     return numbers.cast(pa.int64()) if column.domain == "integer" else numbers

@@ -1,4 +1,4 @@
-"""Converts CSV cells to values.
+"""Converts the cells of a CSV file or a worksheet to values.
 
 A column's type comes from the schema or from its first values. A cell that does not fit stays text and is
 noted, so it costs neither its row nor its column.
@@ -10,38 +10,50 @@ import enum
 import math
 import re
 import shlex
+from collections import defaultdict
 from collections.abc import Sequence
-from datetime import datetime
 from itertools import islice
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.readers.csv_dialect import AMBIGUOUS_NUMBER, CsvDialect, detect_decimal
+from pubsub_cluster.language.date_formats import formats_of
+from pubsub_cluster.readers.columns import column_names
+from pubsub_cluster.readers.csv_dialect import CsvDialect
+from pubsub_cluster.readers.numerals import (
+    AMBIGUOUS_NUMBER,
+    MARK_NAMES,
+    NUMBER_LENGTH_MAX,
+    detect_decimal,
+    marks_of,
+    parse_number,
+)
 from pubsub_cluster.readers.source import Source
 
 SAMPLE_CELLS = 500
 MISSING = frozenset({"", "NA", "N/A", "n/a", "#N/A", "NaN", "nan", "NULL", "null", "None", "\\N", "-"})
 """Missing values in columns that are not text. In text, only an empty cell is missing: NA is a country."""
 BOOLEANS = {"true": True, "false": False}
+GUARD_STARTS = "'="
 _DECLARED_BOOLEANS = {**BOOLEANS, "1": True, "0": False, "yes": True, "no": False, "t": True, "f": False}
 
-_GROUPING = " '\u00a0\u202f\u2019"
-_NUMBERS = {
-    mark: re.compile(
-        rf"[-+]?(?=[{mark}]?\d)(\d*|[1-9]\d{{0,2}}([{other}{_GROUPING}]\d{{3}})+)([{mark}]\d*)?([eE][-+]?\d+)?"
-    )
-    for mark, other in (".,", ",.")
-}
-_TO_PYTHON = {mark: str.maketrans(mark, ".", other + _GROUPING) for mark, other in (".,", ",.")}
-_NUMBER_LENGTH_MAX = 400
+# Exports write these so that a spreadsheet neither runs a formula nor drops a leading zero.
+_GUARD = re.compile(r"""="(?P<text>[^"]*)"|'(?P<digits>\d+)|'(?P<signed>[-+=@].*(?<!'))""", re.DOTALL)
 _CODE = re.compile(r"0\d+|\+\d{8,}")  # postal codes and telephone numbers
 _QUANTITY = re.compile(r"[-+]?([$€£¥] ?-?\d[\d.,]*|\d[\d.,]*(\s?[%$€£¥]|\s[^\d\s]{1,4}|-))|\(\d[\d.,]*\)")
 _UNSORTABLE_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:[-+\d:.Z]+|T[\d:.]+[-+][\d:]+)")
 _DATE_NAME = re.compile(r"(?i)(\b|_)(date|day|datum|timestamp)(\b|_)")
 _DAY_NUMBER = re.compile(r"[345]\d{4}([.,]\d+)?")  # 1982 to 2064 in a spreadsheet
-_LOCAL_DATE = re.compile(
-    r"(\d\d?([-./])\d\d?\2\d{4}|\d+/\d\d?/\d\d?|\d\d?[- ][A-Z][a-z]{2}[- ]\d{2,4})( .*)?"
-)
+_USUAL_MARKS = {";": ",", ",": "."}  # by separator
+
+
+class NumberCell(str):
+    """A cell that its file stores as a number, so that it has no decimal mark to detect."""
+
+    number: int | float
+
+
+class TextCell(str):
+    """A cell that its file marks as text."""
 
 
 class Kind(enum.Enum):
@@ -49,6 +61,7 @@ class Kind(enum.Enum):
 
     UNKNOWN = "no values so far"
     VERBATIM = "text as written"
+    STRING = "declared text"
     TEXT = "text"
     NUMBER = "numbers"
     BOOLEAN = "true and false"
@@ -61,16 +74,17 @@ _DECLARED = {
     "float": Kind.NUMBER,
     "boolean": Kind.BOOLEAN,
     "timestamp": Kind.TIMESTAMP,
-    "string": Kind.VERBATIM,
+    "string": Kind.STRING,
 }
 
 
 class Column:
-    """A named column and its position in a row."""
+    """A named column, its position in a row, and its decimal mark once that is known."""
 
     def __init__(self, name: str, idx: int, source: Source) -> None:
         self.name, self.idx = name, idx
         options = source.options
+        self.decimal = options.decimal
         declared = None if options.schema is None else options.schema.get(name)
         self.domain = None if declared is None else str(declared.domain)
         self.kind = Kind.UNKNOWN if self.domain is None else _DECLARED.get(self.domain, Kind.TEXT)
@@ -79,35 +93,39 @@ class Column:
 
 
 class CellReader:
-    """The column types and decimal mark of one file."""
+    """The types and decimal marks of one table's columns.
+
+    Attributes
+    ----------
+    is_point_plain : bool
+        1.234 is a fraction in a column that shows no decimal mark of its own.
+    """
 
     def __init__(self, source: Source, dialect: CsvDialect) -> None:
-        self.columns = [Column(name, i, source) for i, name in enumerate(dialect.columns) if name]
-        self.decimal = dialect.decimal
-        self.separator = dialect.separator
-        self.date_format = source.options.date_format
+        names = column_names(dialect.columns, source.options.lower_names)
+        self.columns = [Column(name, i, source) for i, name in enumerate(names) if name]
+        self.dates = source.dates
+        self._separator = dialect.separator
         self._source = source
+        self._examples = self._detect_marks(dialect.sample)
+        # Semicolons suggest a locale in which 1.234 is over a thousand.
+        self.is_point_plain = self._separator != ";" and "," not in self._examples
 
     def infer(self, column: Column, cells: Sequence[str]) -> None:
         """Choose the type of an undeclared column, if `cells` has values."""
-        present = (cell for cell in map(str.strip, cells) if cell not in MISSING)
-        sample = list(islice(present, SAMPLE_CELLS))
+        sample = list(islice((cell for cell in map(_bare, cells) if cell not in MISSING), SAMPLE_CELLS))
         if not sample:
             return
         half = len(sample) / 2
-        numbers = [cell for cell in sample if _is_number(cell)]
-        if self.date_format and any(map(self._date, sample)):
+        numbers = [cell for cell in sample if marks_of(cell)]
+        if self.dates.formats and any(map(self.dates.iso, sample)):
             column.kind = Kind.DATE
-        elif any(map(_CODE.fullmatch, numbers)):
+        elif any(type(cell) is TextCell or _CODE.fullmatch(cell) for cell in numbers):
             column.kind = Kind.TEXT
         elif len(numbers) >= half:
             column.kind = Kind.NUMBER
-            self.decimal = self.decimal or detect_decimal(numbers, self.separator)
-            if _DATE_NAME.search(column.name) and all(map(_DAY_NUMBER.fullmatch, numbers)):
-                self._source.note(
-                    f"column {column.name!r} may hold a spreadsheet's day numbers, like {numbers[0]}. "
-                    "To compare them as dates, save them like 2026-01-31."
-                )
+            column.decimal = column.decimal or self._mark_of(numbers)
+            self._note_numbers(column, numbers)
         elif sum(cell.lower() in BOOLEANS for cell in sample) > half:
             column.kind = Kind.BOOLEAN
         else:
@@ -118,10 +136,21 @@ class CellReader:
         """Return a cell's value, or None if it is missing. Raises `EventError` for an ambiguous number."""
         kind = column.kind
         if kind is Kind.VERBATIM:
-            return cell or None
-        cell = cell.strip()
+            return str(cell) or None
+        if type(cell) is NumberCell and kind is Kind.NUMBER:
+            return cell.number
+        cell = str(cell) if kind is Kind.STRING else cell.strip()
+        if cell[:1] in GUARD_STARTS and _GUARD.fullmatch(cell):
+            self._source.note(
+                f"cells like {cell[:40]} on line {line} were read without their guard against spreadsheets. "
+                f"--text {shlex.quote(column.name)} keeps it.",
+                topic="guard",
+            )
+            cell = str(_bare(cell))
         if kind is Kind.TEXT:
             return cell or None
+        if kind is Kind.STRING:
+            return (self.dates.formats and not cell.isdecimal() and self.dates.iso(cell)) or cell or None
         if cell in MISSING:
             return None
         value: Any
@@ -129,67 +158,97 @@ class CellReader:
             value = self._number(column, cell)
         elif kind is Kind.BOOLEAN:
             value = (_DECLARED_BOOLEANS if column.domain else BOOLEANS).get(cell.lower())
-        elif (value := self._date(cell)) is None and kind is Kind.TIMESTAMP:
-            if _LOCAL_DATE.fullmatch(cell):
-                self._note_text(column, [cell], 0)
+        elif (value := self.dates.iso(cell)) is None and kind is Kind.TIMESTAMP:
             value = self._number(column, cell)
-        if value is not None:
-            return value
-        if column.domain is None:  # otherwise the schema refuses the event
-            self._source.note(
-                f"column {column.name!r} has {kind.value}, but {cell[:40]!r} on line {line} is text. "
-                f"Correct such cells, or keep the column as text with --text {shlex.quote(column.name)}.",
-                topic=column.name,
-            )
-        return cell
+        if value is None:
+            self._note_misfit(column, cell, line)
+        return cell if value is None else value
+
+    def _detect_marks(self, rows: Sequence[Sequence[str]]) -> dict[str, str]:
+        """Set the marks that the first rows show, and return a column of numbers for each of them."""
+        cells: dict[int, list[str]] = defaultdict(list)
+        for row in rows:
+            for i, cell in enumerate(map(_bare, row)):
+                if cell not in MISSING:
+                    cells[i].append(cell)
+        examples: dict[str, str] = {}
+        for column in self.columns:
+            if column.decimal is None and column.kind in (Kind.UNKNOWN, Kind.NUMBER, Kind.TIMESTAMP):
+                numbers = [cell for cell in cells[column.idx] if marks_of(cell)]
+                column.decimal = self._mark_of(numbers)
+                if column.decimal and len(numbers) * 2 >= len(cells[column.idx]):
+                    examples.setdefault(column.decimal, column.name)
+        return examples
+
+    def _mark_of(self, cells: Sequence[str]) -> str | None:
+        return detect_decimal((cell for cell in cells if type(cell) is not NumberCell), self._separator)
 
     def _number(self, column: Column, cell: str) -> int | float | None:
-        if len(cell) > _NUMBER_LENGTH_MAX or (
-            cell[0] in "0+" and not column.domain and _CODE.fullmatch(cell)
-        ):
+        if len(cell) > NUMBER_LENGTH_MAX or (cell[0] in "0+" and not column.domain and _CODE.fullmatch(cell)):
             return None
         if cell.isdecimal():
             return int(cell)
-        cell = cell.replace("\u2212", "-")
-        if self.decimal is None:
-            self.decimal = detect_decimal([cell], self.separator)
-            # Semicolons suggest a locale in which 1.234 is over a thousand.
-            if AMBIGUOUS_NUMBER.fullmatch(cell) and ("," in cell or self.separator == ";"):
-                raise EventError(
-                    f"the mark in column {column.name!r} may separate decimals or thousands",
-                    seen=cell,
-                    remedy="Name the decimal mark with --decimal , or --decimal .",
-                )
-        mark = self.decimal or "."
-        found = _NUMBERS[mark].fullmatch(cell)
-        if found is None:
-            return None
-        text = cell.translate(_TO_PYTHON[mark])
-        if not found[3] and not found[4]:
-            return int(text)
-        number = float(text)
+        if column.decimal is None:
+            is_ambiguous = AMBIGUOUS_NUMBER.fullmatch(cell.replace("\u2212", "-"))
+            column.decimal = self._assumed_mark(column, cell) if is_ambiguous else self._mark_of([cell])
+        number = parse_number(cell, column.decimal or ".")
+        if not isinstance(number, float):
+            return number
         if column.domain == "integer" and number.is_integer():
             return int(number)
         return number if math.isfinite(number) else None
 
-    def _date(self, cell: str) -> str | None:
-        if self.date_format is None:
-            return None
-        try:
-            parsed = datetime.strptime(cell, self.date_format)
-        except (ValueError, re.error):
-            return None
-        has_time = re.search("%[HIXc]", self.date_format)
-        return parsed.isoformat().replace("+00:00", "Z") if has_time else parsed.date().isoformat()
+    def _assumed_mark(self, column: Column, cell: str) -> str:
+        """Other columns may be versions or references, so they count only if nothing contradicts them."""
+        if "." in cell and self.is_point_plain:
+            return "."
+        if len(self._examples) == 1:
+            [(mark, other)] = self._examples.items()
+            if mark == _USUAL_MARKS.get(self._separator, mark):
+                self._source.note(
+                    f"{cell} in column {column.name!r} was read as {parse_number(cell, mark)}, because "
+                    f"{other!r} has a decimal {MARK_NAMES[mark]}. --decimal overrides this.",
+                    topic=f"mark of {column.name}",
+                )
+                return mark
+        raise EventError(
+            f"the mark in column {column.name!r} may separate decimals or thousands",
+            seen=cell,
+            remedy="Name the decimal mark with --decimal , or --decimal .",
+        )
+
+    def _note_numbers(self, column: Column, numbers: list[str]) -> None:
+        if _DATE_NAME.search(column.name) and all(map(_DAY_NUMBER.fullmatch, numbers)):
+            self._source.note(
+                f"column {column.name!r} may hold a spreadsheet's day numbers, like {numbers[0]}. "
+                "To compare them as dates, save them like 2026-01-31."
+            )
+        elif column.decimal == self._separator == "," and "." in self._examples:
+            self._source.note(
+                f"column {column.name!r} was read with a decimal comma, and {self._examples['.']!r} with a "
+                "point. If one of them holds no numbers, name it with --text."
+            )
+
+    def _note_misfit(self, column: Column, cell: str, line: int) -> None:
+        if column.kind in (Kind.DATE, Kind.TIMESTAMP) and formats_of(cell):
+            self._note_text(column, [cell], 0)
+        elif column.domain is None:  # otherwise the schema refuses the event
+            start = f"column {column.name!r} has {column.kind.value}"
+            advice = f"Correct such cells, or keep the column as text with --text {shlex.quote(column.name)}."
+            mark = marks_of(cell) if column.kind is Kind.NUMBER else ""
+            if column.decimal and mark in MARK_NAMES and mark != column.decimal:
+                start += f" with a decimal {MARK_NAMES[column.decimal]}"
+                advice += f" For a decimal {MARK_NAMES[mark]}, use --decimal {mark}"
+            self._source.note(f"{start}, but {cell[:40]!r} on line {line} is text. {advice}", column.name)
 
     def _note_text(self, column: Column, sample: list[str], number_count: int) -> None:
         """Say so if a text column looks as if it would be compared as numbers or dates."""
-        if _LOCAL_DATE.fullmatch(example := sample[0]):
-            advice = "To compare them as dates, give their format, for example --date-format %d/%m/%Y."
+        if formats_of(example := sample[0]):
+            advice = self.dates.remedy(sample)
         elif _UNSORTABLE_TIME.fullmatch(example):
             advice = "To compare them as times, declare the column as a timestamp in a schema."
         elif (number_count + sum(map(bool, map(_QUANTITY.fullmatch, sample)))) * 4 > len(sample):
-            example = next(cell for cell in sample if not _is_number(cell))
+            example = next(cell for cell in sample if not marks_of(cell))
             advice = "To compare them as numbers, remove units and words."
         else:
             return
@@ -199,7 +258,11 @@ class CellReader:
         )
 
 
-def _is_number(cell: str) -> bool:
-    cell = cell.replace("\u2212", "-")
-    # Three points make an IP address more often than a billion.
-    return bool(_NUMBERS["."].fullmatch(cell) or (cell.count(".") != 3 and _NUMBERS[","].fullmatch(cell)))
+def _bare(cell: str) -> str:
+    """Return a cell without the spaces and the guard around it."""
+    if type(cell) is not str:
+        return cell
+    cell = cell.strip()
+    if cell[:1] not in GUARD_STARTS or (found := _GUARD.fullmatch(cell)) is None:
+        return cell
+    return found["signed"] or TextCell(found["digits"] or found["text"])

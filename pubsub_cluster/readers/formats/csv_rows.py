@@ -5,8 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import re
-from bisect import bisect_left
-from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from importlib.util import find_spec
@@ -14,17 +12,15 @@ from typing import Any
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.readers.blocks import Block
-from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, check_columns, table_rows_max
+from pubsub_cluster.readers.columns import TABLE_COLUMNS_MAX, table_rows_max
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES, CsvDialect, detect_dialect
-from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
+from pubsub_cluster.readers.formats.table_rows import NumberedRows, TableRows, check_header, note_totals
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, too_long
 
 ARROW_SIZE_BYTES_MIN = 1 << 17
 """A smaller file is read in less time than pyarrow takes to import."""
 HEADER_SIZE_BYTES_MAX = 1 << 20
 """The header ends within so many bytes of the start."""
-_TOTALS = re.compile(rb'\W*(grand total|totals?|sum|summe|gesamt):?"?[,;\t|]', re.IGNORECASE)
-_Rows = list[tuple[int, list[str]]]
 
 
 def is_table(head: bytes) -> bool:
@@ -47,7 +43,6 @@ def dialect_of(source: Source) -> CsvDialect:
         detect_dialect,
         encoding="utf-8",
         separator=options.separator,
-        decimal=options.decimal,
         header_line=options.header_line,
     )
     dialect = detect(source.head)
@@ -75,41 +70,7 @@ def read_csv(source: Source) -> Iterator[Block]:
         csv.field_size_limit(max(csv.field_size_limit(), 2 * LINE_SIZE_BYTES_MAX))
         dialect = dialect_of(source)
         check_header(source, dialect)
-        _note_other_case(source, dialect)
         yield from _CsvFile(source, dialect).blocks()
-
-
-def check_header(source: Source, dialect: CsvDialect) -> None:
-    """Raise `EventError` if the header cannot name the columns."""
-    line = dialect.header_line
-    check_columns(dialect.columns)
-    if not dialect.has_names:
-        raise EventError(
-            f"the CSV file seems to have no header: line {line} has numbers or dates",
-            seen=list(dialect.columns),
-            remedy="Add a line of column names, or name that line with --header-line.",
-        )
-    if repeated := [name for name, count in Counter(dialect.columns).items() if name and count > 1]:
-        raise EventError(
-            f"the CSV header on line {line} repeats a column name",
-            seen=repeated,
-            remedy="Rename the columns, or name another line with --header-line.",
-        )
-    if line > 1 and source.options.header_line is None:
-        source.note(
-            f"line {line} is the header and the lines above were skipped. --header-line overrides this."
-        )
-    if unknown := sorted(set(source.options.text_columns) - {"*", *dialect.columns}):
-        source.note(f"--text names {unknown[0]!r}, which is not a column.")
-
-
-def _note_other_case(source: Source, dialect: CsvDialect) -> None:
-    schema = source.options.schema
-    wanted = {*source.options.attributes, *(each.name for each in (schema.attributes if schema else ()))}
-    absent = {name.casefold(): name for name in wanted.difference(dialect.columns)}
-    for column in dialect.columns:
-        if name := absent.get(column.casefold()):
-            source.note(f"column {column!r} is not the attribute {name!r}: names are case-sensitive.")
 
 
 def _open_row_pattern(dialect: CsvDialect) -> re.Pattern[str]:
@@ -127,10 +88,9 @@ class _CsvFile:
     def __init__(self, source: Source, dialect: CsvDialect) -> None:
         self._source = source
         self._dialect = dialect
-        self._cells = CellReader(source, dialect)
+        self._table = TableRows(source, dialect)
         self._line = 1
         self._open_row = b""  # lines from `_line` on, whose closing quote has not come yet
-        self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
         self._stays_open = _open_row_pattern(dialect).fullmatch
         is_large = len(source.head) >= ARROW_SIZE_BYTES_MIN
         self._uses_arrow = is_large and len(dialect.columns) <= TABLE_COLUMNS_MAX and find_spec("pyarrow")
@@ -152,10 +112,7 @@ class _CsvFile:
                 seen=self._open_row[:80].decode(errors="replace"),
                 remedy="Close or double it. Nothing after it was read.",
             )
-        if _TOTALS.match(last):
-            self._source.note(
-                "the last row looks like totals but was read like the others. Remove it if it is."
-            )
+        note_totals(self._source, last.decode(errors="replace"))
 
     def _stretch(self, text: bytes) -> Iterator[Block]:
         if self._open_row and self._stays_open(text.decode()):
@@ -164,9 +121,8 @@ class _CsvFile:
         if self._uses_arrow:
             from pubsub_cluster.readers.formats.csv_arrow import read_table
 
-            if (
-                found := read_table(self._open_row + text, self._line, self._dialect, self._cells)
-            ) is not None:
+            found = read_table(self._open_row + text, self._line, self._dialect, self._table.cells)
+            if found is not None:
                 self._line, self._open_row = found.next_line, found.rest
                 step = table_rows_max(self._dialect.columns)
                 for at in range(0, len(found.numbers), step):
@@ -175,12 +131,7 @@ class _CsvFile:
                     )
                 return
         rows = self._rows([line.decode() for line in io.BytesIO(text)])
-        reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
-        for column in self._cells.columns:
-            if column.kind is Kind.UNKNOWN:
-                reaching = [cells for cells in reaching if len(cells) > column.idx]
-                self._cells.infer(column, [cells[column.idx] for cells in reaching])
-        yield from self._source.blocks(self._events(rows))
+        yield from self._table.blocks(rows)
 
     def _reader(self, lines: list[str], strict: bool = False) -> Any:
         dialect = self._dialect
@@ -188,14 +139,14 @@ class _CsvFile:
             lines, delimiter=dialect.separator, skipinitialspace=dialect.is_padded, strict=strict
         )
 
-    def _rows(self, lines: list[str]) -> _Rows:
+    def _rows(self, lines: list[str]) -> NumberedRows:
         """Parse the open row and the complete rows after it, and keep the lines of an incomplete last one."""
         first_line = self._line
         if self._open_row:  # as one item, because it may have millions of lines
             lines.insert(0, self._open_row.decode())
             self._line += self._open_row.count(b"\n") - 1
         reader = self._reader([*lines, ""])  # only an open quote reads the extra line
-        rows: _Rows = []
+        rows: NumberedRows = []
         start = 0
         while start < len(lines):
             line = self._line + start if start else first_line
@@ -205,7 +156,7 @@ class _CsvFile:
                     break
                 if reader.line_num > start + 1:  # a stray quote must not swallow rows unnoticed
                     next(self._reader(lines[start : reader.line_num], strict=True))
-                if any(map(str.strip, cells)) and self._fit(cells, line):
+                if any(map(str.strip, cells)) and self._table.fits(cells, line):
                     rows.append((line, cells))
             except csv.Error as error:
                 condition = f"the row up to line {self._line + reader.line_num - 1} is not valid CSV: {error}"
@@ -214,48 +165,3 @@ class _CsvFile:
         self._line = self._line + start if start else first_line
         self._open_row = "".join(lines[start:]).encode()
         return rows
-
-    def _fit(self, cells: list[str], line: int) -> bool:
-        """Return whether a row is an event."""
-        names = self._dialect.columns
-        if any(map(str.strip, cells[len(names) :])):
-            error = EventError(
-                "the row has more fields than the header",
-                seen=len(cells),
-                limit=len(names),
-                remedy=f"Quote values that contain {self._dialect.separator!r}, or check --separator and "
-                "--header-line.",
-            )
-            self._source.bad(line, error)
-            return False
-        if len(names) > 1 and tuple(cells) == names:
-            self._source.note(f"line {line} repeats the header and was skipped.", topic="repeated header")
-            return False
-        if len(cells) < len(names):
-            self._source.note(
-                f"line {line} has fewer fields than the header; the rest are missing.", "short row"
-            )
-        for i in self._unnamed:
-            if i >= len(cells):
-                break
-            if cells[i].strip():
-                self._source.note(
-                    f"column {i + 1} has values but no name, and was ignored. Check --header-line."
-                )
-        return True
-
-    def _events(self, rows: _Rows) -> Iterator[tuple[int, dict[str, Any]]]:
-        columns, convert = self._cells.columns, self._cells.value
-        idxs, width = [column.idx for column in columns], len(self._dialect.columns)
-        for line, cells in rows:
-            present = columns if len(cells) >= width else columns[: bisect_left(idxs, len(cells))]
-            try:
-                event = {
-                    column.name: value
-                    for column in present
-                    if (value := convert(column, cells[column.idx], line)) is not None
-                }
-            except EventError as error:
-                self._source.bad(line, error)
-            else:
-                yield line, event

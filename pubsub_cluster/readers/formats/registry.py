@@ -10,7 +10,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.containers import STDIN_NAME, UnsupportedFormatError
 from pubsub_cluster.readers.encodings import detect_encoding
-from pubsub_cluster.readers.formats import columnar, csv_rows, forms, json_text
+from pubsub_cluster.readers.formats import columnar, csv_rows, forms, json_text, workbook
 from pubsub_cluster.readers.framing import is_payload_form
 from pubsub_cluster.readers.logs.formats import LOG_FORMATS
 from pubsub_cluster.readers.source import Source
@@ -40,7 +40,9 @@ class Format(NamedTuple):
 JSON = Format("json", json_text.is_documents, json_text.read_documents)
 NDJSON = Format("ndjson", json_text.is_lines, json_text.read_lines)
 CSV = Format("csv", csv_rows.is_table, csv_rows.read_csv)
+XLSX = Format("xlsx", workbook.is_workbook, workbook.read_workbook, is_binary=True)
 _formats = {
+    "xlsx": XLSX,
     "parquet": Format("parquet", columnar.is_parquet, columnar.read_parquet, is_binary=True),
     "arrow": Format("arrow", columnar.is_arrow, columnar.read_arrow, is_binary=True),
     "form": Format("form", is_payload_form, forms.read_forms),
@@ -89,7 +91,7 @@ def format_named(name: str) -> Format:
 
 def choose_format(source: Source, choose_text: Callable[[Source], Format]) -> Format:
     """Return the format of `source`, which is decoded if it is text, or raise `UnsupportedFormatError`."""
-    if source.options.format is not None:
+    if source.options.format is not None and not XLSX.detect(source.head):
         named = format_named(source.options.format)
         if not named.is_binary:
             source.decode()

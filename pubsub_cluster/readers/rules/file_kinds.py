@@ -6,8 +6,9 @@ A file may be skipped only if it is known to hold no rules: `apply` removes the 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any
@@ -15,10 +16,11 @@ from typing import Any
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, collection_of
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
+from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, ITEM_KEYS
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
-from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, Format, refuse_markup
+from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
+from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
 
 YAML_SUFFIXES = (".yaml", ".yml")
@@ -53,7 +55,7 @@ _OTHER_NAMES = {
 _TERRAFORM_RULE = re.compile(rb"\b(event_pattern|filter_policy|filter_criteria)\b")
 _WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
 _YAML_LINE = re.compile(rb"""%YAML|-(\s|$)|([\w$][\w$.-]*|"[^"]*"|'[^']*'):(\s|$)""")
-_REMEDY = "Rules are read from text lines, JSON, YAML, CSV and Parquet."
+_REMEDY = "Rules are read from text lines, JSON, YAML, CSV, Excel and Parquet."
 
 
 class NoRulesError(UnsupportedFormatError):
@@ -61,7 +63,7 @@ class NoRulesError(UnsupportedFormatError):
 
 
 def may_hold_rules(name: str, failure: UnsupportedFormatError) -> bool:
-    """Return whether a file that cannot be read may hold rules, like a workbook or a damaged JSON file."""
+    """Return whether a file that cannot be read may hold rules, like a damaged JSON file."""
     if isinstance(failure, NoRulesError):
         return False
     return name.lower().endswith(_RULE_SUFFIXES) or str(failure) not in _HARMLESS
@@ -119,12 +121,40 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         return LINES
     is_yaml = _YAML_LINE.match(first) and not _is_expression(first) and source.suffix not in (".csv", ".tsv")
     if _is_table(source, may_refuse=not is_yaml):
+        _refuse_repeats(dialect_of(source).columns)
         return CSV
     if is_yaml:
         return _yaml(head)
     if dialect is None and _is_prose(head):
         raise UnsupportedFormatError("text without expressions", "Write one expression per line.")
     return LINES
+
+
+def rule_workbook(source: Source, is_for_events: bool) -> Format:
+    """Return the format of a workbook of rules. With `is_for_events`, a named sheet may be that of events."""
+    return XLSX._replace(read=partial(read_workbook, choose=partial(_rule_sheet, source, is_for_events)))
+
+
+def _rule_sheet(source: Source, is_for_events: bool, sheets: list[Sheet]) -> tuple[Sheet, list[Sheet]]:
+    name = source.options.sheet
+    if name is not None and not is_for_events:
+        sheets = [sheet_named(name, sheets)]
+    headers = {each: each.dialect.columns for each in sheets if each.dialect}
+    found = [each for each, header in headers.items() if "expr" in map(str.lower, header)]
+    if not found:
+        remedy = "Rename the column that holds the expressions."
+        seen = list(next(iter(headers.values()), ()))
+        raise EventError("no sheet has a column named expr", seen=seen, remedy=remedy)
+    chosen = min(found, key=lambda each: (each.name != name, not each.is_visible))
+    _refuse_repeats(headers[chosen])
+    return chosen, found
+
+
+def _refuse_repeats(header: Sequence[str]) -> None:
+    """A second column of expressions must not pass for metadata."""
+    keys = [key for name in header if (key := re.sub("[ -]", "_", name.lower())) in ITEM_KEYS]
+    if repeated := sorted({key for key in set(keys) if keys.count(key) > 1}):
+        raise EventError("the header repeats a column name", seen=repeated, remedy="Rename one of them.")
 
 
 def _refuse_by_name(source: Source) -> None:

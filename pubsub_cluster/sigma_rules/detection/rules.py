@@ -26,7 +26,7 @@ from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader, enabled_given, window_given
 from pubsub_cluster.language.syntax.json_form import expression_from_any
-from pubsub_cluster.readers import BadLine, SubscriptionReader
+from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
@@ -236,6 +236,7 @@ def read_book(
     on_note: OnNote | None = None,
     pipelines: Sequence[Path] = (),
     dialect: str | None = None,
+    event_options: ReadOptions | None = None,
 ) -> RuleBook:
     """Read the rules of some files.
 
@@ -250,6 +251,8 @@ def read_book(
         Of Sigma rules.
     dialect : str, optional
         Of subscriptions that name none.
+    event_options : ReadOptions, optional
+        As for `SubscriptionReader`.
 
     Raises
     ------
@@ -260,7 +263,7 @@ def read_book(
     """
     others = [path for path in paths if not is_sigma(path)]
     if len(others) == len(paths):
-        return _subscription_book(paths, limits, schema, on_note, dialect)
+        return _subscription_book(paths, limits, schema, on_note, dialect, event_options)
     if not all(map(_is_broken_yaml, others)):
         raise ExpressionError(
             "Sigma rules and subscriptions cannot be matched in one run",
@@ -297,6 +300,7 @@ def _subscription_book(
     schema: Schema,
     on_note: OnNote | None,
     dialect: str | None,
+    event_options: ReadOptions | None = None,
 ) -> RuleBook:
     book = RuleBook([], [], [], [], False, schema)
 
@@ -305,7 +309,9 @@ def _subscription_book(
 
     known: set[str] = set()
     compiler, linter = ExpressionReader(schema, limits), Linter(schema)
-    reader = SubscriptionReader(paths, on_bad=on_bad, on_note=on_note, dialect=dialect)
+    reader = SubscriptionReader(
+        paths, on_bad=on_bad, on_note=on_note, dialect=dialect, event_options=event_options
+    )
     for block, number, item in reader.items():
         where = f"{block.file}:{number}"
         if where in known:  # files of the same name in two folders

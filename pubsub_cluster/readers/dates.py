@@ -1,0 +1,67 @@
+"""Converts dates in the formats that the user gave to ISO 8601."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.date_formats import DATE_LENGTH_MAX, date_advice, parse_date
+from pubsub_cluster.language.timestamps import iso_text
+
+CACHED_MAX = 1 << 14
+_DIGIT = re.compile(r"\d")
+
+
+def check_date_format(date_format: str) -> None:
+    """Raise `CallerError` for a format in which no date can be read, such as DD.MM.YYYY."""
+    try:
+        example = datetime(2026, 1, 31, tzinfo=UTC).strftime(date_format)
+    except ValueError:
+        example = ""
+    if "%" not in date_format or parse_date(example, date_format) is None:
+        remedy = "Write %d for the day, %m for the month and %Y for the year, as in %d.%m.%Y."
+        raise CallerError("invalid date format", seen=date_format, remedy=remedy)
+
+
+class DateReader:
+    """Reads dates in the first of `formats` that fits. `has_fit` says whether any value did."""
+
+    def __init__(self, formats: Sequence[str]) -> None:
+        self.formats = formats
+        self.has_fit = False
+        self._known: dict[str, str | None] = {}
+
+    def iso(self, text: str) -> str | None:
+        """Return a date like 2026-01-31, with the time if its format has one; None for other text."""
+        if not self.formats or len(text) > DATE_LENGTH_MAX or not _DIGIT.search(text):
+            return None
+        if text not in self._known:
+            if len(self._known) >= CACHED_MAX:
+                self._known.clear()
+            self._known[text] = self._parsed(text.strip())
+        return self._known[text]
+
+    def remedy(self, texts: Iterable[str]) -> str:
+        """Return what to do about dates that were not converted."""
+        if (advice := date_advice(texts)) is None:
+            return "To compare them as dates, write them like 2026-01-31."
+        if not self.formats:
+            return f"To compare them as dates, use {advice}."
+        return f"The date format does not fit them: use {advice}. Repeat the option for several formats."
+
+    def unused_note(self) -> str | None:
+        """Return a note if formats were given in vain."""
+        if self.has_fit or not self.formats:
+            return None
+        return f"the date format {' or '.join(self.formats)} fits no value. It must describe the whole value."
+
+    def _parsed(self, text: str) -> str | None:
+        for date_format in self.formats:
+            if (parsed := parse_date(text, date_format)) is not None:
+                self.has_fit = True
+                if "%Z" in date_format and parsed.tzinfo is None and re.search("GMT|UTC", text):
+                    parsed = parsed.replace(tzinfo=UTC)  # `strptime` drops a zone's name
+                return iso_text(parsed if re.search("%[HIXc]", date_format) else parsed.date())
+        return None

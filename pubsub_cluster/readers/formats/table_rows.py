@@ -1,0 +1,116 @@
+"""Checks the header of a CSV file or a worksheet, and turns its rows of cells into events."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Any, TypeAlias
+
+from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.readers.blocks import Block
+from pubsub_cluster.readers.columns import check_columns, column_names
+from pubsub_cluster.readers.csv_dialect import CsvDialect
+from pubsub_cluster.readers.formats.csv_cells import CellReader, Kind
+from pubsub_cluster.readers.names import other_case_note
+from pubsub_cluster.readers.source import Source
+
+NumberedRows: TypeAlias = list[tuple[int, list[str]]]
+
+_TOTALS = re.compile(r'\W*(grand total|totals?|sum|summe|gesamt):?"?[,;\t|]', re.IGNORECASE)
+
+
+def check_header(source: Source, dialect: CsvDialect) -> None:
+    """Raise `EventError` if the header cannot name the columns."""
+    line, options = dialect.header_line, source.options
+    check_columns(dialect.columns)
+    if not dialect.has_names:
+        raise EventError(
+            f"the table seems to have no header: line {line} has numbers or dates",
+            seen=list(dialect.columns),
+            remedy="Add a line of column names, or name that line with --header-line.",
+        )
+    if line > 1 and options.header_line is None:
+        source.note(
+            f"line {line} is the header and the lines above were skipped. --header-line overrides this."
+        )
+    names = column_names(dialect.columns, options.lower_names)
+    if repeats := [
+        new for old, new in zip(dialect.columns, names, strict=True) if new.lower() != old.lower()
+    ]:
+        shown = ", ".join(map(repr, repeats[:5]))
+        source.note(f"the header repeats column names, so the later ones are numbered: {shown}.")
+    if unknown := sorted(set(options.text_columns) - {"*", *names}):
+        source.note(f"--text names {unknown[0]!r}, which is not a column.")
+    if text := other_case_note(options, names):
+        source.note(text)
+
+
+def note_totals(source: Source, last_row: str) -> None:
+    """Say so if the last row, as a line of CSV, seems to add up the others."""
+    if _TOTALS.match(last_row):
+        source.note("the last row looks like totals but was read like the others. Remove it if it is.")
+
+
+class TableRows:
+    """The rows below one header."""
+
+    def __init__(self, source: Source, dialect: CsvDialect) -> None:
+        self.cells = CellReader(source, dialect)
+        self._source = source
+        self._dialect = dialect
+        self._unnamed = [i for i, name in enumerate(dialect.columns) if i and not name]
+
+    def fits(self, cells: Sequence[str], line: int) -> bool:
+        """Return whether a row is an event."""
+        names = self._dialect.columns
+        if any(map(str.strip, cells[len(names) :])):
+            error = EventError(
+                "the row has more fields than the header",
+                seen=len(cells),
+                limit=len(names),
+                remedy=f"Quote values that contain {self._dialect.separator!r}, or check --separator and "
+                "--header-line.",
+            )
+            self._source.bad(line, error)
+            return False
+        if len(names) > 1 and tuple(cells) == names:
+            self._source.note(f"line {line} repeats the header and was skipped.", topic="repeated header")
+            return False
+        if len(cells) < len(names):
+            self._source.note(
+                f"line {line} has fewer fields than the header; the rest are missing.", "short row"
+            )
+        for i in self._unnamed:
+            if i >= len(cells):
+                break
+            if cells[i].strip():
+                self._source.note(
+                    f"column {i + 1} has values but no name, and was ignored. Check --header-line."
+                )
+        return True
+
+    def blocks(self, rows: NumberedRows) -> Iterator[Block]:
+        """Convert rows that fit."""
+        reaching = [cells for _, cells in rows]  # short rows are not padded: the header may be far wider
+        for column in self.cells.columns:
+            if column.kind is Kind.UNKNOWN:
+                reaching = [cells for cells in reaching if len(cells) > column.idx]
+                self.cells.infer(column, [cells[column.idx] for cells in reaching])
+        return self._source.blocks(self._events(rows))
+
+    def _events(self, rows: NumberedRows) -> Iterator[tuple[int, dict[str, Any]]]:
+        columns, convert = self.cells.columns, self.cells.value
+        idxs, width = [column.idx for column in columns], len(self._dialect.columns)
+        for line, cells in rows:
+            present = columns if len(cells) >= width else columns[: bisect_left(idxs, len(cells))]
+            try:
+                event = {
+                    column.name: value
+                    for column in present
+                    if (value := convert(column, cells[column.idx], line)) is not None
+                }
+            except EventError as error:
+                self._source.bad(line, error)
+            else:
+                yield line, event
