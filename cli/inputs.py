@@ -48,6 +48,10 @@ _VALUE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
         "--date-format",
         {"metavar": "FORMAT", "multiple": True, "help": "Format of dates, like %d/%m/%Y; repeatable."},
     ),
+    "lower_names": (
+        "--lower-names",
+        {"is_flag": True, "help": "Convert names of columns and fields to lower case."},
+    ),
     "text_columns": (
         "--text",
         {"metavar": "COLUMN", "multiple": True, "help": "Keep this column as text; repeatable."},
@@ -66,8 +70,7 @@ _ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
 
 def event_options(command: _Command) -> _Command:
     """Add the options for event files; the command receives them as `read_options`."""
-    lower = ("--lower-names", {"is_flag": True, "help": "Convert column and field names to lower case."})
-    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | {"lower_names": lower} | _ENVELOPE_OPTIONS)
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | _ENVELOPE_OPTIONS)
 
 
 def csv_options(command: _Command, with_separator: bool = True) -> _Command:

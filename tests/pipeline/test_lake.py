@@ -301,13 +301,15 @@ def test_csv_options_resolve_ambiguity(spark: SparkSession, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("name", ["a.ndjson", "a.parquet"])
-def test_date_formats_apply_beyond_csv(spark: SparkSession, tmp_path: Path, name: str) -> None:
+def test_date_formats_and_lower_names_apply_beyond_csv(
+    spark: SparkSession, tmp_path: Path, name: str
+) -> None:
     if name == "a.ndjson":
-        put(tmp_path / name, b'{"at": {"day": "14.03.2026"}}\n')
+        put(tmp_path / name, b'{"At": {"day": "14.03.2026"}}\n')
     else:
-        pq.write_table(pa.table({"at": [{"day": "14.03.2026"}]}), tmp_path / name)
+        pq.write_table(pa.table({"At": [{"day": "14.03.2026"}]}), tmp_path / name)
     given = (spark, [str(tmp_path / name)], declare(**{"at.day": "string"}), str(tmp_path / "out"))
-    made = prepare_events(*given, csv=ReadOptions(date_format="%d.%m.%Y"))
+    made = prepare_events(*given, csv=ReadOptions(date_format="%d.%m.%Y", lower_names=True))
     assert (pq.read_table(made.events).to_pylist(), made.notes) == ([{"at.day": "2026-03-14"}], ())
 
 

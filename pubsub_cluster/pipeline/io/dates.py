@@ -1,4 +1,4 @@
-"""Applies date formats to NDJSON lines and to the text columns of tables, as the other commands do."""
+"""Applies date formats and `lower_names` to NDJSON lines and to tables, as the other commands do."""
 
 from __future__ import annotations
 
@@ -17,9 +17,11 @@ from pubsub_cluster.readers.source import encode_record
 
 
 def with_dates(frames: list[DataFrame], options: ReadOptions) -> tuple[list[DataFrame], list[str]]:
-    """Return the rows with their dates converted, and notes on the first ones."""
-    if not options.date_formats or not frames:
+    """Return the rows with the options applied, and notes on the first ones."""
+    if not (options.date_formats or options.lower_names) or not frames:
         return frames, []
+    if options.lower_names:
+        frames = list(map(_with_lower_names, frames))
     notes: list[str] = []
     dates = DateReader(options.date_formats)
     sample = FieldReader(options, dates, lambda text, _: notes.append(text))
@@ -27,6 +29,12 @@ def with_dates(frames: list[DataFrame], options: ReadOptions) -> tuple[list[Data
     if unused := dates.unused_note():
         notes.append(f"at the start of the input, {unused}")
     return [_converted(frame, options) for frame in frames], list(dict.fromkeys(notes))
+
+
+def _with_lower_names(frame: DataFrame) -> DataFrame:
+    """Rename the columns; the fields of structs keep their names."""
+    data = set(data_columns(frame))
+    return frame.toDF(*(name.lower() if name in data else name for name in frame.columns))
 
 
 def _first_lines(frame: DataFrame) -> list[bytes]:
@@ -42,7 +50,7 @@ def _converted(frame: DataFrame, options: ReadOptions) -> DataFrame:
     if LINE in frame.columns:
         convert = F.udf(lambda line: line and fields.converted(bytes(line)), T.BinaryType())
         return frame.withColumn(LINE, convert(F.col(LINE)))
-    for path in list(_text_paths(frame)):
+    for path in list(_text_paths(frame)) if options.date_formats else ():
         column, name = _dates_in(frame, path, fields), path[0]
         if len(path) > 1:
             inner = ".".join("`" + step.replace("`", "``") + "`" for step in path[1:])

@@ -142,7 +142,7 @@ def listed_input(
     if route not in ROUTES:
         raise CallerError("unknown route", seen=route, limit=list(ROUTES))
     csv, notes = csv or ReadOptions(), list[str]()
-    may_be_direct = route == "auto" and not options and not csv.date_formats
+    may_be_direct = route == "auto" and not options and not (csv.date_formats or csv.lower_names)
     footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
     if isinstance(footers, Footers):
         found = _direct_input(spark, listing, footers, needs, tasks)

@@ -101,7 +101,7 @@ def prepare_events(
     options : mapping of str to str, optional
         Options for Spark's reader. For CSV, only ``sep`` and ``nullValue``.
     csv : ReadOptions, optional
-        Overrides the detection of a CSV file's dialect.
+        Overrides the detection of a CSV file's dialect; its date formats apply to all files.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
