@@ -263,17 +263,17 @@ def test_csv_variants_are_read_alike(spark: SparkSession, tmp_path: Path) -> Non
     }
     for number, (name, (text, encoding)) in enumerate(saved.items()):
         put(tmp_path / "raw" / name, text.replace("#", str(number)).encode(encoding))
-    put(tmp_path / "raw/twice.csv", b"zip,zip\na,b\n")
+    put(tmp_path / "raw/bare.csv", b"1,2\n3,4\n")
     ts = Attribute("ts", "timestamp", unit="s", zone="Europe/Berlin")
     schema = Schema((*declare(zip="string", note="string", price="float").attributes, ts))
     rule = (
         f'zip = "01234" AND note = {json.dumps(note[1:-1])} AND price = 1.5 AND ts = "2026-01-01T00:00:00Z"'
     )
     layout, pairs = layout_of(tmp_path, {"all": rule}, schema), [(n, "all") for n in range(len(saved))]
-    assert matched(spark, tmp_path / "raw", layout) == (pairs, [("twice.csv", 0)])
+    assert matched(spark, tmp_path / "raw", layout) == (pairs, [("bare.csv", 0)])
     made = prepare_events(spark, [str(tmp_path / "raw")], schema, str(tmp_path / "out"))
     assert matched(spark, made.events, layout) == (pairs, [])
-    assert [Path(bad.file).name for bad in made.bad_files] == ["twice.csv"]
+    assert [Path(bad.file).name for bad in made.bad_files] == ["bare.csv"]
     assert any("Windows-1252" in text for text in made.notes)
 
 
@@ -340,7 +340,7 @@ def stream_once(folder: Path, *options: str) -> Result:
 def test_orc_and_csv_files_can_be_streamed(spark: SparkSession, tmp_path: Path, form: str) -> None:
     layout_of(tmp_path, {"de": 'country = "DE" AND amount = 1234'})
     folder = tmp_path / "in/country=DE"
-    put(folder / f"bad.{form}", b"a,a\nb,c\n")
+    put(folder / f"bad.{form}", b"1,2\n3,4\n")
     if form == "orc":
         orc.write_table(pa.table({"event_id": [1, 2], "amount": [1234, 5]}), folder / "a.orc")
     else:
