@@ -6,13 +6,15 @@ The cluster stores a digest with each member, so an unchanged rule is neither se
 from __future__ import annotations
 
 import dataclasses
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
-from hashlib import blake2b
+from hashlib import blake2s
 from operator import xor
 from typing import Any
 
+import numpy as np
 import orjson
 
 from pubsub_cluster.api.changes import encode_item, parts_of
@@ -85,39 +87,59 @@ class Definition:
         if isinstance(rules, str | bytes | Mapping):
             raise ExpressionError("expected many rules, not one", seen=rules, remedy="Put it in a list.")
         self.name = name
-        self.rules: dict[str, Mapping[str, Any]] = {}
-        self.digests: dict[str, int] = {}
         self.errors: list[dict[str, Any]] = []
-        for rule in rules:
-            try:
-                self._add(rule, owner)
-            except PubSubError as error:
-                self._refuse(rule.get("id") if isinstance(rule, Mapping) else None, error)
-
-    def _add(self, rule: Mapping[str, Any], owner: str | None) -> None:
-        if type(rule) is not dict and not isinstance(rule, Mapping):
-            raise ExpressionError(
-                "a rule is not a mapping", seen=rule, remedy='Give {"id": ..., "expr": ...}.'
-            )
-        if owner is not None and "owner" not in rule:
-            rule = {**rule, "owner": owner}
-        id = rule.get("id")
-        is_anonymous = id is None
-        if id is None:
-            from pubsub_cluster.protocol.subscription_lines import content_id  # imports the dialects
-
-            id = f"{self.name}/{content_id(orjson.loads(_encoded(rule)))}"
-            rule = {**rule, "id": id}
-        elif not isinstance(id, str):
-            raise ExpressionError("the id is not a string", seen=id)
+        self._anonymous: set[str] = set()
+        # One tight pass for each step: with short rules, these take as long as reading the files.
+        named = [
+            rule if type(rule) is dict and type(rule.get("id")) is str else self._named(rule, owner)
+            for rule in rules
+        ]
+        usable = [rule for rule in named if rule is not None]
+        if owner is not None:
+            usable = [rule if "owner" in rule else {**rule, "owner": owner} for rule in usable]
         try:
-            data = orjson.dumps(rule, option=_CANONICAL)
+            encoded = [orjson.dumps(rule, option=_CANONICAL) for rule in usable]
         except orjson.JSONEncodeError:
-            data = _encoded(rule)
-        digest = int.from_bytes(blake2b(data, digest_size=8).digest()) >> _SHIFT or 1
-        if id in self.digests and not is_anonymous:
-            raise DuplicateIdError("two rules have this id", remedy="Rename or remove one of them.")
-        self.rules[id], self.digests[id] = rule, digest
+            encoded = list(map(self._encoded, usable))
+        hashes = np.frombuffer(b"".join([blake2s(data).digest() for data in encoded]), "<u8")
+        ids = [rule["id"] for rule in usable]
+        self.rules = dict(zip(ids, usable, strict=True))
+        self.digests: dict[str, int] = dict(
+            zip(ids, np.maximum(hashes[::4] >> _SHIFT, 1).tolist(), strict=True)
+        )
+        if len(self.rules) < len(ids):
+            error = DuplicateIdError("two rules have this id", remedy="Rename or remove one of them.")
+            for id, count in Counter(ids).items():
+                if count > 1 and id not in self._anonymous:
+                    self._refuse(id, error)
+
+    def _named(self, rule: Any, owner: str | None) -> dict[str, Any] | None:
+        """Return a rule as a dictionary with an id, or refuse it."""
+        from pubsub_cluster.protocol.subscription_lines import content_id  # imports the dialects
+
+        try:
+            if not isinstance(rule, Mapping):
+                remedy = 'Give {"id": ..., "expr": ...}.'
+                raise ExpressionError("a rule is not a mapping", seen=rule, remedy=remedy)
+            if (id := rule.get("id")) is None:
+                owned = rule if owner is None else {"owner": owner, **rule}
+                encoded = encode_item(owned, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
+                self._anonymous.add(id := f"{self.name}/{content_id(orjson.loads(encoded))}")
+            elif not isinstance(id, str):
+                raise ExpressionError("the id is not a string", seen=id)
+        except PubSubError as error:
+            self._refuse(None, error)
+            return None
+        return {**rule, "id": str.__str__(id)}
+
+    def _encoded(self, rule: dict[str, Any]) -> bytes:
+        try:
+            return orjson.dumps(rule, option=_CANONICAL)
+        except orjson.JSONEncodeError:
+            try:
+                return encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
+            except PubSubError:  # `buffers` reports it, since this digest equals no stored one
+                return b""
 
     def _refuse(self, id: Any, error: PubSubError) -> None:
         self.errors.append({"id": id if isinstance(id, str) else None, "error": error.to_dict()})
@@ -156,10 +178,6 @@ class Definition:
             "apply_size_bytes_max", size_bytes, APPLY_SIZE_BYTES_MAX, "bytes of changed rules", remedy
         )
         return buffers
-
-
-def _encoded(rule: Mapping[str, Any]) -> bytes:
-    return encode_item(rule, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
 
 
 def _parts(name: bytes, encoded: Sequence[bytes], size_bytes_max: int) -> Iterator[bytes]:
