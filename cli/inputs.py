@@ -84,6 +84,11 @@ def subscription_options(command: _Command) -> _Command:
     return _with_options(command, _FILE_OPTIONS | {"date_format": _VALUE_OPTIONS["date_format"]})
 
 
+def date_option(command: _Command) -> _Command:
+    """Add only ``--date-format``; the command receives it in `read_options`."""
+    return _with_options(command, {"date_format": _VALUE_OPTIONS["date_format"]})
+
+
 def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any]]]) -> _Command:
     @functools.wraps(command)
     def run(*args: Any, **kwargs: Any) -> Any:

@@ -15,7 +15,7 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.inline import InlineJson, path_of
-from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, schema_in
+from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, date_option, schema_in
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -146,6 +146,7 @@ def events(
               help="Input format [default: by file extension].")  # fmt: skip
 @click.option("--owner", help="Owner for subscriptions that specify none.")
 @click.option("--replace", is_flag=True, help="For duplicate ids, keep the last instead of the first.")
+@date_option
 @_shared_options
 @click.pass_context
 def subscriptions(
@@ -155,6 +156,7 @@ def subscriptions(
     form: str | None,
     owner: str | None,
     replace: bool,
+    read_options: ReadOptions,
     output: str,
     overwrite: bool,
     cores: int | None,
@@ -182,7 +184,7 @@ def subscriptions(
 
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
-            on_stage=stages.say, on_warning=_print_warning,
+            date_format=read_options.date_format, on_stage=stages.say, on_warning=_print_warning,
         )  # fmt: skip
     _report_subscriptions(found, as_json, stages.seconds)
     if found.rejected or found.bad_files:

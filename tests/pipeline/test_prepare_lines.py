@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -215,3 +216,19 @@ def test_rows_of_a_table_are_read_like_lines() -> None:
     assert [row["code"] for row in found] == [None, None, *["bad_expression"] * 3]
     assert found[0]["valid_from"] == 1_000_000
     assert found[0]["metadata"] == '{"x":1}'
+
+
+def test_date_format_applies_to_the_bounds_of_lines_tables_and_documents(tmp_path) -> None:
+    preparer = SubscriptionPreparer(Schema(), date_format="%d.%m.%Y")
+    rule = {"expr": "count = 5", "valid_until": "05.03.2031"}
+    (tmp_path / "rules.yaml").write_text("- expr: count = 5\n  valid_until: 05.03.2031\n")
+    with (tmp_path / "rules.yaml").open("rb") as file:
+        rows = [
+            *preparer.document(file, pytest.fail),
+            *preparer.lines(batch_of([json.dumps(rule).encode()])).to_pylist(),
+            *preparer.rows(
+                pa.RecordBatch.from_pylist([{**rule, "__psc_file": "f", "__psc_row": 1}])
+            ).to_pylist(),
+        ]
+    assert [row["valid_until"] for row in rows] == [datetime(2031, 3, 5, tzinfo=UTC).timestamp() * 10**6] * 3
+    assert prepared([json.dumps(rule).encode()])[0]["code"] == "bad_window"

@@ -45,8 +45,10 @@ from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
 from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
-from pubsub_cluster.readers import BadLine, SubscriptionReader
+from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
+from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
+from pubsub_cluster.readers.rules.validity import with_iso_bounds
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
 LINE_SHOWN_MAX = 4_096
@@ -100,9 +102,19 @@ class SubscriptionPreparer:
     limits : Limits
     owner : str, optional
         Default owner.
+    date_format : str or sequence of str, optional
+        Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
     """
 
-    def __init__(self, schema: Schema, limits: Limits = DEFAULT_LIMITS, owner: str | None = None) -> None:
+    def __init__(
+        self,
+        schema: Schema,
+        limits: Limits = DEFAULT_LIMITS,
+        owner: str | None = None,
+        date_format: str | Sequence[str] | None = None,
+    ) -> None:
+        self._options = ReadOptions(date_format=date_format)
+        self._dates = DateReader(self._options.date_formats)
         self._schema = schema
         self._limits = limits
         self._owner = owner
@@ -163,7 +175,7 @@ class SubscriptionPreparer:
         """Prepare lines: columns ``line`` (bytes) and `PLACES`; blank lines are left out."""
         rows = (_given(batch, name) for name in ("line", FILE, ROW))
         return self._table(
-            (file, number, line, partial(read_item, line or b"", self._owner))
+            (file, number, line, partial(read_item, with_iso_bounds(line or b"", self._dates), self._owner))
             for line, file, number in zip(*rows, strict=True)
         )
 
@@ -186,7 +198,9 @@ class SubscriptionPreparer:
                 {FILE: file.name, ROW: bad.line or None, "error": str(bad.error), "code": bad.error.code}
             )
 
-        reader = SubscriptionReader(file, on_bad=on_bad, on_note=lambda note: on_note(str(note)))
+        reader = SubscriptionReader(
+            file, options=self._options, on_bad=on_bad, on_note=lambda note: on_note(str(note))
+        )
         rows = self._table(
             (file.name, number, msgspec.json.encode(item), item.copy)
             for _, number, item in reader.items(self._owner)
@@ -206,7 +220,7 @@ class SubscriptionPreparer:
         item |= {name: value for name, value in row.items() if name != "expr" and value is not None}
         for name in ("valid_from", "valid_until"):
             if isinstance(item.get(name), str):
-                item[name] = parse_timestamp(f"`{name}`", item[name])
+                item[name] = parse_timestamp(f"`{name}`", self._dates.iso(item[name]) or item[name])
         if "enabled" in item:
             item["enabled"] = BOOLEANS.get(str(item["enabled"]).lower(), item["enabled"])
         if isinstance(item.get("metadata"), str):
@@ -231,12 +245,16 @@ class SubscriptionPreparer:
 
 
 def preparer(
-    schema: Schema, limits: Limits, owner: str | None, form: str
+    schema: Schema,
+    limits: Limits,
+    owner: str | None,
+    form: str,
+    date_format: str | Sequence[str] | None = None,
 ) -> Callable[[Iterable[pa.RecordBatch]], Iterator[pa.RecordBatch]]:
     """Return a `DataFrame.mapInArrow` function that prepares subscriptions, with one reader per task."""
 
     def prepare(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-        mine = SubscriptionPreparer(schema, limits, owner)
+        mine = SubscriptionPreparer(schema, limits, owner, date_format)
         return map(mine.lines if form == "ndjson" else mine.rows, batches)
 
     return prepare
@@ -311,6 +329,7 @@ def prepare_subscriptions(
     form: str | None = None,
     owner: str | None = None,
     replace: bool = False,
+    date_format: str | Sequence[str] | None = None,
     limits: Limits = DEFAULT_LIMITS,
     overwrite: bool = False,
     inputs_in_result: bool = False,
@@ -333,6 +352,8 @@ def prepare_subscriptions(
         Default owner.
     replace : bool
         Keep the last of duplicate ids instead of the first.
+    date_format : str or sequence of str, optional
+        Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
@@ -366,9 +387,10 @@ def prepare_subscriptions(
     listing = listing.without([BadFile(file, f"it is not named as {form}") for file in foreign])
     split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
     listing = listing._replace(files=split, ignored=(*foreign, *documents))
-    on_driver = _prepared_documents(spark, documents, SubscriptionPreparer(schema, limits, owner), on_warning)
+    mine = SubscriptionPreparer(schema, limits, owner, date_format)
+    on_driver = _prepared_documents(spark, documents, mine, on_warning)
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
-    work = preparer(schema, limits, owner, form)
+    work = preparer(schema, limits, owner, form, date_format)
     mode = "overwrite" if overwrite else "error"
 
     def run(good: Listing) -> tuple[DataFrame, dict[str, int], Listing]:
