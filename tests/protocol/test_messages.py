@@ -134,6 +134,7 @@ def test_publish_fast_path_skips_long_fields(more: dict[str, object]) -> None:
         "dry_run": False,
         "at": None,
         "valid_until": None,
+        "unopened": None,
         **whole.header,
     }
     protocol.check_request(whole)
