@@ -17,7 +17,13 @@ import pytest
 from pubsub_cluster.base.errors import BusyError, LimitError, ProtocolError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
-from pubsub_cluster.coordinator.delivery.durable import chunk_cache, intake, outbox_store, service
+from pubsub_cluster.coordinator.delivery.durable import (
+    chunk_cache,
+    intake,
+    outbox_format,
+    outbox_store,
+    service,
+)
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -105,6 +111,11 @@ class Harness:
         with closing(sqlite3.connect(self.store.path)) as connection:
             return int(connection.execute("SELECT count(*) FROM records").fetchone()[0])
 
+    def acknowledged_on_disk(self, number: int) -> int:
+        with closing(sqlite3.connect(self.store.path)) as connection:
+            value = connection.execute("SELECT value FROM receivers WHERE number = ?", [number]).fetchone()[0]
+        return outbox_format._QUEUES.decode(value).acked
+
 
 @pytest.fixture
 def harness(tmp_path: Path) -> Any:
@@ -151,7 +162,7 @@ def test_state_is_recovered_after_a_crash(tmp_path: Path) -> None:
     before.publish("b2", 12)
     before.until(lambda: len(before.kept) == 2)
     before.receivers.acknowledge(number, 1)
-    before.until(lambda: before.service.outbox.settled() is None)
+    before.until(lambda: before.acknowledged_on_disk(number) == 1)
     before.store.close()  # no clean shutdown, as if killed
     after = Harness(tmp_path).start()
     assert not after.delivery.active, "durable receivers cost live delivery nothing"
