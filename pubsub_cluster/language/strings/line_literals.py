@@ -21,6 +21,8 @@ import re2
 from pubsub_cluster.language.expression import Atom, Operator
 
 PREFILTER_MEMORY_BYTES_MAX = 16 << 20
+LITERALS_MAX = 2_000
+"""With more, building and running the prefilter costs more than it saves."""
 _LITERAL_OPERATORS = frozenset(
     {Operator.EQ, Operator.IN, Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.LIKE}
 )
@@ -36,7 +38,7 @@ LineTest = Callable[[bytes], bool]
 def compile_line_filter(atoms: Iterable[Atom]) -> LineTest | None:
     """Return a filter that passes every JSON line that one of the ANY ATTRIBUTE atoms may match.
 
-    Returns None if an atom has no usable literal, as with a regular expression.
+    Returns None if an atom has no usable literal, as with a regular expression, or if there are too many.
     """
     needed = _runs(atoms)
     if needed is None:
@@ -61,6 +63,8 @@ def _runs(atoms: Iterable[Atom]) -> list[str] | None:
             if run is None:
                 return None
             runs.add(run.lower())
+    if len(runs) > LITERALS_MAX:
+        return None
     # A run that has another one in it adds nothing.
     return sorted(run for run in runs if not any(other != run and other in run for other in runs))
 

@@ -1,15 +1,16 @@
-"""Matches log lines against rules, caching the result for each distinct projection.
+"""Matches log lines against rules; for Sigma rules, it caches the result for each distinct projection.
 
 An event's matches depend only on its projection (see `projection`). Results are cached under a 16-byte digest
 in two generations; the older is dropped when the newer fills. Projections are extracted from the raw lines,
 so only unusual lines and cache misses are decoded, and misses go to the engine as one batch per block. Output
 keeps line order. Attributes that no candidate rule reads are not validated.
+
+Other rules get whole events, because the engine reads their raw lines faster than they can be projected.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cached_property
 from hashlib import blake2b
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -18,7 +19,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.expression import Expression, has_computed
+from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.readers.blocks import Block, OnBad, parse_line
 from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
@@ -129,11 +130,9 @@ class Detector:
     ) -> None:
         self.tally = LineCounts()
         self.takes_tables = form.takes_tables
-        # A schema validates whole events, and a projection has no structure.
-        self._takes_whole = form.schema is not EMPTY_SCHEMA or (
-            not form.is_sigma and any(map(has_computed, expressions))
-        )
-        self._projection = Projection(expressions, form.values, form.sources())
+        # A schema validates whole events.
+        self._takes_whole = form.schema is not EMPTY_SCHEMA or not form.is_sigma
+        self._projection = Projection(() if self._takes_whole else expressions, form.values, form.sources())
         special = form.special_names(self._projection.fields)
         self._roots = self._projection.roots.union(special, *map(roots_of, special))
         self._special = special
@@ -145,13 +144,16 @@ class Detector:
         self._newer: dict[bytes, tuple[int, ...]] = {}
         self._older: dict[bytes, tuple[int, ...]] = {}
         self._lists: dict[tuple[int, ...], tuple[int, ...]] = {}
+        self._line_projector: LineProjector[SourceClass] | None = None
 
-    @cached_property
+    @property
     def _projector(self) -> LineProjector[SourceClass]:
-        from pubsub_cluster.workers.events.line_projector import LineProjector  # imports Numba
+        if self._line_projector is None:
+            from pubsub_cluster.workers.events.line_projector import LineProjector  # imports Numba
 
-        gates, fields = self._projection.gate_attributes, self._projection.fields
-        return LineProjector(gates, fields, self._special, self._source_of, self._limits)
+            gates, fields = self._projection.gate_attributes, self._projection.fields
+            self._line_projector = LineProjector(gates, fields, self._special, self._source_of, self._limits)
+        return self._line_projector
 
     def matches_of(self, block: Block) -> Iterator[LineMatch]:
         """Return the lines of a block that some rule holds on, in order; every line is looked at."""
@@ -198,10 +200,12 @@ class Detector:
 
     def _projected_matches(self, block: Block) -> Iterator[tuple[int, tuple[int, ...]]]:
         lines = list(block.lines)
+        if self._projection.prepare(len(lines)):  # the cached digests are those of other fields
+            self._line_projector, self._newer, self._older = None, {}, {}
         use_kernels = self.tally.event_count + len(lines) > self._decoded_max
         if use_kernels:
             sources, bounds, text = self._projector.project(lines)
-            for i, source in enumerate(sources if self._form.is_sigma else ()):
+            for i, source in enumerate(sources):
                 if source is not None and not source.is_windows and self._form.may_have_object(lines[i]):
                     sources[i] = None
         else:

@@ -5,6 +5,9 @@ predicates that select its log source, such as channel and event id; gate attrib
 rules. The rules whose gates hold are the event's *candidates*. Matches depend only on the gate attributes and
 the attributes that the candidates read.
 
+Making a class of events tests every gate, which pays only if many events share the class. That work has a
+budget, which grows with the events. When it is spent, the gate attribute with the most values is given up.
+
 ANY ATTRIBUTE predicates read every field. A literal prefilter on the raw line
 (`language.strings.line_literals`) rules them out for most lines. The remaining lines are matched whole.
 
@@ -37,6 +40,10 @@ GATE_SHARE_MIN = 0.1
 """Minimum fraction of rules with a top-level equality on an attribute for it to be a gate attribute."""
 CLASSES_MAX = 4_096
 """Size of the cache of source classes."""
+WORK_FREE, WORK_PER_EVENT = 500_000, 10
+"""The budget for making classes, in predicates tested or read; one takes under a microsecond."""
+WORK_PER_CLASS, WORK_PER_KEYWORD = 100, 50
+"""The fixed cost of a class, and that of compiling one ANY ATTRIBUTE predicate into its prefilter."""
 _GATE_OPERATORS = frozenset({Operator.EQ, Operator.IN})
 
 Read = Callable[[Mapping[str, Any]], Values]
@@ -96,7 +103,7 @@ class Projection:
         Names under which an event may have an object that holds an attribute of some rule: of ``a.b`` it
         is ``a``.
     fields : tuple of str
-        Attributes that the matches of some event depend on, those of the gates first.
+        Attributes that the matches of some event depend on.
     """
 
     def __init__(
@@ -105,16 +112,7 @@ class Projection:
         self._read = read
         self._sources = sources
         self._atoms = [list(atoms_of(expression)) for expression in expressions]
-        tops = [tuple(conjuncts(expression)) for expression in expressions]
-        self.gate_attributes = _gate_attributes(tops, sources)
-        names = frozenset(self.gate_attributes)
-        by_gate: dict[tuple[Expression, ...], list[int]] = {}
-        for position, top in enumerate(tops):
-            gate = tuple(part for part in top if reads_only(part, names))
-            by_gate.setdefault(gate, []).append(position)
-        self._gates: list[tuple[Test, list[int]]] = [
-            (compile_expression(And(gate)), positions) for gate, positions in by_gate.items()
-        ]
+        self._tops = [tuple(conjuncts(expression)) for expression in expressions]
         read_names = {
             name
             for atoms in self._atoms
@@ -123,13 +121,38 @@ class Projection:
             if name is not None
         }
         read_names.update(*(sources.get(name, ()) for name in tuple(read_names)))
-        self.fields = (*self.gate_attributes, *sorted(read_names.difference(self.gate_attributes)))
+        self.fields = tuple(sorted(read_names))
         self.roots = frozenset(root for name in read_names for root in roots_of(name))
+        self._use_gates(_gate_attributes(self._tops, sources))
+
+    def _use_gates(self, attributes: tuple[str, ...]) -> None:
+        self.gate_attributes = attributes
+        names = frozenset(attributes)
+        by_gate: dict[tuple[Expression, ...], list[int]] = {}
+        for position, top in enumerate(self._tops):
+            gate = tuple(part for part in top if reads_only(part, names))
+            by_gate.setdefault(gate, []).append(position)
+        self._gates: list[tuple[Test, list[int]]] = [
+            (compile_expression(And(gate)), positions) for gate, positions in by_gate.items()
+        ]
+        self._class_work = WORK_PER_CLASS + sum(1 for gate in by_gate for _ in atoms_of(And(gate)))
+        self._work_left = WORK_FREE
         self._classes: dict[bytes, SourceClass] = {}
+        self._values: list[set[bytes]] = [set() for _ in attributes]
+        self._general: SourceClass | None = None
         self._tests: dict[tuple[Atom, ...], AnyAttributeFilter] = {}
 
+    def prepare(self, event_count: int) -> bool:
+        """Add the next events to the budget; return whether `gate_attributes` and all classes changed."""
+        is_spent = self._general is not None
+        if is_spent:
+            worst = self.gate_attributes[self._values.index(max(self._values, key=len))]
+            self._use_gates(tuple(name for name in self.gate_attributes if name != worst))
+        self._work_left += WORK_PER_EVENT * event_count
+        return is_spent
+
     def class_of(self, gate_values: Sequence[Any]) -> SourceClass:
-        """Return the class of an event.
+        """Return the class of an event; if the budget is spent, all rules may be its candidates.
 
         Parameters
         ----------
@@ -137,19 +160,30 @@ class Projection:
             The event's values of `gate_attributes`, in that order, as they came; None where one is missing.
         """
         key = text_of(gate_values)
-        found = self._classes.get(key)
-        if found is None:
-            if len(self._classes) >= CLASSES_MAX:
-                self._classes.clear()
-            found = self._classes[key] = self._made(gate_values)
+        if found := self._classes.get(key):
+            return found
+        if self._work_left < 0:
+            self._general = self._general or self._class_with(range(len(self._atoms)), False)
+            return self._general
+        if len(self._classes) >= CLASSES_MAX:
+            self._classes.clear()
+            self._values = [set() for _ in gate_values]
+        for seen, value in zip(self._values, gate_values, strict=True):
+            seen.add(text_of([value]))
+        found = self._classes[key] = self._made(gate_values)
         return found
 
     def _made(self, gate_values: Sequence[Any]) -> SourceClass:
         values = self._read(dict(zip(self.gate_attributes, gate_values, strict=True)))
         candidates = sorted(i for test, positions in self._gates if test(values) for i in positions)
+        self._work_left -= self._class_work
+        return self._class_with(candidates, "Channel" in values)
+
+    def _class_with(self, candidates: Sequence[int], is_windows: bool) -> SourceClass:
         read: set[str] = set()
         anywhere: dict[Atom, None] = {}
         for i in candidates:
+            self._work_left -= len(self._atoms[i])
             for atom in self._atoms[i]:
                 if atom.attribute is None:
                     anywhere[atom] = None
@@ -157,11 +191,12 @@ class Projection:
                     read |= {atom.attribute} if atom.other is None else {atom.attribute, atom.other}
         read.update(*(self._sources.get(name, ()) for name in tuple(read)))
         fields = (*self.gate_attributes, *sorted(read.difference(self.gate_attributes)))
-        return SourceClass(tuple(candidates), fields, self._anywhere(tuple(anywhere)), "Channel" in values)
+        return SourceClass(tuple(candidates), fields, self._anywhere(tuple(anywhere)), is_windows)
 
     def _anywhere(self, atoms: tuple[Atom, ...]) -> AnyAttributeFilter:
         found = self._tests.get(atoms)
         if found is None:
+            self._work_left -= WORK_PER_KEYWORD * len(atoms)
             found = self._tests[atoms] = AnyAttributeFilter(atoms)
         return found
 

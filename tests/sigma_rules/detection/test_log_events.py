@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from random import Random
 from typing import Any
 
 import pytest
@@ -14,12 +15,13 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import check_limit
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
-from pubsub_cluster.language.reference.naive import NaiveMatcher
-from pubsub_cluster.language.strings.line_literals import compile_line_filter
+from pubsub_cluster.language.reference.naive import NaiveMatcher, Test, compile_expression
+from pubsub_cluster.language.strings.line_literals import LITERALS_MAX, compile_line_filter
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers import BadLine, Block, parse_line
+from pubsub_cluster.sigma_rules.detection import projection as projection_module
 from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector
 from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
 from pubsub_cluster.sigma_rules.detection.projection import Projection
@@ -56,6 +58,10 @@ def test_unselective_prefilter_is_not_built(literal: str) -> None:
     assert compile_line_filter([Atom(None, Operator.MATCHES, "abc")]) is None
 
 
+def test_prefilter_is_not_built_for_very_many_literals() -> None:
+    assert prefilter(*(f"word{number}x" for number in range(LITERALS_MAX + 1))) is None
+
+
 @given(
     st.text(max_size=6), st.text(max_size=20), st.text(max_size=6), st.booleans(), st.sampled_from(["", "*"])
 )
@@ -75,6 +81,10 @@ def test_prefilter_passes_every_line_with_a_literal(
 # -- projections and the detector ---------------------------------------------------------------------------
 
 
+def _decoded(event: Event | bytes) -> Any:
+    return parse_line(event) if isinstance(event, bytes) else event
+
+
 class NaiveRules:
     """The naive matcher as the detector's engine; counts its calls."""
 
@@ -90,7 +100,7 @@ class NaiveRules:
         refused = {}
         for i, event in enumerate(events):
             try:
-                matches.append([int(name) for name in self._naive.match(event)])
+                matches.append([int(name) for name in self._naive.match(_decoded(event))])
             except EventError as error:
                 refused[i] = error
                 matches.append([])
@@ -102,7 +112,7 @@ def run(
 ) -> tuple[list[tuple[int, tuple[int, ...]]], list[BadLine], NaiveRules, Detector]:
     bad: list[BadLine] = []
     naive = NaiveRules(expressions)
-    detector = Detector(expressions, naive, bad.append, form or EventForm())
+    detector = Detector(expressions, naive, bad.append, form or EventForm(Normaliser()))
     found: list[tuple[int, tuple[int, ...]]] = []
     for first in range(0, len(lines), per_block):
         some = lines[first : first + per_block]
@@ -114,11 +124,11 @@ def run(
 RULES = [
     parse_text(text)
     for text in (
-        'channel = "s" AND id = 1 AND image SUFFIX "x.exe"',
-        'channel = "s" AND id IN (1, 2) AND NOT user = "me"',
-        'channel = "p" AND (ANY ATTRIBUTE CONTAINS "Needle" IGNORE CASE OR n > 5)',
-        'channel = "s" AND id = 3 AND a.b = 1',
-        'channel IN ("s", "p") AND id = 4',
+        'channel = "s" AND id = "1" AND image SUFFIX "x.exe"',
+        'channel = "s" AND id IN ("1", "2") AND NOT user = "me"',
+        'channel = "p" AND (ANY ATTRIBUTE CONTAINS "Needle" IGNORE CASE OR n MATCHES "^[6-9]")',
+        'channel = "s" AND id = "3" AND a.b = "1"',
+        'channel IN ("s", "p") AND id = "4"',
     )
 ]
 
@@ -128,7 +138,7 @@ def lines_of(*events: Any) -> list[bytes]:
 
 
 def test_gates_are_found_and_projections_omit_unread_fields() -> None:
-    projection = Projection(RULES, EventForm().values, {})
+    projection = Projection(RULES, EventForm(Normaliser()).values, {})
     assert projection.gate_attributes == ("channel", "id")
     kind = projection.class_of(("s", 1))
     assert (kind.candidates, kind.fields) == ((0, 1), ("channel", "id", "image", "user"))
@@ -194,7 +204,7 @@ def test_only_objects_with_read_fields_are_visited() -> None:
         {"d": {"x": 1}, "a.b": {"c": 1}},
         {"d": ["x", [1]]},
     ]
-    rules = [parse_text("a.b.c = 1"), parse_text('d = "x"')]
+    rules = [parse_text('a.b.c = "1"'), parse_text('d = "x"')]
     assert run(rules, lines_of(*nested))[0] == [(1, (0,)), (2, (0,)), (3, (0,)), (4, (1,))]
 
 
@@ -203,17 +213,96 @@ def test_batch_over_a_limit_is_split() -> None:
     naive = NaiveRules(RULES)
 
     def narrow(events: list[Event]) -> Answer:
-        size = sum(event["n"] for event in events)
+        size = sum(int(event["n"]) for event in events)
         check_limit("batch_size_bytes_max", size, 10, "size of a batch", "Split the batch.")
         return naive(events)
 
-    detector = Detector(RULES, narrow, bad.append, EventForm())
+    detector = Detector(RULES, narrow, bad.append, EventForm(Normaliser()))
     lines = lines_of(*({"channel": "p", "n": n} for n in (6, 1, 12, 7, 5, 8, 11)))
     assert [tuple(each) for each in detector.matches_of(Block("f", range(1, 8), lines))] == [
         (line, (2,)) for line in (1, 4, 6)
     ]
     assert [each.line for each in bad] == [3, 7]
     assert detector.tally.event_count == 5
+
+
+@pytest.fixture
+def gate_tests(monkeypatch: pytest.MonkeyPatch) -> list[Expression]:
+    """Every gate that is tested, once for each time."""
+    tested: list[Expression] = []
+
+    def counting(gate: Expression) -> Test:
+        test = compile_expression(gate)
+
+        def counted(values: Any) -> bool:
+            tested.append(gate)
+            return test(values)
+
+        return counted
+
+    monkeypatch.setattr(projection_module, "compile_expression", counting)
+    monkeypatch.setattr(projection_module, "WORK_FREE", 2_000)
+    return tested
+
+
+def shop(condition: str) -> tuple[list[Expression], list[Event]]:
+    """Return rules and events with three cities and many prices."""
+    rng = Random(1)
+    rules = [parse_text(f'city = "c{n % 3}" AND {condition.format(n)}') for n in range(100)]
+    events = [
+        {"city": f"c{rng.randrange(3)}", "price": str(rng.randrange(400)), "note": f"w{rng.randrange(400)}x"}
+        for _ in range(600)
+    ]
+    return rules, events
+
+
+def naive_matches(rules: list[Expression], events: list[Event]) -> list[tuple[int, tuple[int, ...]]]:
+    found = enumerate(NaiveRules(rules)(events).matches, start=1)
+    return [(line, tuple(sorted(positions))) for line, positions in found if positions]
+
+
+def test_subscriptions_get_the_raw_lines_and_no_gate_is_tested(gate_tests: list[Expression]) -> None:
+    rules, events = shop('price = "{}"')
+    found, _, naive, _ = run(rules, lines_of(*events), EventForm(), per_block=200)
+    assert found == naive_matches(rules, events) != []
+    assert (naive.asked, gate_tests) == (lines_of(*events), [])
+
+
+@pytest.mark.parametrize("per_block", [7, 200])
+@pytest.mark.parametrize(
+    "condition",
+    [
+        'price = "{}"',
+        'price IN ("{0}", "1{0}") AND note > "w2"',
+        'price = "{0}" AND ANY ATTRIBUTE CONTAINS "w1"',
+    ],
+)
+def test_a_gate_attribute_with_many_values_is_given_up(
+    gate_tests: list[Expression], condition: str, per_block: int
+) -> None:
+    rules, events = shop(condition)
+    found, _, _, detector = run(rules, lines_of(*events), per_block=per_block)
+    assert found == naive_matches(rules, events) != []
+    assert len(gate_tests) < 5 * len(events)
+    assert detector._projection.gate_attributes == ("city",)
+
+
+def test_gate_attributes_that_many_events_share_are_kept(gate_tests: list[Expression]) -> None:
+    rules, events = shop('price = "{}"')
+    _, _, _, detector = run(rules, lines_of(*events[:5] * 100), per_block=50)
+    assert len(gate_tests) == 5 * len(rules)
+    assert detector._projection.gate_attributes == ("city", "price")
+
+
+def test_classes_with_many_candidates_use_up_the_budget(gate_tests: list[Expression]) -> None:
+    """Few gates, but every class reads the 300 rules that have none."""
+    rules = [parse_text(f'note PREFIX "w{n}x"') for n in range(300)]
+    rules += [parse_text(f'price = "7" AND note SUFFIX "{n}x"') for n in range(40)]
+    events = shop('price = "{}"')[1][:200]
+    found, _, _, detector = run(rules, lines_of(*events), per_block=20)
+    assert found == naive_matches(rules, events)
+    assert len(gate_tests) < 20
+    assert detector._projection.gate_attributes == ()
 
 
 def test_projection_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -225,9 +314,11 @@ def test_projection_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(detector._newer) + len(detector._older) <= 4
 
 
-def test_fields_are_renamed_unless_the_new_name_exists() -> None:
-    form = EventForm(None, {"Event.Channel": "channel", "Event.Id": "id"})
-    events = [{"Event": {"Channel": "p", "Id": 4}}, {"Event": {"Channel": "p", "Id": 4}, "channel": "x"}]
+@pytest.mark.parametrize("normaliser", [None, Normaliser()])
+def test_fields_are_renamed_unless_the_new_name_exists(normaliser: Normaliser | None) -> None:
+    form = EventForm(normaliser, {"Event.Channel": "channel", "Event.Id": "id"})
+    inner = {"Channel": "p", "Id": "4"}
+    events = [{"Event": inner}, {"Event": inner, "channel": "x"}]
     assert run(RULES, lines_of(*events), form)[0] == [(1, (4,))]
 
 
@@ -258,7 +349,7 @@ EVENTS = st.dictionaries(st.sampled_from(["channel", "id", "image", "user", "n",
 @given(st.lists(EVENTS, max_size=12), st.integers(1, 5))
 def test_projection_does_not_change_matches(events: list[Any], per_block: int) -> None:
     found, _, _, _ = run(RULES, lines_of(*events), per_block=per_block)
-    whole = NaiveRules(RULES)(events).matches
+    whole = NaiveRules(RULES)([normalise(event) for event in events]).matches
     assert found == [(i, tuple(rules)) for i, rules in enumerate(whole, start=1) if rules]
 
 
@@ -277,7 +368,7 @@ def test_detector_passes_the_vectors() -> None:
         if any(step["op"] == "subscribe" for step in steps[steps.index(published[0]) :]):
             continue
         rules = [expression_from_json(step["expr"]) for step in subscribed]
-        found, bad, _, _ = run(rules, lines_of(*(step["event"] for step in published)))
+        found, bad, _, _ = run(rules, lines_of(*(step["event"] for step in published)), EventForm())
         by_line = dict(found)
         for line, step in enumerate(published, start=1):
             ids = sorted(subscribed[i]["id"] for i in by_line.get(line, ()))
