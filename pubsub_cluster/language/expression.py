@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
+from operator import attrgetter
 from typing import TypeAlias, TypedDict, cast
 
 Constant: TypeAlias = bool | int | float | str
@@ -114,6 +115,9 @@ class Atom:
     other: str | None = None
     ignore_accents: bool = False
     stemmed: str | None = None
+
+
+_test_of = attrgetter(*[field.name for field in fields(Atom)][1:])
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,13 +224,18 @@ Connective: TypeAlias = And | Or | Not
 Expression: TypeAlias = Atom | Connective | Computed
 
 
+def renamed(atom: Atom, attribute: str | None) -> Atom:
+    """Return an atom on another attribute, in a third of the time of `dataclasses.replace`."""
+    return Atom(attribute, *_test_of(atom))
+
+
 def at_path(path: Path, atom: Atom) -> Expression:
     """Return the test of `atom`, whatever its own attribute, on the values at `path`."""
     if len(path) == 1:
-        return replace(atom, attribute=cast(str, path[0]))
+        return renamed(atom, cast(str, path[0]))
     if atom.operator is Operator.NOT_EXISTS:
         return Not(Quantified(path, Atom(ELEMENT, Operator.EXISTS)))
-    return Quantified(path, replace(atom, attribute=ELEMENT))
+    return Quantified(path, renamed(atom, ELEMENT))
 
 
 def relative(path: Path, scope: str | None) -> Path:
@@ -238,15 +247,15 @@ def relative(path: Path, scope: str | None) -> Path:
 
 def full_name(path: Path, scope: str | None = None) -> str:
     """Return the attribute at `path`; `scope` is the full name of the enclosing `Quantified`, if any."""
-    return ".".join(step for step in (scope, *relative(path, scope)) if isinstance(step, str))
+    return ".".join([step for step in (scope, *relative(path, scope)) if isinstance(step, str)])
 
 
 def with_full_names(atom: Atom, scope: str | None) -> Atom:
     """Return an atom of a `Quantified` condition with the full names of its attributes."""
     if scope is None or atom.attribute is None:
         return atom
-    other = None if atom.other is None else full_name((atom.other,), scope)
-    return replace(atom, attribute=full_name((atom.attribute,), scope), other=other)
+    atom = renamed(atom, full_name((atom.attribute,), scope))
+    return atom if atom.other is None else replace(atom, other=full_name((atom.other,), scope))
 
 
 def references(*terms: Term) -> Iterator[Reference]:
@@ -271,15 +280,19 @@ def predicates_of(
     expression: Expression, scope: str | None = None
 ) -> Iterator[tuple[Atom | Computed, str | None]]:
     """Yield every predicate, nested ones too, with its scope."""
-    if isinstance(expression, Not):
-        yield from predicates_of(expression.child, scope)
-    elif isinstance(expression, And | Or):
-        for child in expression.children:
-            yield from predicates_of(child, scope)
-    else:
-        yield expression, scope
-        if isinstance(expression, Quantified):
-            yield from predicates_of(expression.condition, full_name(expression.path, scope))
+    pending = [(expression, scope)]
+    while pending:
+        node, scope = pending.pop()
+        if isinstance(node, Atom):
+            yield node, scope
+        elif isinstance(node, Not):
+            pending.append((node.child, scope))
+        elif isinstance(node, And | Or):
+            pending += [(child, scope) for child in reversed(node.children)]
+        else:
+            yield node, scope
+            if isinstance(node, Quantified):
+                pending.append((node.condition, full_name(node.path, scope)))
 
 
 def has_computed(expression: Expression) -> bool:

@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
+from pubsub_cluster.language.compiler.from_pattern import PatternCompiler
 from pubsub_cluster.language.compiler.from_text import TextCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, ConjunctionCompiler
@@ -40,10 +41,11 @@ class ExpressionReader:
         self._compiler = JsonCompiler(schema, limits)
         self._text = TextCompiler(schema, limits)
         self._conjunctions = ConjunctionCompiler(schema, limits)
+        self._patterns = PatternCompiler(schema, limits)
 
-    def conjunction(self, expression: bytes) -> Conjunction | None:
-        """Compile a simple conjunction; return None if the general compiler is needed."""
-        return self._conjunctions.read(expression)
+    def conjunction(self, expression: bytes) -> Form | None:
+        """Compile a simple expression of one clause; return None if the general compiler is needed."""
+        return self._conjunctions.read(expression) or self._patterns.read(expression)
 
     def form_of(self, expression: bytes) -> Form:
         """Compile a stored expression: the text or JSON form, encoded as JSON.
@@ -53,7 +55,7 @@ class ExpressionReader:
         CallerError
             It is not well formed, or not allowed by schema or limits.
         """
-        return self._conjunctions.read(expression) or self.normalised(decoded(expression))
+        return ExpressionReader.conjunction(self, expression) or self.normalised(decoded(expression))
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of an expression as it was given: text or JSON."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from pubsub_cluster.base.errors import DomainError, ExpressionError
@@ -26,6 +27,8 @@ NUMBER: Final = ValueKind.NUMBER
 TEXT: Final = ValueKind.TEXT
 BOOLEAN: Final = ValueKind.BOOLEAN
 RANGE: Final = PredicateKind.RANGE
+
+SHARED_TEXTS_MAX, SHARED_TEXT_SIZE_MAX = 1_024, 64
 
 TypedConstant = tuple[ValueKind, CanonicalConstant]
 
@@ -121,7 +124,19 @@ def _typed_set(atom: Atom, attribute: Attribute | None) -> tuple[TypedConstant, 
     members = atom.value
     if not isinstance(members, tuple):
         raise AssertionError(f"not a well-formed list: {members!r}")
-    return tuple(sorted({_typed(member, attribute) for member in members}))
+    typed = {
+        _shared_text(member)
+        if attribute is None and type(member) is str and len(member) <= SHARED_TEXT_SIZE_MAX
+        else _typed(member, attribute)
+        for member in members
+    }
+    return tuple(sorted(typed))
+
+
+@lru_cache(SHARED_TEXTS_MAX)
+def _shared_text(text: str) -> TypedConstant:
+    """Return one object for a member that many lists have, which halves their memory."""
+    return TEXT, text.encode()
 
 
 # -- operators on values ------------------------------------------------------------------------------------

@@ -28,6 +28,7 @@ from pubsub_cluster.language.expression import (
     full_name,
     has_computed,
     paths_of,
+    renamed,
     with_full_names,
 )
 from pubsub_cluster.language.geometry import bounding_box, coordinate_paths
@@ -114,7 +115,7 @@ def _canonical_atom(atom: Atom, schema: Schema, scope: str | None) -> Expression
         return atom
     if atom.operator in TEXT_OPERATORS or (atom.ignore_case and atom.value != ()):
         return _text_test(atom)
-    canonical = replace(atom_of(literal.predicate), attribute=atom.attribute)
+    canonical = renamed(atom_of(literal.predicate), atom.attribute)
     return Not(canonical) if literal.negated else canonical
 
 
@@ -126,7 +127,7 @@ def _text_test(atom: Atom) -> Expression:
         equalities = [replace(atom, operator=Operator.EQ, value=member) for member in members]
         if operator is Operator.IN:
             return Or(tuple(map(_text_test, equalities)))
-        differs = [Not(_text_test(replace(each, attribute=ELEMENT))) for each in equalities]
+        differs = [Not(_text_test(renamed(each, ELEMENT))) for each in equalities]
         return Quantified((str(atom.attribute),), And((Atom(ELEMENT, Operator.GE, ""), *differs)))
     if operator in (Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS):
         return atom

@@ -22,10 +22,12 @@ from pubsub_cluster.language.expression import (
     Operator,
     Presence,
     Quantified,
+    renamed,
 )
 
 _TEXT_OPERATORS: Final = ("prefix", "suffix", "equals-ignore-case", "wildcard")
 OPERATORS: Final = (*_TEXT_OPERATORS, "anything-but", "numeric", "cidr", "exists", "exactly")
+_AFFIXES: Final = {"prefix": Operator.PREFIX, "suffix": Operator.SUFFIX}
 _IS_SCALAR: Final = Atom(ELEMENT, Operator.EXISTS)
 # `|(?!)`: before Python 3.11.5 a possessive group keeps the position of its last, failed repetition.
 _WILDCARD: Final = re.compile(r"(?:[^*\\]|\\[*\\]|\*(?!\*)|(?!))*+")
@@ -34,8 +36,9 @@ _IPV6: Final = re.compile(r"(?:[0-9a-fA-F]{0,4}:){2,7}[0-9a-fA-F]{0,4}")
 
 @dataclass(slots=True)
 class Field:
-    """The alternatives for one field. Its atoms test `ELEMENT`, until `present` gives them a name."""
+    """The alternatives for one field. `present` gives its accepted atoms their final name."""
 
+    name: str  # that the accepted atoms test; the excluded ones test `ELEMENT`
     size: int  # of its JSON, in values
     accepted: list[Atom] = field(default_factory=list)
     excluded: list[Expression] = field(default_factory=list)  # one for each anything-but
@@ -49,7 +52,7 @@ class Field:
 
     def present(self, name: str) -> Expression:
         """Return the condition that some value of the field is allowed."""
-        options: list[Expression] = [replace(atom, attribute=name) for atom in self.accepted]
+        options: list[Expression] = [renamed(atom, name) for atom in self.accepted]
         options += [Quantified((name,), And((Not(each), _IS_SCALAR))) for each in self.excluded]
         if self.may_be_null:
             options.append(Is((name,), Presence.JSON_NULL))
@@ -61,12 +64,16 @@ def absent(name: str) -> Expression:
     return And((Atom(name, Operator.NOT_EXISTS), Not(Is((name,), Presence.JSON_NULL))))
 
 
-def read_field(items: list[Any], size: int, place: Place) -> Field:
+def read_field(items: list[Any], size: int, place: Place, name: str = ELEMENT) -> Field:
     """Return the alternatives of a list, or raise `InvalidPart`."""
     if not items:
         raise InvalidPart(place, "the list of values is empty")
-    found, values = Field(size), []
+    found = Field(name, size)
+    values: list[Constant] = []
     for index, item in enumerate(items):
+        if type(item) is str and ":" not in item:  # the usual case, and no IPv6 address
+            values.append(item)
+            continue
         at = (*place, index)
         if item is None:
             found.may_be_null = True
@@ -75,11 +82,11 @@ def read_field(items: list[Any], size: int, place: Place) -> Field:
         elif isinstance(item, list):
             raise InvalidPart(at, "lists of values cannot be nested")
         elif isinstance(item, str) and _IPV6.fullmatch(item) and _is_network(item):
-            found.accepted.append(Atom(ELEMENT, Operator.IN_NETWORK, item))  # in any spelling
+            found.accepted.append(Atom(name, Operator.IN_NETWORK, item))  # in any spelling
         else:
             values.append(item if isinstance(item, str | bool) else _number(item, at))
     if values:
-        found.accepted.insert(0, _one_of(values))
+        found.accepted.insert(0, _one_of(name, values))
     return found
 
 
@@ -87,19 +94,19 @@ def _add_operator(found: Field, name: str, operand: Any, place: Place) -> None:
     if name == "exists":
         if not isinstance(operand, bool):
             raise InvalidPart(place, "expected true or false")
-        found.accepted += [_IS_SCALAR] if operand else []
+        found.accepted += [Atom(found.name, Operator.EXISTS)] if operand else []
         found.may_be_null |= operand
         found.may_be_absent |= not operand
     elif name == "anything-but":
         found.excluded.append(_excluded(operand, place))
         found.may_be_null = True
     elif name == "numeric":
-        found.accepted.append(_numeric(operand, place))
+        found.accepted.append(_numeric(found.name, operand, place))
     elif name in ("prefix", "suffix") and isinstance(operand, tuple):
         _, text = _operator(operand, place, ("equals-ignore-case",))
-        found.accepted.append(replace(_text_test(name, text, (*place, 0)), ignore_case=True))
+        found.accepted.append(replace(_text_test(found.name, name, text, (*place, 0)), ignore_case=True))
     else:
-        found.accepted.append(_text_test(name, operand, place))
+        found.accepted.append(_text_test(found.name, name, operand, place))
 
 
 def _operator(members: tuple[tuple[str, Any], ...], place: Place, known: tuple[str, ...]) -> tuple[str, Any]:
@@ -110,21 +117,21 @@ def _operator(members: tuple[tuple[str, Any], ...], place: Place, known: tuple[s
     return members[0]
 
 
-def _text_test(name: str, text: Any, place: Place) -> Atom:
+def _text_test(attribute: str, name: str, text: Any, place: Place) -> Atom:
     if not isinstance(text, str):
         raise InvalidPart(place, "expected a string")
     if name == "wildcard":
         if not _WILDCARD.fullmatch(text):
             advice = "Two * cannot be adjacent, and a backslash escapes only * or another backslash."
             raise InvalidPart(place, "invalid wildcard", advice)
-        return like(ELEMENT, text.replace("?", r"\?"))
+        return like(attribute, text.replace("?", r"\?"))
     if name == "cidr":
         if not text.partition("/")[2].isdecimal() or not _is_network(text):
             raise InvalidPart(place, "invalid network", "Write it as 10.0.0.0/8 or 2001:db8::/32.")
-        return Atom(ELEMENT, Operator.IN_NETWORK, text)
-    if name in ("prefix", "suffix"):
-        return Atom(ELEMENT, Operator(name), text)
-    return Atom(ELEMENT, Operator.EQ, text, ignore_case=name == "equals-ignore-case")
+        return Atom(attribute, Operator.IN_NETWORK, text)
+    if name in _AFFIXES:
+        return Atom(attribute, _AFFIXES[name], text)
+    return Atom(attribute, Operator.EQ, text, ignore_case=name == "equals-ignore-case")
 
 
 def _excluded(operand: Any, place: Place) -> Expression:
@@ -134,7 +141,7 @@ def _excluded(operand: Any, place: Place) -> Expression:
         for text, at in _one_or_more(texts, (*place, 0)):
             if text == "" and name in ("prefix", "suffix"):
                 raise InvalidPart(at, f"an excluded {name} cannot be empty")
-            tests.append(_text_test(name, text, at))
+            tests.append(_text_test(ELEMENT, name, text, at))
         return any_of(tests)
     values: list[Constant] = []
     for value, at in _one_or_more(operand, place):
@@ -142,17 +149,17 @@ def _excluded(operand: Any, place: Place) -> Expression:
         if type(value) not in (str, int, float) or (values and isinstance(values[0], str) != is_text):
             raise InvalidPart(at, "anything-but takes either strings or numbers")
         values.append(value if is_text else _number(value, at))
-    return _one_of(values)
+    return _one_of(ELEMENT, values)
 
 
-def _numeric(operand: Any, place: Place) -> Atom:
+def _numeric(attribute: str, operand: Any, place: Place) -> Atom:
     match operand:
         case list(["=" | "<" | "<=" | ">" | ">=" as sign, bound]):
-            return Atom(ELEMENT, Operator(sign), _number(bound, (*place, 1)))
+            return Atom(attribute, Operator(sign), _number(bound, (*place, 1)))
         case list([">" | ">=" as above, lo, "<" | "<=" as below, hi]):
             if _number(lo, (*place, 1)) >= _number(hi, (*place, 3)):
                 raise InvalidPart((*place, 3), "the upper end of a range must be above the lower end")
-            return Atom(ELEMENT, Operator.BETWEEN, lo=lo, hi=hi, lo_open=above == ">", hi_open=below == "<")
+            return Atom(attribute, Operator.BETWEEN, lo=lo, hi=hi, lo_open=above == ">", hi_open=below == "<")
     raise InvalidPart(place, "invalid comparison", 'Write ["=", 5], ["<", 5] or [">", 0, "<=", 5].')
 
 
@@ -172,10 +179,10 @@ def _one_or_more(operand: Any, place: Place) -> list[tuple[Any, Place]]:
     return [(each, (*place, index)) for index, each in enumerate(operand)]
 
 
-def _one_of(values: list[Any]) -> Atom:
+def _one_of(attribute: str, values: list[Any]) -> Atom:
     if len(values) == 1:
-        return Atom(ELEMENT, Operator.EQ, values[0])
-    return Atom(ELEMENT, Operator.IN, tuple(values))
+        return Atom(attribute, Operator.EQ, values[0])
+    return Atom(attribute, Operator.IN, tuple(values))
 
 
 def _is_network(text: str) -> bool:

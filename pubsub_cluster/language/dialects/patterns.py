@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import lru_cache
 from itertools import groupby
 from typing import Any, TypeAlias
 
@@ -16,11 +17,13 @@ from pubsub_cluster.base.limits import Limits, check_depth, check_limit
 from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, absent, read_field
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place, decode_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
-from pubsub_cluster.language.expression import ELEMENT, Expression, Quantified
+from pubsub_cluster.language.expression import ELEMENT, Atom, Expression, Quantified
+from pubsub_cluster.language.values import utf8_size_bytes
 
 _Combination: TypeAlias = dict[str, Field]
 _Fields: TypeAlias = list[tuple[str, Field]]
 
+NAMES_KEPT_MAX = 1_024
 _WORK_PER_NODE = 8
 _BUDGET_PER_WORK = 10
 
@@ -35,6 +38,29 @@ def translate_pattern(given: Any, limits: Limits, prefix: str = "") -> Expressio
         raise invalid.located(text, root) from None
     options = [list(translator.conditions(sorted(each.items()), 0, len(prefix), 0)) for each in combinations]
     return all_of(options[0]) if len(options) == 1 else _factored(options)
+
+
+def lone_atom(text: str, limits: Limits) -> Atom | None:
+    """Return what `translate_pattern` does for one field with one test; None for other or wrong patterns."""
+    _, value = decode_pattern(text)
+    keys: list[str] = []
+    while type(value) is tuple and len(value) == 1:
+        ((key, value),) = value
+        keys.append(key)
+    if type(value) is not list or not keys or not keys[0] or keys[-1] == "$or":
+        return None
+    name = ".".join(keys)
+    # Each value takes a character at least, so a text of this size stays within the limit on work.
+    if len(text) > limits.nodes_per_subscription_max or len(keys) > limits.nesting_depth_max:
+        return None
+    if not 0 < utf8_size_bytes(name) <= limits.name_size_bytes_max:
+        return None
+    try:
+        field = read_field(value, 0, (), _relative(name, 0))
+    except InvalidPart:
+        return None
+    is_lone = len(field.accepted) == 1 and not field.may_be_null and not field.may_be_absent
+    return field.accepted[0] if is_lone else None
 
 
 def _factored(options: list[list[Expression]]) -> Expression:
@@ -139,6 +165,7 @@ def _size(items: list[Any]) -> int:
     return len(parts)
 
 
+@lru_cache(NAMES_KEPT_MAX)  # so that the predicates of one field share its name
 def _relative(name: str, scope: int) -> str:
     name = name[scope:]
     return f"{ELEMENT}.{name}" if scope and name.partition(".")[0] in ("", ELEMENT) else name

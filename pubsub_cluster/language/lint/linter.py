@@ -6,12 +6,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.checks.storage import SHAPE, check_of
+from pubsub_cluster.language.checks.storage import CONSTANTS, SHAPE, check_of
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
@@ -37,7 +37,7 @@ FINDINGS_MAX = 5
 # The linter runs in the coordinator's event loop, so it checks huge, generated expressions only in part.
 PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
 SPANS_MAX = 4_096  # cached; a span is larger than its predicate
-CLEAN_MAX = 16_384
+CLEAN_MAX, CLEAN_CHECKS_MAX = 16_384, 4_096
 CLEAN_SIZE_BYTES_MAX = 1_024
 
 
@@ -60,6 +60,7 @@ class Linter:
         self._span: Callable[[int], rules.Span | None]
         self._findings: dict[int, Finding] = {}
         self._clean: set[Predicate] = set()
+        self._clean_checks: set[tuple[Predicate, ...]] = set()  # by their carriers
 
     def check(
         self, form: Form, expression: bytes, valid_from: int | None = None, valid_until: int | None = None
@@ -112,10 +113,11 @@ class Linter:
         predicates = form.predicates[:PREDICATES_MAX]
         if never(form):
             yield rules.NEVER
-        if _is_text(expression) and (b"[" in expression or b"between" in expression.lower()):
-            yield from rules.interval_findings(decoded(expression))
-        if _is_text(expression) and any(one.value_kind is ValueKind.BOOLEAN for one in predicates):
-            yield from rules.stray_word_findings(decoded(expression), self.schema)
+        if _is_text(expression):
+            if b"[" in expression or b"between" in expression.lower():
+                yield from rules.interval_findings(decoded(expression))
+            if any(one.value_kind is ValueKind.BOOLEAN for one in predicates):
+                yield from rules.stray_word_findings(decoded(expression), self.schema)
         may_differ = (
             b'"sql"' in expression and len(expression) <= TEXT_BYTES_MAX and MAY_DIFFER.search(expression)
         )
@@ -124,22 +126,16 @@ class Linter:
         if not self._clean.issuperset(predicates):
             if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
                 yield from self._of_predicates(suspects, expression)
-            elif (
-                len(self._clean) < CLEAN_MAX
-                and len(expression) <= CLEAN_SIZE_BYTES_MAX
-                and b"$" not in expression
-            ):
-                self._clean.update(predicates)  # a tag could stand for a large constant
+            elif len(self._clean) < CLEAN_MAX and _is_small(expression):
+                self._clean.update(predicates)
         if len(predicates) < len(form.predicates):
             return
-        if any(one.text_operator == SHAPE and "quantified" in str(one.constants) for one in predicates):
+        shape = _shape_of(predicates)
+        if b"quantified" in shape:
             if len(expression) <= TEXT_BYTES_MAX:
-                check = check_of(form) or And(())
-                yield from self._of_predicates(list(_element_predicates(check)), expression)
-                if _is_text(expression):
-                    yield from rules.scope_findings(check, decoded(expression))
+                yield from self._of_check(form, expression)
             return  # conditions on different elements do not contradict each other
-        if any(one.text_operator == SHAPE and "within" in str(one.constants) for one in predicates):
+        if b"within" in shape:
             return  # nor do the latitude and longitude of one position
         finding = None
         for clause in form.clauses or ():  # one satisfiable clause is enough
@@ -149,6 +145,19 @@ class Linter:
             if (finding := rules.contradiction(rules.span_of(one, self.schema) for one in required)) is None:
                 return
         yield finding
+
+    def _of_check(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
+        carriers = tuple([one for one in form.predicates if one.text_operator in (SHAPE, CONSTANTS)])
+        is_text = _is_text(expression)
+        if not is_text and carriers in self._clean_checks:
+            return
+        check = check_of(form) or And(())
+        if suspects := list(filter(self._is_suspect, _element_predicates(check))):
+            yield from self._of_predicates(suspects, expression)
+        elif not is_text and len(self._clean_checks) < CLEAN_CHECKS_MAX and _is_small(expression):
+            self._clean_checks.add(carriers)
+        if is_text:
+            yield from rules.scope_findings(check, decoded(expression))
 
     def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
         yield from (rules.constant_finding(one, self.schema) for one in suspects)
@@ -183,6 +192,18 @@ def _element_predicates(check: Expression) -> Iterator[Predicate]:
             )
         elif literal := canonical_literal(atom, EMPTY_SCHEMA):
             yield literal.predicate
+
+
+def _shape_of(predicates: Sequence[Predicate]) -> bytes:
+    """Return the stored shape of a form's check; empty if it has none."""
+    for predicate in predicates:
+        if predicate.text_operator == SHAPE:
+            return cast(bytes, predicate.constants[0][1])
+    return b""
+
+
+def _is_small(expression: bytes) -> bool:
+    return len(expression) <= CLEAN_SIZE_BYTES_MAX and b"$" not in expression  # a tag may stand for much more
 
 
 def _is_text(expression: bytes) -> bool:
