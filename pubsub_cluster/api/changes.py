@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import enum
 import json
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
-from typing import Any, NamedTuple, TypeAlias
+from operator import itemgetter
+from typing import Any, NamedTuple, TypeAlias, cast
 
 import msgspec
 import orjson
@@ -189,19 +191,28 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
 
 def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_max: int) -> bytes | None:
     """Encode simple items as one JSON list; return None if they need `encode_item` one by one."""
-    required, allowed = fields.required, fields.required | fields.optional
-    for item in items:
-        if type(item) is not dict or not required <= item.keys() <= allowed:
-            return None
-        if type(item.get("expr")) not in _CARRIED:
-            return None
-        if type(item.get("valid_from", 0)) is not int or type(item.get("valid_until", 0)) is not int:
-            return None
+    if not {dict}.issuperset(map(type, items)):
+        return None
+    names = set().union(*items)
+    if not names <= fields.required | fields.optional | {"dialect"}:
+        return None
     try:
-        data = orjson.dumps(items)
-    except orjson.JSONEncodeError:
+        for name in fields.required | {"expr"}:
+            if not _CARRIED.issuperset(map(type, map(itemgetter(name), items))):
+                return None
+        for name in names & {"valid_from", "valid_until"}:
+            if any(type(item.get(name, 0)) is not int for item in items):
+                return None
+        data = orjson.dumps(list(map(_with_wrapped_filter, items)) if "dialect" in names else items)
+    except (KeyError, ExpressionError, orjson.JSONEncodeError):
         return None
     return None if b"null" in data or len(data) > size_bytes_max else data
+
+
+def _with_wrapped_filter(item: Mapping[str, Any]) -> dict[str, Any]:
+    body = dict(item)
+    body["expr"] = in_dialect(body["expr"], body.pop("dialect", None))
+    return body
 
 
 def parts_of(encoded: Sequence[bytes], count_max: int, size_bytes_max: int) -> Iterator[tuple[int, int]]:
@@ -245,6 +256,30 @@ def subscription_from(result: Mapping[str, Any]) -> Subscription:
         return Subscription(*made, retained, warnings, result.get("revision", 0))
     except KeyError as error:
         raise ProtocolError("a result lacks a field", seen=sorted(result), limit=str(error)) from None
+
+
+def subscriptions_from(
+    results: Sequence[Mapping[str, Any] | PubSubError],
+) -> list[Subscription | PubSubError]:
+    """Return what `subscription_from` does for each good result; errors keep their places."""
+    count = len(results)
+    try:
+        good = cast(Sequence[dict[str, Any]], results)
+        columns = {name: list(map(itemgetter(name), good)) for name in ("id", "handle", "clauses", "never")}
+    except (KeyError, TypeError):  # an error, or a broken result
+        return [one if isinstance(one, PubSubError) else subscription_from(one) for one in results]
+    names = set().union(*good)
+    columns["revision"] = [one.get("revision", 0) for one in good] if "revision" in names else [0] * count
+    columns |= {"retained": [NOTHING_RETAINED] * count, "warnings": [()] * count}
+    # Slot by slot, because the constructor of a frozen class takes a tenth of the time of a bulk load.
+    made: list[Subscription | PubSubError] = list(map(object.__new__, [Subscription] * count))
+    for name, values in columns.items():
+        deque(map(getattr(Subscription, name).__set__, made, values), maxlen=0)
+    if "retained" in names or "warnings" in names:
+        for number, one in enumerate(good):
+            if "retained" in one or "warnings" in one:
+                made[number] = subscription_from(one)
+    return made
 
 
 def _retained(result: dict[str, Any]) -> Retained:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from contextvars import ContextVar, copy_context
+from contextvars import Context, ContextVar
 from typing import Any, Final, TypeVar
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
@@ -43,9 +43,13 @@ class Budget:
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function under this budget. An interrupt could leave a ``with`` block's budget active."""
-        context = copy_context()
+        return self.context().run(function, *arguments)
+
+    def context(self) -> Context:
+        """Return a context whose `run` calls functions under this budget."""
+        context = Context()
         context.run(_active.set, self)
-        return context.run(function, *arguments)
+        return context
 
     def tokens(self, count: int) -> None:
         """Check the number of tokens read so far."""
@@ -87,6 +91,10 @@ class QuickBudget(Budget):
     """The work that an event loop can afford; exceeding it raises `NotQuick`."""
 
     __slots__ = ()
+
+    def renew(self) -> None:
+        """Start counting for another subscription."""
+        self._cost = 0
 
     def expansion(self, size: int) -> None:
         """Count generated characters or list members."""

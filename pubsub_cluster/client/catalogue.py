@@ -19,7 +19,7 @@ from pubsub_cluster.api.changes import (
     encode_items,
     parts_of,
     results_of,
-    subscription_from,
+    subscriptions_from,
     with_restart_remedy,
 )
 from pubsub_cluster.api.changes import Listed as Listed  # a released import path
@@ -116,7 +116,7 @@ class _Parts:
 def _subscriptions(
     results: list[dict[str, Any] | PubSubError], reported: set[str]
 ) -> list[Subscription | PubSubError]:
-    made = [r if isinstance(r, PubSubError) else subscription_from(r) for r in results]
+    made = subscriptions_from(results)
     report_findings(made, reported)
     return made
 

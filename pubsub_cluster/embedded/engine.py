@@ -18,6 +18,7 @@ from pubsub_cluster.api.changes import (
     Validity,
     expression_json,
     subscription_from,
+    subscriptions_from,
 )
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_findings
@@ -210,10 +211,11 @@ class Engine:
             checked = change_items(chunk, fields)
             usable = [item for item in checked if not isinstance(item, PubSubError)]
             with self._locks.state:
-                answers = iter(self._table.change_many(op, usable))
-            for item in checked:
-                answer = item if isinstance(item, PubSubError) else next(answers)
-                results.append(answer if isinstance(answer, PubSubError) else subscription_from(answer))
+                answers = self._table.change_many(op, usable)
+            if len(usable) < len(checked):
+                rest = iter(answers)
+                answers = [item if isinstance(item, PubSubError) else next(rest) for item in checked]
+            results += subscriptions_from(answers)
             if on_progress is not None:
                 on_progress(len(results))
         report_findings(results, set())

@@ -19,20 +19,14 @@ from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, owned_form
+from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form, owned_form
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
-from pubsub_cluster.registry.staging import (
-    Answer,
-    LiveSubscription,
-    Pace,
-    Staged,
-    Staging,
-)
+from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Staging
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
@@ -266,46 +260,54 @@ class Registry:
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
         """Make the next `change_count` staged changes visible: they are durable."""
-        staged = self.staging.take(change_count)
+        changes, forms = self.staging.take(change_count)
         if change_count == 1:
-            self._apply_single(staged)
+            self._apply_single(changes[0], forms[0])
         else:
-            self._apply(staged)
+            self._apply(changes, forms)
         if self.on_change is not None:
             self.on_change()
 
-    def _apply_single(self, staged: list[Staged]) -> None:
+    def _apply_single(self, change: Change, form: Form | None) -> None:
         """Array operations cost several times as much for a single change."""
-        change, form = staged[0].change, staged[0].form
         if form is None:
             self._forget(change)
         else:
             _, _, handle, name, owner, _, valid_from, valid_until, _, _, _ = change
             self._apply_one(change, self.catalogue.append(handle, name, owner, form, valid_from, valid_until))
         self.version = change.version
-        self.staging.settle(staged)
+        self.staging.settle((change,))
         self.live_count = len(self._live)
 
-    def _apply(self, staged: list[Staged]) -> None:
-        for removes, alike in itertools.groupby(staged, lambda entry: entry.form is None):
-            entries = list(alike)
-            changes = [entry.change for entry in entries]
-            if removes:
-                self._remove_many(changes)
+    def _apply(self, changes: list[Change], forms: Sequence[Form | None]) -> None:
+        stop = 0
+        for adds, alike in itertools.groupby(map(bool, forms)):
+            first, stop = stop, stop + len(list(alike))
+            run = changes[first:stop]
+            if adds:
+                self._append(run, list(filter(None, forms[first:stop])))
             else:
-                self._append(entries, changes)
-            self.version = changes[-1].version
-            self.staging.settle(entries)
+                self._remove_many(run)
+            self.version = run[-1].version
+            self.staging.settle(run)
             self.live_count = len(self._live)
 
-    def _append(self, staged: list[Staged], changes: list[Change]) -> None:
-        next_row = self.catalogue.append_rows(_rows_of(staged))
-        if all(change.operation == SUBSCRIBE for change in changes):
-            self._add_many(changes, next_row)
+    def _append(self, changes: list[Change], forms: Sequence[Form]) -> None:
+        versions, operations, handles, names, owners, _, valid_from, valid_until, *details = zip(
+            *changes, strict=True
+        )
+        first_row = self.catalogue.append_rows(
+            NewRows(handles, names, owners, forms, valid_from, valid_until)
+        )
+        if set(operations) != {SUBSCRIBE}:
+            for row, change in enumerate(changes, first_row):
+                self._apply_one(change, row)
             return
-        for change in changes:
-            self._apply_one(change, next_row)
-            next_row += 1
+        self._live.add_many(names, first_row)
+        self.row_versions.add_many(first_row, versions)
+        metadata, enabled, members = details
+        if any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
+            self.details.follow(changes)
 
     def _apply_one(self, change: Change, row: int) -> None:
         """Update ids, details and row versions for a change that added a row."""
@@ -317,12 +319,6 @@ class Registry:
         else:
             self._remove(before, change.version)
             self._live.move(change.subscription_id, row)
-
-    def _add_many(self, changes: list[Change], first_row: int) -> None:
-        """Do what `_apply_one` does for new subscriptions."""
-        self._live.add_many([change.subscription_id for change in changes], first_row)
-        self.row_versions.add_many(first_row, [change.version for change in changes])
-        self.details.follow(changes)
 
     def _remove_many(self, changes: list[Change]) -> None:
         names = [change.subscription_id for change in changes]
@@ -419,7 +415,8 @@ class Registry:
         """
         last = self._changed_again(changes())
         form_of = self.staging.expressions.form_of
-        waiting: list[Staged] = []
+        waiting: list[Change] = []
+        forms: list[Form] = []
         for change in changes():
             if last:
                 if change.operation == UNSUBSCRIBE:
@@ -429,16 +426,17 @@ class Registry:
                     continue
             try:
                 form = owned_form(form_of(change.expression or b""), change.owner)
-                waiting.append(Staged(change, form if change.enabled else PAUSED))
+                waiting.append(change)
+                forms.append(form if change.enabled else PAUSED)
                 if len(waiting) == REPLAY_GROUP:
-                    self._apply(waiting)
-                    waiting = []
+                    self._apply(waiting, forms)
+                    waiting, forms = [], []
                     if not go_on():
                         return
             except PubSubError as error:
                 raise _cannot_take_over(change, error) from error
         try:
-            self._apply(waiting)
+            self._apply(waiting, forms)
         except PubSubError as error:
             raise StartError(
                 f"the stored subscriptions do not fit: {error.condition}", seen=error.seen
@@ -461,14 +459,6 @@ class Registry:
                 elif change.operation == UPDATE or change.subscription_id in last:
                     last[change.subscription_id] = change.version
         return last
-
-
-def _rows_of(staged: list[Staged]) -> NewRows:
-    """Return the rows that changes add, one each; at least one."""
-    added = [(entry.change, entry.form) for entry in staged if entry.form is not None]
-    changes, forms = zip(*added, strict=True)
-    _, _, handles, names, owners, _, valid_from, valid_until, *_ = zip(*changes, strict=True)
-    return NewRows(handles, names, owners, forms, valid_from, valid_until)
 
 
 def given_window(window: tuple[int, int] | None) -> tuple[int | None, int | None]:

@@ -11,7 +11,9 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from operator import add, sub
+from functools import partial
+from itertools import compress
+from operator import add, attrgetter, itemgetter, sub
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -59,6 +61,15 @@ _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 
 Answer: TypeAlias = dict[str, Any]
+_Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
+"""Owner, window, metadata and whether it is enabled."""
+
+_DEFAULT_FIELDS: _Fields = DEFAULT_OWNER, None, None, None, True
+_optional_members = attrgetter("owner", "valid_from", "valid_until", "metadata", "enabled", "if_revision")
+_ALL_UNSET = _optional_members(ChangeItem(msgspec.Raw()))
+# These skip the constructors of the named tuples, which are Python functions.
+_new_change = partial(tuple.__new__, Change)
+_new_counts = partial(tuple.__new__, CatalogueCounts)
 
 
 class Pace(NamedTuple):
@@ -94,7 +105,7 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
         return capacity_needed(new_row(change, form))
     else:
         clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
-    return CatalogueCounts(
+    counts = (
         1,
         int(change.valid_from is not None or change.valid_until is not None),
         len(change.subscription_id.encode()),
@@ -106,6 +117,7 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
         2 * predicates,
         1,
     )
+    return _new_counts(counts)
 
 
 def new_row(change: Change, form: Form) -> NewRow:
@@ -164,12 +176,13 @@ class Compiled(NamedTuple):
     expression: bytes
 
 
-class Staged(msgspec.Struct, gc=False):
-    """An uncommitted change and an upper bound on the space it needs."""
+class _Plain(NamedTuple):
+    """The first items of a request in columns. The form is None where an item needs `Staging.subscribe`."""
 
-    change: Change
-    form: Form | None
-    reserved: CatalogueCounts = NO_COUNTS
+    ids: list[str]
+    forms: list[Form | None]
+    expressions: list[bytes]
+    fields: list[_Fields]
 
 
 class Staging:
@@ -224,6 +237,8 @@ class Staging:
         self.linter = Linter(schema, real_clock=False)
         self.guard: Callable[[Change], None] | None = None
         self.pace = UNHURRIED
+        self._budget = QuickBudget(limits)
+        self._quickly = self._budget.context().run
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
         self._find_row = find_row
@@ -234,7 +249,9 @@ class Staging:
         self._ensure_capacity = ensure_capacity
         self._count_live, self._staged_live = count_live, 0  # applied; net staged
         self._overlay: dict[str, Change] = {}  # by id: the last staged change
-        self._staged: deque[Staged] = deque()
+        self._changes: list[Change] = []  # in version order
+        self._forms: list[Form | None] = []  # of each change, as it is stored; None for a removal
+        self._reservations: deque[tuple[int, CatalogueCounts]] = deque()  # until a version is applied
         self.reserved = NO_COUNTS  # upper bound of what the staged changes need
 
     def take_schema(self, schema: Schema) -> None:
@@ -266,30 +283,37 @@ class Staging:
         list of (Change, dict) or Exception
             What `subscribe` returns or raises, item by item.
         """
-        forms, expressions = QuickBudget(self.limits).run(self._plain, items)
-        items, until_s = items[: len(forms)], time.monotonic() + self.pace.pass_s
-        plain = [number for number, form in enumerate(forms) if form is not None]
-        reserved = self._reserve_plain([(items[n], forms[n], expressions[n]) for n in plain], len(items))
-        staged_count = len(self._staged)
-        rows = [-1] * len(items)
-        for number, row in zip(plain, self._find_rows([items[n].id for n in plain]), strict=True):
-            rows[number] = row
+        plain = self._quickly(self._plain, items)
+        until_s = time.monotonic() + self.pace.pass_s
+        reserved = self._reserve_plain(plain)
+        forms = plain.forms if reserved is not None else [None] * len(plain.forms)
+        first_version, overlay = self.next_version, self._overlay
         results: list[tuple[Change, Answer] | Exception] = []
-        for item, form, expression, row in zip(items, forms, expressions, rows, strict=True):
+        rows = self._find_rows(plain.ids)
+        for item, name, form, expression, fields, row in zip(
+            items, plain.ids, forms, plain.expressions, plain.fields, rows, strict=False
+        ):
             try:
-                if form is None or reserved is None:
+                if form is None or row >= 0 or name in overlay:
                     if results and time.monotonic() > until_s:
                         break
                     results.append(self.subscribe(item))
-                else:
-                    results.append(self._subscribe_plain(item, form, expression, row))
+                    continue
+                owner, valid_from, valid_until, metadata, enabled = fields
+                version, handle = self.next_version, self.next_handle
+                change = _new_change(
+                    (version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
+                     enabled, None)
+                )  # fmt: skip
+                self._stage(change, form if enabled else PAUSED)
+                self.next_handle = handle + 1
+                results.append((change, self.answer_of(change, form)))
             except NotQuick:
                 break
             except Exception as error:
                 results.append(_stored(error))
-        if reserved is not None and len(self._staged) > staged_count:
-            last = self._staged[-1]
-            last.reserved = CatalogueCounts(*map(add, last.reserved, reserved))
+        if reserved is not None and self.next_version > first_version:
+            self._reservations.append((self.next_version - 1, reserved))
         elif reserved is not None:
             self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
         return results
@@ -330,83 +354,72 @@ class Staging:
                 results.append(_stored(error))
         return results
 
-    def _plain(self, items: Sequence[Any]) -> tuple[list[Conjunction | None], list[bytes]]:
-        """Return the form and expression of each fast-path item; None for the others."""
-        read, size_bytes_max = self.expressions.conjunction, self.limits.name_size_bytes_max
-        forms: list[Conjunction | None] = []
-        expressions = []
-        until_s = time.monotonic() + self.pace.pass_s
+    def _plain(self, items: Sequence[Any]) -> _Plain:
+        """Validate the usual items, as many as the pace allows; those with an error are not usual."""
+        read, renew = self.expressions.conjunction, self._budget.renew
+        size_bytes_max, until_s = self.limits.name_size_bytes_max, time.monotonic() + self.pace.pass_s
+        plain = ids, forms, expressions, all_fields = _Plain([], [], [], [])
         for item in items:
-            form, expression = None, b""
-            if type(item) is ChangeItem and item.if_revision is msgspec.UNSET:
-                name, owner = item.id, item.owner
-                usual = type(name) is str and name.isascii() and len(name) <= size_bytes_max
-                if usual and (
-                    owner is msgspec.UNSET or (type(owner) is str and owner.isascii() and MARK not in owner)
-                ):
-                    expression = bytes(item.expr)
+            name, form, expression, fields = "", None, b"", _DEFAULT_FIELDS
+            if type(item) is ChangeItem and type(item.id) is str and item.id.isascii():
+                name, expression = item.id, bytes(item.expr)
+                if 0 < len(name) <= size_bytes_max and len(expression) <= QUICK_SIZE_BYTES_MAX:
                     try:
-                        form = read(expression) if len(expression) <= QUICK_SIZE_BYTES_MAX else None
-                    except NotQuick:
-                        form = None
+                        if _optional_members(item) != _ALL_UNSET:
+                            fields = self._plain_fields(item)
+                        renew()
+                        form = read(expression)
+                    except (NotQuick, PubSubError):
+                        pass
+            ids.append(name)
             forms.append(form)
             expressions.append(expression)
+            all_fields.append(fields)
             if time.monotonic() > until_s:
                 break
-        return forms, expressions
+        return plain
 
-    def _reserve_plain(
-        self, plain: list[tuple[ChangeItem, Any, bytes]], count: int
-    ) -> CatalogueCounts | None:
-        """Reserve space for the fast-path items in bulk; None if they do not all fit."""
-        if self._count_live() + self._staged_live + count > self.limits.subscriptions_max:
-            return None
-        predicates = sum([len(form.numbers) for _, form, _ in plain])
-        size_bytes = sum([len(expression) for _, _, expression in plain])
-        owners = [item.owner for item, _, _ in plain if item.owner is not msgspec.UNSET]
-        reserved = CatalogueCounts(
-            len(plain),
-            len(plain),
-            sum([len(item.id) for item, _, _ in plain]),
-            len(plain),
-            predicates,
-            predicates,
-            2 * predicates + sum([expression.count(b",") for _, _, expression in plain]),
-            2 * size_bytes + len(DEFAULT_OWNER) + sum(map(len, owners)),
-            2 * predicates,
-            len(owners) + 1,
-        )
-        total = CatalogueCounts(*map(add, self.reserved, reserved))
-        try:
-            self._ensure_capacity(total)
-        except (LimitError, SegmentError):
-            return None
-        self.reserved = total
-        return reserved
-
-    def _subscribe_plain(
-        self, item: ChangeItem, form: Conjunction, expression: bytes, row: int
-    ) -> tuple[Change, Answer]:
-        """Fast path of `subscribe`, with space reserved; `row` is the id's current row."""
-        name, owner = item.id, DEFAULT_OWNER
-        if row >= 0 or name in self._overlay or not name:
-            self._new_id(name, 0)  # raises unless the id's last change was a removal
+    def _plain_fields(self, item: ChangeItem) -> _Fields:
+        """Validate the optional members; raises `NotQuick` for those that need `subscribe`."""
+        owner = DEFAULT_OWNER
         if item.owner is not msgspec.UNSET:
             owner = check_name(item.owner, what="owner", limits=self.limits)
-        valid_from = valid_until = metadata = None
-        if item.valid_from is not msgspec.UNSET or item.valid_until is not msgspec.UNSET:
-            valid_from, valid_until = window_given(or_none(item.valid_from), or_none(item.valid_until))
-        if item.metadata is not msgspec.UNSET:
-            metadata = encode_metadata(item.metadata, self.limits)
-        enabled = item.enabled is msgspec.UNSET or enabled_given(item.enabled)
-        handle = self.next_handle
-        self.next_handle = handle + 1
-        change = Change(
-            self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
-            enabled,
-        )  # fmt: skip
-        self._stage(change, form if enabled else PAUSED)
-        return change, self.answer_of(change, form)
+        if item.if_revision is not msgspec.UNSET or not owner.isascii() or MARK in owner:
+            raise NotQuick
+        return (
+            owner,
+            *window_given(or_none(item.valid_from), or_none(item.valid_until)),
+            encode_metadata(or_none(item.metadata), self.limits),
+            item.enabled is msgspec.UNSET or enabled_given(item.enabled),
+        )
+
+    def _reserve_plain(self, plain: _Plain) -> CatalogueCounts | None:
+        """Reserve space for the usual items in bulk; None if they do not all fit."""
+        if self._count_live() + self._staged_live + len(plain.forms) > self.limits.subscriptions_max:
+            return None
+        forms = list(filter(None, plain.forms))
+        predicates = sum(
+            [len(one.numbers if isinstance(one, Conjunction) else one.predicates) for one in forms]
+        )
+        text = b"".join(compress(plain.expressions, plain.forms))
+        owners = set(map(itemgetter(0), plain.fields))
+        reserved = CatalogueCounts(
+            len(forms),
+            len(forms),
+            sum(map(len, compress(plain.ids, plain.forms))),
+            len(forms),
+            predicates,
+            predicates,
+            2 * predicates + text.count(b","),
+            2 * len(text) + sum(map(len, owners)),
+            2 * predicates,
+            len(owners),
+        )
+        try:
+            self._reserve(reserved)
+        except (LimitError, SegmentError):
+            return None
+        return reserved
 
     def subscribe(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
@@ -473,20 +486,24 @@ class Staging:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail
         if not change.enabled:
             stored = PAUSED
-        self._stage(change, stored, self._reserve(change, stored))
+        reserved = capacity_bound(change, stored)
+        self._reserve(reserved)
+        try:
+            self._stage(change, stored)
+        except Exception:
+            self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
+            raise
+        self._reservations.append((change.version, reserved))
         return {} if is_linted else self.answer_of(change, form)
 
-    def _stage(self, change: Change, form: Form | None, reserved: CatalogueCounts = NO_COUNTS) -> None:
+    def _stage(self, change: Change, form: Form | None) -> None:
         if self.guard is not None:
-            try:
-                self.guard(change)
-            except Exception:
-                self.reserved = CatalogueCounts(*map(sub, self.reserved, reserved))
-                raise
+            self.guard(change)
         self.next_version += 1
         self._staged_live += ADDED[change.operation]
         self._overlay[change.subscription_id] = change
-        self._staged.append(Staged(change, form, reserved))
+        self._changes.append(change)
+        self._forms.append(form)
 
     def _new_id(self, given: Any, handle: int, owner: str = DEFAULT_OWNER) -> str:
         if given is None:
@@ -546,7 +563,8 @@ class Staging:
             raise
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
-                return Compiled(QuickBudget(self.limits).run(self._quick_form, given, expression), expression)
+                self._budget.renew()
+                return Compiled(self._quickly(self._quick_form, given, expression), expression)
             except NotQuick:
                 pass
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
@@ -558,17 +576,11 @@ class Staging:
             return reader.conjunction(expression) or reader.normalised(decoded(expression))
         return (reader.conjunction(expression) if type(given) is str else None) or reader.normalised(given)
 
-    def _reserve(self, change: Change, form: Form) -> CatalogueCounts:
-        """Reserve catalogue space before the commit, so that applying the change cannot fail."""
-        reserved = capacity_bound(change, form)
-        total = (
-            reserved
-            if self.reserved is NO_COUNTS
-            else CatalogueCounts._make(map(add, self.reserved, reserved))
-        )
+    def _reserve(self, needed: CatalogueCounts) -> None:
+        """Reserve catalogue space before the commit, so that applying the changes cannot fail."""
+        total = needed if self.reserved is NO_COUNTS else _new_counts(map(add, self.reserved, needed))
         self._ensure_capacity(total)
         self.reserved = total
-        return reserved
 
     def _check_count(self) -> None:
         count, limit = self._count_live() + self._staged_live + 1, self.limits.subscriptions_max
@@ -576,33 +588,36 @@ class Staging:
 
     def changes(self) -> list[Change]:
         """Return the staged changes in version order."""
-        return [entry.change for entry in self._staged]
+        return self._changes.copy()
 
-    def take(self, change_count: int) -> list[Staged]:
-        """Return the next `change_count` staged changes, which are durable; `settle` them when applied."""
-        return [self._staged.popleft() for _ in range(change_count)]
+    def take(self, change_count: int) -> tuple[list[Change], list[Form | None]]:
+        """Return the next staged changes, which are durable, and their forms; `settle` them when applied."""
+        taken = self._changes[:change_count], self._forms[:change_count]
+        del self._changes[:change_count], self._forms[:change_count]
+        return taken
 
-    def settle(self, staged: list[Staged]) -> None:
-        """Drop applied changes from the staging state."""
-        if not staged:
-            return
-        overlay = self._overlay
-        if staged[-1].change.version == self.next_version - 1:  # nothing else is staged
+    def settle(self, changes: Sequence[Change]) -> None:
+        """Drop applied changes, at least one, from the staging state."""
+        overlay, reservations, version = self._overlay, self._reservations, changes[-1].version
+        if version == self.next_version - 1:  # nothing else is staged
             overlay.clear()
+            reservations.clear()
             self.reserved, self._staged_live = NO_COUNTS, 0
             return
-        changes = [entry.change for entry in staged]
         self._staged_live -= sum([ADDED[change.operation] for change in changes])
         for change in changes:
             if overlay.get(change.subscription_id) is change:
                 del overlay[change.subscription_id]
-        reservations = [entry.reserved for entry in staged if entry.reserved is not NO_COUNTS]
-        taken = map(sum, zip(NO_COUNTS, *reservations, strict=True))
+        released = []
+        while reservations and reservations[0][0] <= version:
+            released.append(reservations.popleft()[1])
+        taken = map(sum, zip(NO_COUNTS, *released, strict=True))
         self.reserved = CatalogueCounts(*map(sub, self.reserved, taken))
 
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
-        self._staged.clear()
+        self._changes, self._forms = [], []
+        self._reservations.clear()
         self.reserved = NO_COUNTS
         self._staged_live = 0
         self._overlay.clear()

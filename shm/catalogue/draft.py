@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
@@ -11,6 +13,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction, Vocabulary
 from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.catalogue.bulk import RowColumns, numbered_literals
 from pubsub_cluster.shm.catalogue.codec import (
     CONSTANT_COLUMNS,
@@ -23,6 +26,7 @@ from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
+_vocabulary_of, _numbers_of = attrgetter("vocabulary"), attrgetter("numbers")
 
 
 class NumberedRows(NamedTuple):
@@ -139,22 +143,20 @@ class Draft:
     def collect(self, rows: NewRows, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
         """Return the slices to write, as (column, first item, values), and the counts afterwards."""
         handles, ids, owners, forms, valid_from, valid_until = rows
-        windows = [
-            idx
-            for idx, window in enumerate(zip(valid_from, valid_until, strict=True))
-            if window != (None, None)
-        ]
+        windows = []
+        if valid_from.count(None) + valid_until.count(None) < 2 * len(ids):
+            pairs = zip(valid_from, valid_until, strict=True)
+            windows = [idx for idx, window in enumerate(pairs) if window != (None, None)]
         number_of = {name: self.number_of_owner(name) for name in dict.fromkeys(owners)}
-        owner_idx = [number_of[name] for name in owners]
-        id_bytes = [text.encode() for text in ids]
+        id_offsets, id_bytes = encode_texts(ids)
         numbered = NumberedRows(
             handles,
-            owner_idx,
+            list(map(number_of.__getitem__, owners)),
             [self._counts.rows + idx for idx in windows],
             [INT64_MIN if valid_from[idx] is None else valid_from[idx] for idx in windows],
             [INT64_MAX if valid_until[idx] is None else valid_until[idx] for idx in windows],
-            [len(text) for text in id_bytes],
-            b"".join(id_bytes),
+            np.diff(id_offsets),
+            id_bytes,
             *self._number_forms(forms),
         )
         return self.slices_of(numbered, columns)
@@ -228,7 +230,7 @@ class Draft:
         counts, columns = self._counts, store.columns
         owner_idx = self.number_of_owner(owner)
         if isinstance(form, Conjunction):
-            literals = self._number_conjunction(form)
+            literals = self._number_spelled(form.vocabulary, form.numbers)
             literal_counts, is_program = [len(literals)], False
         else:
             _, literal_counts, literals, _ = self._number_forms([form])
@@ -294,19 +296,20 @@ class Draft:
         self, forms: Sequence[NormalForm | Conjunction]
     ) -> tuple[list[int], list[int], list[int], list[int]]:
         """Return clauses per row, literals per clause, literals, rows with a program; numbered for good."""
-        literals = self._known_literals(forms)
-        if literals is not None:
-            counts = [len(form.numbers) for form in forms if isinstance(form, Conjunction)]
-            return [1] * len(forms), counts, literals, []
+        conjunctions = [form for form in forms if isinstance(form, Conjunction)]
+        if len(conjunctions) == len(forms) and len(set(map(_vocabulary_of, conjunctions))) == 1:
+            numbers = list(map(_numbers_of, conjunctions))
+            flat = self._number_spelled(conjunctions[0].vocabulary, list(chain.from_iterable(numbers)))
+            return [1] * len(forms), list(map(len, numbers)), flat, []
         clause_counts: list[int] = []
         literal_counts: list[int] = []
-        literals = []
+        literals: list[int] = []
         program_rows: list[int] = []
         for form in forms:
             if isinstance(form, Conjunction):
                 clause_counts.append(1)
                 literal_counts.append(len(form.numbers))
-                literals += self._number_conjunction(form)
+                literals += self._number_spelled(form.vocabulary, form.numbers)
                 continue
             predicates, clauses, codes = form
             positive = self.number_predicates(predicates)
@@ -322,33 +325,19 @@ class Draft:
                 literals.extend([positive[code >> 1] + (code & 1) for code in clause])
         return clause_counts, literal_counts, literals, program_rows
 
-    def _known_literals(self, forms: Sequence[NormalForm | Conjunction]) -> list[int] | None:
-        """Return the literals if the forms are conjunctions of predicates that all have numbers."""
-        vocabulary: Vocabulary | None = None
-        literals: list[int] = []
-        known: list[int] = []
-        for form in forms:
-            if not isinstance(form, Conjunction):
-                return None
-            if form.vocabulary is not vocabulary:
-                vocabulary = form.vocabulary
-                known = vocabulary.literals(self._literals)
-            literals += [known[number] for number in form.numbers]
-        return None if UNNUMBERED in literals else literals
-
-    def _number_conjunction(self, form: Conjunction) -> list[int]:
-        """Return the positive literal of each predicate, caching it in the vocabulary."""
-        vocabulary = form.vocabulary
+    def _number_spelled(self, vocabulary: Vocabulary, numbers: list[int]) -> list[int]:
+        """Return the positive literal of each of a vocabulary's predicates, caching it there."""
         known = vocabulary.literals(self._literals)
-        mine = [known[number] for number in form.numbers]
-        if UNNUMBERED not in mine:
-            return mine
+        literals = [known[number] for number in numbers]
+        if UNNUMBERED not in literals:
+            return literals
         if vocabulary not in self._vocabularies:
             self._vocabularies.append(vocabulary)
-        literals = self.number_predicates([vocabulary.predicates[number] for number in form.numbers])
-        for number, literal in zip(form.numbers, literals, strict=True):
+        new = [number for number in dict.fromkeys(numbers) if known[number] == UNNUMBERED]
+        positive = self.number_predicates([vocabulary.predicates[number] for number in new])
+        for number, literal in zip(new, positive, strict=True):
             known[number] = literal
-        return literals
+        return [known[number] for number in numbers]
 
     def number_predicates(self, predicates: Sequence[Predicate]) -> list[int]:
         """Return the positive literal of each predicate."""

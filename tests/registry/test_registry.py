@@ -60,6 +60,13 @@ ITEMS: list[Any] = [
     {"id": "l", "expr": "x = 1 AND y < 2"},
     {"id": "m", "expr": {"and": [{"attr": "x", "op": "?", "value": 1}]}},
     {"id": "n", "expr": 5},
+    {
+        "id": "o",
+        "expr": {"dialect": "eventbridge", "filter": '{"x": [1], "w": ["t", "u"]}'},
+        "enabled": False,
+    },
+    {"id": "p", "expr": {"dialect": "eventbridge", "filter": {"x": [2], "w": [{"anything-but": "t"}]}}},
+    {"id": "q", "expr": {"dialect": "eventbridge", "filter": {"x": 2}}},
     {"id": "s2", "expr": {"attr": "x", "op": "=", "value": 1}},
     {"expr": {"attr": "x", "op": "=", "value": 3}},
 ]

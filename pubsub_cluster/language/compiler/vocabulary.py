@@ -38,6 +38,7 @@ UNNUMBERED: Final = -1
 # Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
 _END: Final = b"}]}"
+_decode_json: Final = msgspec.json.Decoder().decode
 
 
 class Vocabulary:
@@ -115,9 +116,10 @@ class ConjunctionCompiler:
         """
         if len(data) > self._size_bytes_max:
             return None
-        if data.startswith(b'"'):
+        if data[:1] == b'"':
             try:
-                return self._read_text(msgspec.json.decode(data))
+                text = _decode_json(data)
+                return self._conjunction(self._known(text.split(" AND ")) or self._cut(text))
             except (msgspec.MsgspecError, UnicodeDecodeError):
                 return None
         for head, between in _STYLES:
@@ -130,21 +132,19 @@ class ConjunctionCompiler:
             pieces = [data[1:-1]]
         return self._conjunction(self._known(pieces) or self._learnt(pieces))
 
-    def _read_text(self, text: str) -> Conjunction | None:
-        numbers = self._known(text.split(" AND "))
-        if numbers is None:
-            found = None if " OR " in text else self._text.cut(text)  # a disjunction would be cut in vain
-            if found is None or not found[0].is_conjunction:
-                return None
-            numbers = self._known(found[1]) or self._learnt(found[1])
-        return self._conjunction(numbers)
+    def _cut(self, text: str) -> list[int] | None:
+        found = None if " OR " in text else self._text.cut(text)  # a disjunction would be cut in vain
+        if found is None or not found[0].is_conjunction:
+            return None
+        return self._known(found[1]) or self._learnt(found[1])
 
     def _known(self, pieces: Sequence[bytes | str]) -> list[int] | None:
-        known = self._vocabulary.by_spelling
-        try:
-            return [known[piece] for piece in pieces]
-        except KeyError:
-            return None
+        known, numbers = self._vocabulary.by_spelling, []
+        for piece in pieces:
+            if (number := known.get(piece)) is None:
+                return None
+            numbers.append(number)
+        return numbers
 
     def _conjunction(self, numbers: list[int] | None) -> Conjunction | None:
         vocabulary = self._vocabulary
@@ -188,7 +188,7 @@ class ConjunctionCompiler:
         if b"$" in piece:
             return None
         try:
-            obj = msgspec.json.decode(b"{%b}" % piece)
+            obj = _decode_json(b"{%b}" % piece)
             atom = expression_from_json(obj, self._limits)
             return canonical_literal(atom, self._schema) if type(atom) is Atom else None
         except (PubSubError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
