@@ -9,7 +9,7 @@ from functools import lru_cache, partial
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I1, I8
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
@@ -17,15 +17,18 @@ from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.assembler import Assembler
 from pubsub_cluster.workers.checks.outline import OutlineReader
-from pubsub_cluster.workers.checks.rows import SHAPE_BITS, CheckedRows
 from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import evaluate as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.rows import NO_SHAPE, CheckSource, KnownChecks, find_checks
 from pubsub_cluster.workers.strings.automata import folding
 from pubsub_cluster.workers.strings.words import NO_CLASSES, character_classes
 
@@ -37,63 +40,81 @@ SLICE_STEPS = 2_000_000
 _STEP_NAME = "ANY, ALL, IS, WITHIN or arithmetic"
 _SCRATCH_BYTES = 1 << 18
 _TESTS_CACHED = 4_096
-_NOT_ASSEMBLED = -128
+_CANDIDATES_KEPT = 1_024
+_SHAPE, _CONSTANTS, _ = CARRIER_NUMBERS
+_find_checks = FixedSignature(find_checks)
 _run_checks = FixedSignature(kernels.run_checks)
 
 
 class Checker:
-    """Confirms candidates of one catalogue. Call `rows.follow` first; if it is false, all are matches.
+    """Confirms candidates of one catalogue. It takes no memory until a row has a check.
 
     Attributes
     ----------
-    rows : CheckedRows
     undecided_count : int
         Candidates that were left to the naive matcher.
     """
 
     def __init__(self, catalogue: CatalogueReader) -> None:
         self.catalogue = catalogue
-        self.rows = CheckedRows(catalogue)
         self.undecided_count = 0
+        self._has_checks, self._predicate_count = False, 0
         self._schema: Schema | None = None
         self._test_of = lru_cache(_TESTS_CACHED)(partial(_naive_test, catalogue))
 
-    def confirm(self, batch: EventBatch, offsets: I8, rows: I4 | I8) -> I8:
+    def is_needed(self, counts: CatalogueCounts) -> bool:
+        """Return whether a row below `counts` may have a check; if not, all candidates are matches."""
+        if not self._has_checks and counts.predicates > self._predicate_count:
+            operators = self.catalogue.columns.predicate_operator[self._predicate_count : counts.predicates]
+            self._has_checks, self._predicate_count = _SHAPE in operators.tobytes(), counts.predicates
+        return self._has_checks
+
+    def confirm(self, batch: EventBatch, offsets: I8, rows: I8) -> I8:
         """Return the indices of the candidates that match; those of event i start at ``offsets[i]``.
+
+        Both arrays must be contiguous and writable. The result is valid until the next call.
 
         Raises
         ------
         LimitError
             A check is too expensive.
         """
-        check = self.rows.check.take(rows)
-        if not check.any():
-            return np.arange(len(rows))
         if batch.names.schema is not self._schema:
             self._reset(batch.names.schema, batch.names.limits)
-        program = self._programs_of(check & (1 << SHAPE_BITS) - 1)
-        verdict = np.empty(len(rows), np.int8)
-        candidates = kernels.Candidates(offsets.copy(), program, check >> SHAPE_BITS, verdict)
+        count = len(rows)
+        candidates = self._candidates if count <= _CANDIDATES_KEPT else _empty_candidates(count)
+        done, shape, has_check = _find_checks.call(rows, 0, self._source, self._known, candidates)
+        while shape != NO_SHAPE:
+            self._assemble(shape)
+            done, shape, has_more = _find_checks.call(rows, done, self._source, self._known, candidates)
+            has_check |= has_more
+        if not has_check:
+            return np.arange(count)
         outline, done = self._reader.read(batch), 0
-        while done < len(rows):
+        while True:
             check_deadline(_STEP_NAME)
-            done = self._run(candidates, done, SLICE_STEPS, outline)
-            if verdict[done - 1] == kernels.TOO_EXPENSIVE:
-                self._run_long(candidates, done - 1, int(rows[done - 1]), outline)
-        if verdict.min() == op.UNDECIDED:
-            self._decide_rest(batch, candidates, rows)
-        return np.flatnonzero(verdict == op.HOLDS)
+            done, kept_count = self._run(candidates, offsets, done, SLICE_STEPS, outline)
+            if kept_count >= 0:
+                return candidates.kept[:kept_count]
+            if kept_count == op.UNDECIDED:
+                self._decide_rest(batch, candidates.verdict[:count], offsets, rows)
+            elif candidates.verdict[done - 1] == kernels.TOO_EXPENSIVE:
+                self._run_long(candidates, offsets, done - 1, int(rows[done - 1]), outline)
 
     def warm_up(self, batch: EventBatch) -> None:
-        """Compile or load the kernel."""
-        self._reset(batch.names.schema, batch.names.limits)
-        none = kernels.Candidates._make(np.zeros(0, dtype) for dtype in ("i8", "i4", "i8", "i1"))
-        self._run(none, 0, 0, self._reader.read(batch))
+        """Compile or load the kernels."""
+        offsets = np.zeros(1, np.int64)
+        self.confirm(batch, offsets, offsets[:0])
+        self._run(self._candidates, offsets, 0, 0, self._reader.read(batch))
 
     def _reset(self, schema: Schema, limits: Limits) -> None:
         self._reader = OutlineReader(schema, limits)
         self._assembler = Assembler(self._reader)
-        self._program: I4 = np.array([op.HOLDS], np.int32)  # by shape
+        columns, none = self.catalogue.columns, np.zeros(0, np.int64)
+        self._source = CheckSource._make(frozen(getattr(columns, name)) for name in CheckSource._fields)
+        unread = untouched_zeros(len(columns.clause_start), np.int64)
+        self._known = KnownChecks(unread, none, none, _SHAPE, _CONSTANTS)
+        self._candidates = _empty_candidates(_CANDIDATES_KEPT)
         self._constants = catalogue_sources(self.catalogue)[2]
         self._scratch = op.Scratch(
             scopes=np.zeros((op.DEPTH_MAX, 3), np.int64),
@@ -108,39 +129,41 @@ class Checker:
         )
         self._schema = schema
 
-    def _programs_of(self, shapes: I8) -> I4:
-        """Return the first instruction for each shape, assembling those that are used for the first time."""
-        if missing := len(self.rows.shapes) - len(self._program):
-            self._program = np.pad(self._program, (0, missing), constant_values=_NOT_ASSEMBLED)
-        program = self._program.take(shapes)
-        if program.min() == _NOT_ASSEMBLED:
-            for shape in np.unique(shapes[program == _NOT_ASSEMBLED]).tolist():
-                check_deadline(_STEP_NAME)
-                self._program[shape] = self._assembler.add(self.catalogue.predicate(self.rows.shapes[shape]))
-            program = self._program.take(shapes)
+    def _assemble(self, shape: int) -> None:
+        check_deadline(_STEP_NAME)
+        program, known = self._assembler.add(self.catalogue.predicate(shape)), self._known
         if self._assembler.uses_words and self._scratch.word_classes is NO_CLASSES:
             self._scratch = self._scratch._replace(word_classes=character_classes())
-        return program
+        at = known.shape.searchsorted(shape)
+        self._known = known._replace(
+            shape=np.insert(known.shape, at, shape), program=np.insert(known.program, at, program)
+        )
 
-    def _run(self, candidates: kernels.Candidates, first: int, steps: int, outline: op.Outline) -> int:
-        code = self._assembler.code
-        return int(_run_checks(candidates, first, steps, code, outline, self._constants, self._scratch))
+    def _run(
+        self, candidates: op.Candidates, offsets: I8, first: int, steps: int, outline: op.Outline
+    ) -> tuple[int, int]:
+        result: tuple[int, int] = _run_checks.call(
+            candidates, offsets, first, steps, self._assembler.code, outline, self._constants, self._scratch
+        )
+        return result
 
-    def _run_long(self, candidates: kernels.Candidates, at: int, row: int, outline: op.Outline) -> None:
+    def _run_long(
+        self, candidates: op.Candidates, offsets: I8, at: int, row: int, outline: op.Outline
+    ) -> None:
         """Run one check that does not fit a slice."""
         check_deadline(_STEP_NAME, worst_s=1.0)
-        self._run(candidates._replace(offsets=candidates.offsets.clip(at, at + 1)), at, STEPS_MAX, outline)
+        self._run(candidates, offsets.clip(at, at + 1), at, STEPS_MAX, outline)
         if candidates.verdict[at] == kernels.TOO_EXPENSIVE:
             raise self._too_expensive(row)
 
-    def _decide_rest(self, batch: EventBatch, candidates: kernels.Candidates, rows: I4 | I8) -> None:
-        undecided = np.flatnonzero(candidates.verdict == op.UNDECIDED)
-        events = candidates.offsets.searchsorted(undecided, "right") - 1
+    def _decide_rest(self, batch: EventBatch, verdict: I1, offsets: I8, rows: I8) -> None:
+        undecided = np.flatnonzero(verdict == op.UNDECIDED)
+        events = offsets.searchsorted(undecided, "right") - 1
         values_of, refused = lru_cache(1)(batch.values_of), batch.refused
         for at, event, row in zip(undecided.tolist(), events.tolist(), rows[undecided].tolist(), strict=True):
             check_deadline(_STEP_NAME)
-            if event not in refused and self._test_of(row)(values_of(event)):
-                candidates.verdict[at] = op.HOLDS
+            holds = event not in refused and self._test_of(row)(values_of(event))
+            verdict[at] = op.HOLDS if holds else op.FAILS
         self.undecided_count += len(undecided)
 
     def _too_expensive(self, row: int) -> LimitError:
@@ -151,6 +174,10 @@ class Checker:
             remedy="Use fewer predicates inside ANY and ALL, or publish shorter arrays.",
             limit_name="check_steps_max",
         )
+
+
+def _empty_candidates(count: int) -> op.Candidates:
+    return op.Candidates._make(np.empty(count, dtype) for dtype in ("i4", "i8", "i1", "i8"))
 
 
 def _naive_test(catalogue: CatalogueReader, row: int) -> Test:

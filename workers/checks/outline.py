@@ -16,6 +16,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scan_fallback import convert_values
 from pubsub_cluster.workers.events.scanner import Scanner
@@ -43,6 +44,7 @@ class OutlineReader:
         self._scanner = Scanner(self._names, wants_all=False, wants_structure=True)
         self._numbers: dict[str, int] = {}
         self._structured: set[str] = set()
+        self._last: tuple[FlatBatch, Outline] | None = None  # single events refill the same arrays
 
     def want(self, name: str, with_structure: bool = False) -> int:
         """Return the number that an attribute's entries will have."""
@@ -60,6 +62,8 @@ class OutlineReader:
             return self._of_columns(batch.raw)
         data, offsets, batch_format = batch.documents
         flat, left = self._scanner.scan(data, offsets, batch_format)
+        if self._last is not None and self._last[0] is flat:
+            return self._last[1]
         if left:
             flat = convert_values(flat, memoryview(data), batch_format, self._names)
         first = flat.event_first
@@ -67,7 +71,9 @@ class OutlineReader:
             first = first.copy()
             first[flat.event_stop.searchsorted(list(flat.wide), "right")] = FALLBACK
         values = Values(flat.kind, flat.whole, flat.part, flat.stop)
-        return Outline(frozen(first), flat.event_stop, flat.name, values, flat.data)
+        outline = Outline(frozen(first), flat.event_stop, flat.name, values, flat.data)
+        self._last = flat, outline
+        return outline
 
     def _of_columns(self, raw: RawBatch) -> Outline:
         """Arrange columns as documents: values become an array, and dotted names objects.

@@ -12,6 +12,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.language.strings.match import compile_text
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.delta.pairs import Pairs
@@ -19,29 +20,41 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import direct as kernels
+from pubsub_cluster.workers.kernels.delta.guards import MARKS, Rules
 from pubsub_cluster.workers.strings.relevance import skipped
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
 """The most values of an event, operands of a program, and text tests of a batch."""
 
+_GUARDS_MIN = 1_024
+_SUBSTRING_OPERATORS = sum(
+    1 << TEXT_OPERATOR_NAMES.index(name) for name in ("prefix", "suffix", "contains", "like")
+)
 _match_directly = FixedSignature(kernels.match_directly)
 
 
 class DirectRows:
-    """A growing list of catalogue rows.
+    """One shard's catalogue rows from `base_row` on: a growing list, then all that are not indexed yet.
 
     Attributes
     ----------
     count : int
+        Rows in the list.
+    stop : int
+        The first row that is not indexed yet.
     """
 
-    def __init__(self, catalogue: CatalogueReader) -> None:
-        self.count = 0
+    def __init__(self, catalogue: CatalogueReader, base_row: int) -> None:
         self._rows: I4 = np.empty(0, np.int32)
         self._catalogue = catalogue
-        self._rules = kernels.Rules(*catalogue_sources(catalogue), np.empty(0, np.int32))
+        operators = frozen(catalogue.columns.predicate_operator)
+        self._rules = Rules(
+            *catalogue_sources(catalogue), np.empty(0, np.int32), operators, _SUBSTRING_OPERATORS
+        )
         self._numbered: tuple[NameTable, int] | None = None
+        self._attribute_count = 0
+        self._guard_stop = base_row
         self._text_test = cache(lambda predicate: compile_text(catalogue.predicate(predicate)))
         self._scratch = kernels.Scratch(
             state=np.zeros(2, np.int64),
@@ -50,10 +63,21 @@ class DirectRows:
             stack=np.empty(SCRATCH_ITEMS, np.uint8),
             question=np.empty((SCRATCH_ITEMS, 3), np.int64),
             answer=np.zeros(SCRATCH_ITEMS, np.uint8),
+            marked=np.empty(MARKS, np.uint8),
+            guard=np.zeros(0, np.int64),
+            base_row=base_row,
         )
+        self.restart((0, 1))
 
-    def append(self, rows: I4) -> None:
-        """Add ascending rows that follow those in the list."""
+    def restart(self, shard: tuple[int, int]) -> None:
+        """Empty the list and regard no row as indexed; `shard` is (index, count)."""
+        self.count, self._shard = 0, shard
+        self.advance(self._scratch.base_row, self._rows[:0])
+
+    def advance(self, row_stop: int, rows: I4) -> None:
+        """Record that the rows below `row_stop` are indexed, but for these ascending ones."""
+        shard_idx, shard_count = self._shard
+        self.stop, self._unindexed = row_stop, (row_stop + (shard_idx - row_stop) % shard_count, shard_count)
         stop = self.count + len(rows)
         if stop > len(self._rows):
             self._rows = np.concatenate((self._rows, np.empty(stop, np.int32)))
@@ -67,7 +91,7 @@ class DirectRows:
     def match(
         self, batch: EventBatch, first: int, counts: CatalogueCounts, version: int, budget: int, pairs: Pairs
     ) -> int:
-        """Add the matches of the rows from index `first` on that exist at `counts` and `version`.
+        """Add the matches of the rows that exist at `counts` and `version`, skipping `first` of the list.
 
         Returns
         -------
@@ -80,22 +104,14 @@ class DirectRows:
             Too many pairs.
         """
         flat = batch.flat
-        if flat is None or kernels.ROW_STEPS * flat.event_count * (self.count - first) > budget:
+        if flat is None or kernels.ROW_STEPS * (flat.event_count - 1) * (self.count - first) > budget:
             return GAVE_UP
-        if self._numbered != (batch.names, batch.names.epoch) or len(self._rules.name_of) < counts.attributes:
+        if self._numbered != (batch.names, batch.names.epoch) or self._attribute_count < counts.attributes:
             self._number_attributes(batch.names, counts.attributes)
-        events = kernels.Events(
-            flat.event_first,
-            flat.event_stop,
-            flat.name,
-            flat.kind,
-            flat.whole,
-            flat.part,
-            flat.stop,
-            flat.data,
-        )
-        bounds = first, self.count, counts.rows, version, pairs.count, budget
-        arguments = self._rows, bounds, self._rules, events, self._scratch, pairs.out
+        if counts.rows > self._guard_stop:
+            self._reserve_guards(counts.rows)
+        bounds = first, self.count, *self._unindexed, counts.rows, version, pairs.count, budget
+        arguments = self._rows, bounds, self._rules, flat[1:9], self._scratch, pairs.out
         left, pair_count, question_count = _match_directly.call(*arguments)
         if left < 0:
             return GAVE_UP
@@ -110,15 +126,23 @@ class DirectRows:
     def warm_up(self, pairs: Pairs) -> None:
         """Compile or load the kernel."""
         dtypes = "i8", "i8", "i4", "i1", "i8", "f8", "i8", "u1"
-        events = kernels.Events._make(frozen(np.zeros(0, dtype)) for dtype in dtypes)
-        _match_directly(self._rows, (0, 0, 0, 0, 0, 0), self._rules, events, self._scratch, pairs.out)
+        events = tuple(frozen(np.zeros(0, dtype)) for dtype in dtypes)
+        _match_directly(self._rows, (0, 0, 0, 1, 0, 0, 0, 0), self._rules, events, self._scratch, pairs.out)
+
+    def _reserve_guards(self, row_stop: int) -> None:
+        old, base_row = self._scratch.guard, self._scratch.base_row
+        guard = np.zeros(max(2 * len(old), row_stop - base_row, _GUARDS_MIN), np.int64)
+        guard[: len(old)] = old
+        self._scratch, self._guard_stop = self._scratch._replace(guard=guard), base_row + len(guard)
 
     def _number_attributes(self, names: NameTable, attribute_count: int) -> None:
-        numbered = names, names.epoch
-        known = self._rules.name_of if numbered == self._numbered else self._rules.name_of[:0]
+        numbered, known = (names, names.epoch), self._rules.name_of
+        if numbered != self._numbered:
+            known = known[:0]
+            self._scratch.guard.fill(0)  # guards hash the numbers of names
         new = [self._catalogue.attribute_name(number) for number in range(len(known), attribute_count)]
         self._rules = self._rules._replace(name_of=np.concatenate((known, names.numbers_of(new))))
-        self._numbered = numbered
+        self._numbered, self._attribute_count = numbered, len(self._rules.name_of)
 
     def _answer(self, question_count: int, data: U1) -> None:
         answers, unused = [], skipped.get()

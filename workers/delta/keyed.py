@@ -9,6 +9,7 @@ Without this module, 1,000 new W0 or SERVICE rules per 20,000 events take 1.3 to
 
 from __future__ import annotations
 
+import copy
 from typing import Any
 
 import numpy as np
@@ -58,9 +59,9 @@ SLOTS_MAX = 1 << 31
 """A key is two label slots in 63 bits."""
 REVIEW_FIRST = 256
 REVIEW_FACTOR = 4
+REVIEW_AGAIN = 4_096
+"""The clause count at which inherited pairs are reviewed."""
 SAMPLE_CLAUSES = 1_024
-PREDICATES_FIRST = 4_096
-"""The predicate count at which pruning first discards unused predicates; it then doubles."""
 POINTS_MAX = 8
 PAIRS_MAX = 16
 PROBE_NS, CANDIDATE_NS = 12.0, 2.0
@@ -148,7 +149,6 @@ class KeyedRows:
         self._pairs: list[tuple[int, int]] = []
         self._stamp = 1
         self._review_at = REVIEW_FIRST
-        self._predicates_max = PREDICATES_FIRST
         self.clear()
 
     @property
@@ -174,6 +174,13 @@ class KeyedRows:
             self._label_start, start, np.ascontiguousarray(pairs[:, 1]), key_kinds, self._code_shift
         )
         self._key_attributes = _places(key_kinds)
+
+    def successor(self) -> KeyedRows:
+        """Return empty rows that start with the same pairs and share the working memory."""
+        new = copy.copy(self)
+        new._review_at = min(self._review_at, REVIEW_AGAIN)
+        new.clear()
+        return new
 
     def add(self, first: int, stop: int, shard: tuple[int, int], version: int) -> I4:
         """Add the rows [first, stop) of `shard` = (index, count) that are live at `version`.
@@ -204,24 +211,17 @@ class KeyedRows:
         self._pairs = pairs
         return True
 
-    def prune(self, version: int) -> bool:
-        """Drop the rows removed by `version`, if there are enough of them.
-
-        Returns True if predicates have accumulated too; the caller must then `clear` and re-add all rows.
-        """
+    def prune(self, version: int) -> None:
+        """Drop the rows removed by `version`, if there are enough of them. Their predicates stay."""
         clause_count = self.clause_count
         if self._dead_count(version) < PRUNE_SHARE * clause_count:
-            return False
+            return
         old = self._tables
         fresh = {name: np.zeros_like(getattr(old, name)) for name in _COPIED}
         new = old._replace(used=old.used.copy(), key=np.full_like(old.key, -1), **fresh)
         new.used[_COUNTED] = 0
         _keep_live(old, new, self._rows.removed_version, version, np.empty(clause_count, np.int32))
         self._tables = new
-        if new.used[PREDICATES] <= self._predicates_max:
-            return False
-        self._predicates_max = 2 * int(new.used[PREDICATES])
-        return True
 
     def _dead_count(self, version: int) -> int:
         """Return how many clauses are of rows that were removed at `version` or before."""
@@ -229,7 +229,7 @@ class KeyedRows:
         return int(np.count_nonzero(is_removed(self._columns, rows, version)))
 
     def match(self, encoded: EncodedBatch, row_stop: int, version: int, pairs: Pairs) -> None:
-        """Put the matches of rows below `row_stop` that are not removed at `version` into `pairs`."""
+        """Add the matches of rows below `row_stop` that are not removed at `version` to `pairs`."""
         event = 0
         while True:
             bounds = event, row_stop, version, self._stamp, pairs.count
@@ -251,6 +251,7 @@ class KeyedRows:
 
     def warm_up(self, encoded: EncodedBatch, pairs: Pairs) -> None:
         """Compile or load every kernel. Call it before adding rows."""
+        self.add(0, 0, (0, 1), 0)
         self.prune(0)
         self._tables = _with_more_capacity(self._tables, everything=True)
         self.match(encoded, 0, 0, pairs)

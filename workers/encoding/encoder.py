@@ -21,10 +21,10 @@ from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns, PickedColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
-from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.encoding import columns, encode
 from pubsub_cluster.workers.kernels.inputs import kernel_input
+from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.tables import EventTables
 from pubsub_cluster.workers.strings.bits import TextBits
 
@@ -50,7 +50,7 @@ class EncodedBatch(NamedTuple):
         ascending; labels of one attribute are distinct.
     bit_start : int64[n+1]
     bit : int32[]
-        Bits that are set, ascending within an event.
+        Bits that are set. May have unused items at the end.
     columns : int32[C] or None
         The attributes of the entries of each event, if every event has one value of the same ones.
     """
@@ -94,7 +94,8 @@ class Encoder:
         self._attribute_of = {name: attribute for attribute, name in enumerate(self._names)}
         self._text_bits = text_bits
         self.lookup = build_lookup(spaces, test)
-        self._numbers = _NameNumbers(self._names)
+        self._trie: Trie | None = None
+        self._attribute_by_number = _NONE
         self._no_bits: I8 = frozen(np.zeros(1, np.int64))
         self._dense_rows = _DenseRows(ColumnPlan([]), self._attribute_of)
         self._row_buffers = _RowBuffers(1, _ENTRIES_MIN)
@@ -128,18 +129,20 @@ class Encoder:
             yield self._encode_dense((data, columns), (first, stop), (bit_start[first : stop + 1], bit))
 
     def _encode_flat(self, batch: EventBatch, flat: FlatBatch) -> EncodedBatch:
-        attribute_of = self._numbers.attributes_by_number(batch.names)
-        out = self._row_buffers
+        if batch.names.trie is not self._trie:
+            self._attribute_by_number = batch.names.positions_of(self._names)
+            self._trie = batch.names.trie
+        attribute_of, out = self._attribute_by_number, self._row_buffers
         if flat.event_count != out.event_count or len(flat.name) > out.entry_count:
             out = _RowBuffers(flat.event_count, max(len(flat.name), _ENTRIES_MIN))
             if out.event_count == 1 or out.entry_count == _ENTRIES_MIN:
                 self._row_buffers = out
-        values = (flat.name, flat.kind, flat.whole, flat.part, flat.stop, flat.data)
-        events = (flat.event_first, flat.event_stop)
-        _encode_entries.call(events, values, attribute_of, self.lookup, out.entry_start, out.entries)
-        if not self._text_bits.bit_count:
-            return out.encoded
-        return EncodedBatch(*out.encoded[:4], *self._bits_of(batch))
+        _encode_entries.call(flat[1:3], flat[3:9], attribute_of, self.lookup, out.entry_start, out.entries)
+        if self._text_bits.bit_count:
+            bits = self._text_bits.evaluate_batch(batch)
+            if bits[1] is not out.encoded.bit:  # a single event usually refills the same arrays
+                out.encoded = EncodedBatch(*out.encoded[:4], *bits)
+        return out.encoded
 
     def _given(self, dense: DenseColumns) -> tuple[U1, I8]:
         """Select `_dense_rows` for these columns and return the inputs of `encode_columns`."""
@@ -164,8 +167,7 @@ class Encoder:
 
     def _bits_of(self, batch: EventBatch) -> tuple[I8, I4]:
         if self._text_bits.bit_count:
-            bit_start, bit = self._text_bits.evaluate_batch(batch)
-            return frozen(bit_start), frozen(bit)
+            return self._text_bits.evaluate_batch(batch)
         if len(self._no_bits) <= batch.event_count:
             self._no_bits = frozen(np.zeros(batch.event_count + 1, np.int64))
         return self._no_bits[: batch.event_count + 1], _NONE
@@ -206,8 +208,8 @@ class Encoder:
             frozen(entry_start),
             frozen(entries_out[0]),
             frozen(entries_out[1]),
-            frozen(bit_start),
-            frozen(bit),
+            bit_start,
+            bit,
         )
 
     def _encode_attribute(
@@ -278,28 +280,6 @@ class _RowBuffers:
         self.event_count, self.entry_count = event_count, entry_count
         labels = frozen(self.entry_start), frozen(self.entries[0]), frozen(self.entries[1])
         self.encoded = EncodedBatch(event_count, *labels, frozen(np.zeros(event_count + 1, np.int64)), _NONE)
-
-
-class _NameNumbers:
-    """Maps `NameTable` numbers to an encoder's attributes."""
-
-    def __init__(self, names: Sequence[str]) -> None:
-        self._names = names
-        self._known: tuple[NameTable | None, int] = (None, 0)
-        self._numbers = np.zeros(0, np.int32)
-        self._attribute = frozen(np.zeros(0, np.int32))
-
-    def attributes_by_number(self, table: NameTable) -> I4:
-        """Return the attribute of every number of `table`, int32, -1 for the names of others."""
-        if self._known[0] is not table or self._known[1] != table.epoch:
-            self._known = (table, table.epoch)
-            self._numbers = table.numbers_of(self._names)
-            self._attribute = frozen(np.zeros(0, np.int32))
-        if len(self._attribute) < table.count:
-            attribute = np.full(2 * table.count, -1, np.int32)
-            attribute[self._numbers] = np.arange(len(self._names), dtype=np.int32)
-            self._attribute = frozen(attribute)
-        return self._attribute
 
 
 def _correct_rounding(label: I4, wide: Mapping[int, int]) -> None:

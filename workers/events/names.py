@@ -15,6 +15,7 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import DomainKind, Schema
 from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.parsing import names as kernels
 from pubsub_cluster.workers.kernels.parsing import tokens
 from pubsub_cluster.workers.kernels.parsing.scan import (
@@ -90,6 +91,13 @@ class NameTable:
                 return numbers
             self.grow()
 
+    def positions_of(self, names: Sequence[str]) -> I4:
+        """Return by number the position of each name in `names`, or -1; valid until `trie` is replaced."""
+        numbers = self.numbers_of(names)
+        positions = np.full(len(self.trie.node), -1, np.int32)
+        positions[numbers] = np.arange(len(names), dtype=np.int32)
+        return frozen(positions)
+
     def name_of(self, number: int) -> str:
         """Return the name that has a number."""
         name = self._names.get(number)
@@ -104,7 +112,7 @@ class NameTable:
 
     def trim(self) -> None:
         """Forget the names learned from events if there are too many; the one place where numbers change."""
-        if self.count > self._wanted_nodes + LEARNED_NAMES_MAX:
+        if self._state[kernels.NODE_COUNT] > self._wanted_nodes + LEARNED_NAMES_MAX:
             self._reset()
             self.epoch += 1
 

@@ -19,6 +19,8 @@ _ENTRIES_MIN = 256
 _BYTES_MIN = 1 << 14
 _DEPTH_MAX = 512
 """Whatever the configured limit, deeper events are left to the plain decoder."""
+_ANY_ATTRIBUTE = b"\xff" * 4
+"""Attribute -1, whose bytes no other numbers contain. NumPy takes ten times as long to find it among few."""
 _scan_events = FixedSignature(kernels.scan_events)
 
 
@@ -59,8 +61,8 @@ class Scanner:
             )
             self._attribute_count = counts.attributes
         if counts.predicates > self._predicate_count:
-            if catalogue.columns.predicate_attribute[self._predicate_count : counts.predicates].min() < 0:
-                self.wants_all = True  # ANY ATTRIBUTE
+            attributes = catalogue.columns.predicate_attribute[self._predicate_count : counts.predicates]
+            self.wants_all |= _ANY_ATTRIBUTE in attributes.tobytes()
             self._predicate_count = counts.predicates
 
     def read_one(self, document: Buffer, batch_format: str) -> FlatBatch:
@@ -82,6 +84,10 @@ class Scanner:
 
     def scan(self, documents: Buffer, offsets: I8, batch_format: str) -> tuple[FlatBatch, int]:
         """Return the kernel's own output, and how many values and events it left to Python."""
+        if len(offsets) == 2:
+            self.one_offsets[1] = len(documents)
+            row_count, left = self._scan(self._one, documents, self.one_offsets, batch_format)
+            return self._one.view(1, row_count) if left else self._one.first_event, left
         row_count, left = self._scan(self._many, documents, np.array(offsets, np.int64), batch_format)
         return self._many.view(len(offsets) - 1, row_count), left
 
@@ -93,7 +99,7 @@ class Scanner:
         rules = self._rules[batch_format][self.wants_all]
         while True:
             buffers.bytes[:size] = documents  # each attempt unescapes strings in place
-            found: tuple[int, int] = _scan_events(
+            found: tuple[int, int] = _scan_events.call(
                 buffers.data, offsets, self.names.trie, rules, self._stack, buffers.entries
             )
             if found[0] >= 0:

@@ -171,10 +171,13 @@ class MatchEngine:
     ) -> EventBatch:
         """As `read`, for one ``json`` or ``msgpack`` document."""
         scanner, batch = self._one_scanner, self._one_batch
-        is_known = counts is self._one_counts and catalogue is self._one_catalogue
+        is_known = self._one_counts is not None and catalogue is self._one_catalogue
         if not is_known or scanner.names.schema is not self.schema:
             scanner = self._one_scanner = self._scanner(counts, catalogue or self._catalogue)
             self._one_counts, self._one_catalogue = counts, catalogue
+        elif counts is not self._one_counts:
+            scanner.follow(catalogue or self._catalogue, counts)
+            self._one_counts = counts
         flat = scanner.read_one(document, batch_format)
         if batch is not None and batch.flat is flat:
             batch.forget_derived()
@@ -265,9 +268,9 @@ class MatchEngine:
         found = self._candidates(batch, known, counts, (shard_idx, shard_count), version)
         if keep is not None:
             found = keep(found)
-        if not known.checker.rows.follow(counts):
+        if not known.checker.is_needed(counts):
             return found
-        kept = known.checker.confirm(batch, found.event_offsets, found.rows)
+        kept = known.checker.confirm(batch, found.event_offsets.copy(), found.rows.astype(np.int64))
         return MatchResult(kept.searchsorted(found.event_offsets), found.rows.take(kept), found.delta_us)
 
     def _candidates(

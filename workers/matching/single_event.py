@@ -57,6 +57,7 @@ class SingleEventMatcher:
         self._columns = RowColumns(
             base.row_catalogue, frozen(columns.handle), frozen(columns.removed_version), windows
         )
+        self._offsets: I8 = np.zeros(2, np.int64)
         self._out: I8 = np.empty(0, np.int64)  # NumPy would convert narrower indices at each use
 
     def warm_up(self) -> None:
@@ -108,6 +109,7 @@ class SingleEventMatcher:
         rows = self._out[:count]
         if count and tenants is not None:
             rows = rows[tenants.of(rows) == tenant_key]
-        if len(rows) and self._checker.rows.follow(counts):
-            rows = rows.take(self._checker.confirm(event, np.array([0, len(rows)]), rows))
+        if len(rows) and self._checker.is_needed(counts):
+            self._offsets[1] = len(rows)
+            rows = rows.take(self._checker.confirm(event, self._offsets, rows))
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

@@ -37,10 +37,13 @@ def warm_up_encoder() -> None:
     lookup.fill_number_slots(0, encoder.lookup.numbers, np.zeros(0, np.int32))
     lookup.fill_text_slots(0, encoder.lookup.texts, np.zeros(0, np.int64))
     names = NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    bits = TextBits(_TEXT_PREDICATES)
     for payload in one_event_payloads():
-        encoder.encode_batch(EventBatch(payload.header, payload.buffers, names))
+        batch = EventBatch(payload.header, payload.buffers, names)
+        encoder.encode_batch(batch)
+        bits.evaluate_batch(batch)
     encoder.encode(one_event())
-    TextBits(_TEXT_PREDICATES).evaluate(one_event())
+    bits.evaluate(one_event())
 
 
 # The second one is tested on every text.

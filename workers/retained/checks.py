@@ -25,7 +25,6 @@ class RetainedCheck:
         writer = CatalogueWriter.in_memory(1)
         writer.append_many([NewRow(1, "the new subscription", None, form)])
         self._checker = Checker(CatalogueReader.of(writer))
-        self._checker.rows.follow(writer.counts())
         self._scanner = Scanner(NameTable(schema, limits), wants_all=False)
 
     def confirm(self, header: Mapping[str, Any], buffers: Sequence[bytes], event_idx: I4) -> I8:
@@ -33,4 +32,4 @@ class RetainedCheck:
         names = self._scanner.names
         batch = EventBatch(header, buffers, names, names.schema, names.limits, scanner=self._scanner)
         offsets = event_idx.searchsorted(np.arange(batch.event_count + 1))
-        return self._checker.confirm(batch, offsets, np.zeros(len(event_idx), np.int32))
+        return self._checker.confirm(batch, offsets, np.zeros(len(event_idx), np.int64))

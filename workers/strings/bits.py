@@ -26,8 +26,9 @@ from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
-from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
 
+_BITS_KEPT = 256
 _arrange_bits = FixedSignature(kernels.arrange_bits)
 
 
@@ -53,15 +54,17 @@ class TextBits:
         self._searches = list(map(TextSearch, texts.values()))
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
+        self._one_out = np.zeros(2, np.int64), np.empty(_BITS_KEPT, np.int32)
+        self._one_bits = frozen(self._one_out[0]), frozen(self._one_out[1])
 
     def evaluate(self, raw: RawBatch) -> tuple[I8, I4]:
-        """Return the set bits of every event.
+        """Return the set bits of every event, read-only and valid until the next call.
 
         Returns
         -------
         bit_start : int64[n+1]
         bit : int32[]
-            Distinct within an event, in no particular order.
+            Distinct within an event, in no particular order. May have unused items at the end.
         """
         parts = []
         for search in self._searches:
@@ -77,7 +80,7 @@ class TextBits:
         parts = []
         for search in self._searches:
             if batch.flat is not None:
-                parts.append(search.find_flat(batch.flat, batch.rows(), batch.names))
+                parts.append(search.find_flat(batch.flat, batch.names))
             else:
                 for name, texts in batch.named_texts(search.wanted_names):
                     parts.append(search.find(_rows_of(texts, search.group_of(name))))
@@ -91,17 +94,19 @@ class TextBits:
             events = compared_events(
                 left, right, predicate.text_operator, predicate.ignore_case, predicate.ignore_accents
             )
-            parts.append((events, np.full(len(events), bit, np.int32)))
+            parts.append((frozen(events), frozen(np.full(len(events), bit, np.int32))))
         if len(parts) == 1:
-            event, value = parts[0]
+            pairs = parts[0]
         else:
-            parts.append((np.zeros(0, np.int32), np.zeros(0, np.int32)))
-            event, value = (np.concatenate(column) for column in zip(*parts, strict=True))
-        bit_start, bits = np.zeros(event_count + 1, np.int64), np.empty(len(value), np.int32)
-        pairs = (kernel_input(event, np.int32), kernel_input(value, np.int32))
-        kept = _arrange_bits(pairs, self._seen, self._stamp, bit_start, bits)
-        self._stamp += event_count
-        return bit_start, bits[:kept]
+            event, value = (frozen(np.concatenate(column)) for column in zip(NO_BITS, *parts, strict=True))
+            pairs = event, value
+        stamp, self._stamp = self._stamp, self._stamp + event_count
+        if event_count == 1 and len(pairs[1]) <= _BITS_KEPT:
+            _arrange_bits.call(pairs, self._seen, stamp, *self._one_out)
+            return self._one_bits
+        bit_start, bits = np.empty(event_count + 1, np.int64), np.empty(len(pairs[1]), np.int32)
+        kept = _arrange_bits.call(pairs, self._seen, stamp, bit_start, bits)
+        return frozen(bit_start), frozen(bits[:kept])
 
 
 def _ranked_exactly(raw: RawBatch, names: set[str]) -> dict[str, AttributeEntries]:

@@ -10,21 +10,22 @@ from __future__ import annotations
 import ipaddress
 import socket
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import TextTest, compile_rewritten
 from pubsub_cluster.language.strings.needles import needles_of
-from pubsub_cluster.language.strings.reading import reading_of
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, reading_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
-from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
@@ -39,7 +40,10 @@ KEPT_BYTES_MAX = 512
 TESTED_KEPT_BYTES_MAX = 16_384
 """The same limit for strings that need individual tests."""
 
+NO_BITS: tuple[I4, I4] = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
 _PAIRS_MIN = 4_096
+_ROWS_KEPT = 64
+_select_texts = FixedSignature(kernels.select_texts)
 _find_bits = FixedSignature(kernels.find_bits)
 
 
@@ -147,6 +151,23 @@ def _address(text: str) -> tuple[int, int]:
         return 0, 0
 
 
+class _RowBuffers:
+    """Room for the texts of one search: their `TextRows` columns, and those that Python must test."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.columns = tuple(np.empty(size, dtype) for dtype in ("i4", "i4", "i8", "i8"))
+        self.slow = np.empty(2 * size, np.int32), np.empty(2 * size, np.int32), np.empty(4 * size, np.int64)
+        self._views: dict[int, list[Any]] = {}
+
+    def rows(self, count: int, data: U1) -> TextRows:
+        """Return the first rows. Views are kept, because making them takes longer than searching a text."""
+        views = self._views.get(count)
+        if views is None:
+            views = self._views[count] = [frozen(column[:count]) for column in self.columns]
+        return TextRows._make((*views, data))
+
+
 class TextSearch:
     """Searches texts for all predicates at once.
 
@@ -184,8 +205,10 @@ class TextSearch:
         self._stamps = needle_stamps(self._automata)
         self._output_max = max(group.output_max for group in ordered)
         self._cache = TextCache()
-        self._out = (np.empty(_PAIRS_MIN, np.int32), np.empty(_PAIRS_MIN, np.int32))
-        self._numbers: tuple[NameTable | None, int, I4] = (None, 0, np.zeros(0, np.int32))
+        self._use_out(np.empty(_PAIRS_MIN, np.int32), np.empty(_PAIRS_MIN, np.int32))
+        self._buffers = _RowBuffers(_ROWS_KEPT)
+        self._trie: Trie | None = None
+        self._group_by_number: I4 = np.zeros(0, np.int32)
 
     @property
     def wanted_names(self) -> Container[str] | None:
@@ -196,67 +219,52 @@ class TextSearch:
         """Return the group of an attribute, -1 if no predicate names it."""
         return self._group_of.get(name, kernels.NO_GROUP)
 
-    def find_flat(self, flat: FlatBatch, rows: tuple[I4, I8], names: NameTable) -> tuple[I4, I4]:
-        """Return the bits of the texts of a batch of rows (`flat_batch.rows_of_flat`); as `find`."""
-        group_of = self._groups_by_number(names)
-        event, row = rows
-        group = group_of[flat.name[row]]
-        wanted = flat.kind[row] == KIND_TEXT
-        if not self.looks_at_all:
-            wanted &= group >= 0
-        row = row[wanted]
-        return self.find(
-            TextRows(
-                frozen(event[wanted]),
-                frozen(group[wanted]),
-                frozen(flat.whole[row]),
-                frozen(flat.stop[row]),
-                kernel_input(flat.data, np.uint8),
-            )
-        )
-
-    def _groups_by_number(self, names: NameTable) -> I4:
-        """Return the group of every number of a table of names."""
-        table, epoch, group = self._numbers
-        if table is not names or epoch != names.epoch or len(group) < names.count:
-            numbers = names.numbers_of(self.names)
-            group = np.full(2 * names.count, kernels.NO_GROUP, np.int32)
-            group[numbers] = np.arange(len(self.names), dtype=np.int32)
-            self._numbers = (names, names.epoch, group)
-        return group
+    def find_flat(self, flat: FlatBatch, names: NameTable) -> tuple[I4, I4]:
+        """As `find`, for the texts of scanned rows; valid until the next call."""
+        if names.trie is not self._trie:
+            self._group_by_number = names.positions_of(self.names)
+            self._trie = names.trie
+        group_of, buffers = self._group_by_number, self._buffers
+        count = _select_texts.call(flat[1:8], group_of, self.looks_at_all, buffers.columns)
+        if count > buffers.size:
+            buffers = _RowBuffers(count)
+            _select_texts.call(flat[1:8], group_of, self.looks_at_all, buffers.columns)
+        return self._find(buffers.rows(count, flat.data), buffers) if count else NO_BITS
 
     def find(self, rows: TextRows) -> tuple[I4, I4]:
-        """Return (event int32[], bit int32[]) for every bit that a text sets.
+        """Return read-only (event int32[], bit int32[]) for every bit that a text sets.
 
         Repeats are possible, and negative bits, which mean nothing.
         """
-        rows = rewritten(rows, self._reading)
-        row_count = len(rows.event)
-        slow = (
-            self._stamps,
-            np.empty(2 * row_count, np.int32),
-            np.empty(2 * row_count, np.int32),
-            np.empty(4 * row_count, np.int64),
-        )
+        event, bit = self._find(rows, _RowBuffers(len(rows.event)))
+        return frozen(event.copy()), frozen(bit.copy())
+
+    def _find(self, rows: TextRows, buffers: _RowBuffers) -> tuple[I4, I4]:
+        if self._reading != AS_WRITTEN:
+            rows = rewritten(rows, self._reading)
+        slow = self._stamps, *buffers.slow
         row, turn, count, slow_count = 0, 0, 0, 0
         while True:
             scalars = (row, turn, count, slow_count, self._any_group, SEED)
-            status, row, turn, count, slow_count = _find_bits(
+            status, row, turn, count, slow_count = _find_bits.call(
                 rows, self._groups, self._automata, folding(), self._cache.table, scalars, self._out, slow
             )
             if status == OK:
                 break
             if count + self._output_max > len(self._out[0]):
                 extra = np.empty(len(self._out[0]) + self._output_max, np.int32)
-                self._out = (np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))
+                self._use_out(np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))
             else:
                 size = int(rows.stop[row] - rows.start[row])
                 self._cache.reserve(1, size, self._output_max)
-        event, bit = self._out[0][:count], self._out[1][:count]
+        event, bit = self._found[0][:count], self._found[1][:count]
         if slow_count == 0:
-            return event.copy(), bit.copy()
+            return event, bit
         more = self._test(rows, (slow[1][:slow_count], slow[2][:slow_count], slow[3][: 2 * slow_count]), bit)
-        return np.concatenate((event, more[0])), np.concatenate((bit, more[1]))
+        return frozen(np.concatenate((event, more[0]))), frozen(np.concatenate((bit, more[1])))
+
+    def _use_out(self, event: I4, bit: I4) -> None:
+        self._out, self._found = (event, bit), (frozen(event), frozen(bit))
 
     def _test(self, rows: TextRows, slow: tuple[I4, I4, I8], bit: I4) -> tuple[I4, I4]:
         """Run the candidate and unconditional tests, once per distinct string."""

@@ -14,8 +14,8 @@ from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.delta import keyed as delta_keyed
+from pubsub_cluster.workers.delta import keyed_parts
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.keyed import choose_pairs
 from pubsub_cluster.workers.kernels.delta.keyed_tables import PREDICATES
@@ -51,7 +51,8 @@ def test_churn_agrees_with_the_naive_matcher(case: Any, draw: st.DataObject) -> 
     catalogue = Case(case.expressions[:base_count], case.schema, DEFAULT_LIMITS)
     engine = MatchEngine(catalogue.reader, case.schema)
     engine.attach_layout(1, build_layout(catalogue.reader, catalogue.writer.counts(), 1, None, 1))
-    delta_of(engine)._prune_in = 1
+    if keyed := delta_of(engine)._keyed:
+        keyed._prune_in = 1
     expressions, removed, moments = list(case.expressions[:base_count]), {}, []
     for version in range(1, draw.draw(st.integers(1, 12), "steps")):
         if draw.draw(st.booleans(), "add"):
@@ -114,7 +115,7 @@ def test_keyed_delta_grows_and_chooses_pairs(monkeypatch: pytest.MonkeyPatch) ->
         engine.match(raw, 1, catalogue.writer.counts())
     index = delta_of(engine)
     assert not index._parts, "all rows are held by key"
-    assert index._keyed is not None and (0, 1) in index._keyed._pairs
+    assert index._keyed is not None and (0, 1) in index._keyed._parts[0].rows._pairs
     found = rows_of_events(engine.match(raw, 1, catalogue.writer.counts()))
     alone = MatchEngine(catalogue.reader, EMPTY_SCHEMA)
     assert found == rows_of_events(alone.match(raw, 0, catalogue.writer.counts())), "as by bitmaps"
@@ -161,8 +162,8 @@ def test_output_grows_for_multi_valued_events() -> None:
 
 def test_removed_rows_are_dropped_once_they_are_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """One id is updated repeatedly, and an older task still sees its own version."""
-    monkeypatch.setattr(delta, "PRUNE_CLAUSES_MIN", 8)
-    monkeypatch.setattr(delta, "PRUNE_INTERVAL", 2)
+    monkeypatch.setattr(keyed_parts, "PRUNE_CLAUSES_MIN", 8)
+    monkeypatch.setattr(keyed_parts, "PRUNE_INTERVAL", 2)
     catalogue = Case([equals(a=1)])
     engine = engine_with(catalogue)
     raw = raw_batch([{"a": (1,)}])
@@ -183,9 +184,9 @@ def test_removed_rows_are_dropped_once_they_are_many(monkeypatch: pytest.MonkeyP
 
 def test_predicates_of_removed_rows_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each row has a new constant and is soon removed."""
-    monkeypatch.setattr(delta, "PRUNE_CLAUSES_MIN", 8)
-    monkeypatch.setattr(delta, "PRUNE_INTERVAL", 2)
-    monkeypatch.setattr(delta_keyed, "PREDICATES_FIRST", 64)
+    monkeypatch.setattr(keyed_parts, "PRUNE_CLAUSES_MIN", 8)
+    monkeypatch.setattr(keyed_parts, "PRUNE_INTERVAL", 2)
+    monkeypatch.setattr(keyed_parts, "PART_SIZE", 64)
     catalogue = Case([equals(a=value) for value in range(600)])
     engine = engine_with(catalogue)
     removed = catalogue.writer.columns.removed_version
@@ -199,7 +200,7 @@ def test_predicates_of_removed_rows_are_dropped(monkeypatch: pytest.MonkeyPatch)
     keyed = delta_of(engine)._keyed
     assert keyed is not None
     assert keyed.clause_count < 40
-    assert keyed._tables.used[PREDICATES] < 300, "and not 599"
+    assert sum(part.rows._tables.used[PREDICATES] for part in keyed._parts) < 300, "and not 599"
 
 
 def test_match_limit_applies_to_keyed_rows() -> None:

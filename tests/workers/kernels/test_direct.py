@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from typing import Any
 
@@ -16,13 +17,15 @@ from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import holds
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.values import fold
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.delta import direct as delta_direct
 from pubsub_cluster.workers.delta import index as delta
-from pubsub_cluster.workers.delta import pairs
+from pubsub_cluster.workers.delta import keyed_parts, pairs
 from pubsub_cluster.workers.events import names
-from pubsub_cluster.workers.kernels.delta.direct import BUCKETS
+from pubsub_cluster.workers.kernels.delta.direct import BUCKETS, GUARDED_ROWS_MIN
 from pubsub_cluster.workers.matching.engine import MatchEngine
+from pubsub_cluster.workers.strings.automata import FOLDED_MAX
 from tests.support.matching_cases import Case, rows_of_events
 from tests.support.strategies import cases
 
@@ -120,6 +123,121 @@ def test_churn_across_all_delta_matchers_stays_correct(
     assert had_parts == {False, True}
 
 
+@settings(max_examples=40, derandomize=True)
+@given(case=cases())
+def test_guards_hide_no_match_under_any_schema(case: Any) -> None:
+    checked = Checked(*case.expressions * GUARDED_ROWS_MIN, schema=case.schema)
+    for event in case.events:
+        checked.match(event)
+
+
+def test_guards_hide_no_match_of_substrings_and_equalities() -> None:
+    rng = random.Random(4)
+    pieces = [
+        "ab",
+        "AB",
+        "cdef",
+        "k",
+        "\u212a",
+        "S",
+        "\u017f",
+        "é",
+        "É",
+        "*",
+        "?",
+        "\\",
+        "@",
+        "`",
+        "0123456789",
+    ]
+    texts = ["".join(rng.choices(pieces, k=rng.randint(1, 6))) for _ in range(40)]
+
+    def atom() -> str:
+        if rng.random() < 0.3:
+            return f"n = {rng.choice(['1', '1.5', '-1', '1e19', 'TRUE', json.dumps(rng.choice(texts))])}"
+        text = rng.choice(texts)
+        constant = json.dumps(rng.choice([text, text[1:], text[:-1], f"*{text[1:]}*", fold(text)]))
+        operator = rng.choice(["CONTAINS", "SUFFIX", "PREFIX", "LIKE", "="])
+        return f"t {operator} {constant}{rng.choice(['', ' IGNORE CASE', ' IGNORE ACCENTS'])}"
+
+    forms = ["{0}", "{0}", "{0} AND {1}", "{0} OR {1}", "{0} AND ({1} OR {2})", "NOT ({0})"]
+    for _ in range(10):
+        checked = Checked(*(rng.choice(forms).format(atom(), atom(), atom()) for _ in range(25)))
+        for text in texts:
+            numbers = rng.sample([1, 1.0, 1.5, -1, 1e19, True, text], 2)
+            checked.match({"t": rng.choice([text, text.swapcase(), ["", text]]), "n": numbers})
+        assert checked.part_sizes == []
+
+
+def test_only_k_and_s_are_the_folding_of_a_sign_beyond_ascii() -> None:
+    """Guards rely on it."""
+    folded = fold("".join(map(chr, range(0x80, FOLDED_MAX))))
+    assert set(folded.encode("ascii", "ignore")) == set(b"ks")
+
+
+@pytest.mark.parametrize("rule", ["a = {} AND b < 0.5", 't CONTAINS "<{:04}>"'])
+def test_guards_spare_a_single_event_the_other_rows(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without guards, the steps would not be enough."""
+    for name, steps in (("PART_MATCH_STEPS", 1_000), ("PART_BUILD_STEPS", 0), ("PART_ROW_STEPS", 0)):
+        monkeypatch.setattr(delta, name, steps)
+    monkeypatch.setattr(delta, "SINGLE_ROW_STEPS", 0)
+    checked = Checked(*map(rule.format, range(600)))
+    assert checked.match({"a": 77, "b": 0, "t": "x<0077>"}) == [[77]]
+    assert checked.part_sizes == []
+
+
+def test_single_events_index_a_bulk_load_a_little_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delta, "INDEX_STEPS", 0)
+    monkeypatch.setattr(delta, "INDEX_ROWS", 30)
+    checked = Checked(*(f"a = {value}" for value in range(10)))
+    checked.build()
+    checked.add(*(f"a = {value % 10}" for value in range(100)))
+    keyed, sizes = checked.engine._generations[1].delta._keyed, []
+    assert keyed is not None
+    for value in range(6):
+        checked.match({"a": value})
+        sizes.append(keyed.clause_count)
+    assert sizes == [0, 30, 60, 90, 100, 100]
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_churn_across_keyed_parts_and_new_rows_stays_correct(
+    shards: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Parts fill, are pruned and go away, while single events and batches look at recent moments."""
+    for name, value in (("PART_SIZE", 6), ("STEP_ROWS", 2), ("PRUNE_INTERVAL", 1), ("PRUNE_CLAUSES_MIN", 2)):
+        monkeypatch.setattr(keyed_parts, name, value)
+    monkeypatch.setattr(delta, "INDEX_STEPS", 150)
+    monkeypatch.setattr(delta, "INDEX_ROWS", 5)
+    rng, moments = random.Random(5), []
+    checked = Checked(*(f"a = {value} AND b = {value}" for value in range(3)))
+    checked.build()
+    engines = [MatchEngine(checked.case.reader) for _ in range(shards)]
+    for engine in engines:
+        engine.attach_layout(1, checked.engine.layout(1))
+    removed, live = checked.case.writer.columns.removed_version, []
+    for version in range(1, 120):
+        for _ in range(rng.choice([0, 1, 1, 4])):
+            live.append(len(checked.trees))
+            form = rng.choice(["a = {}", "a = {} AND b = {}", "a = {} OR b = {}", "a > {}"])
+            checked.add(form.format(rng.randrange(4), rng.randrange(3)))
+        while len(live) > 25:
+            removed[live.pop(rng.randrange(4))] = version
+        moments.append((checked.case.writer.counts(), version))
+        counts, seen = rng.choice(moments[-2:]) if version % 10 == 0 else moments[-1]
+        events = [{"a": rng.randrange(4), "b": rng.randrange(3)} for _ in range(1 if version % 9 else 3)]
+        header, buffers, _ = payload_of(events)
+        answers = [
+            rows_of_events(engine.match_batch(engine.read(header, buffers), 1, counts, at, shards, seen))
+            for at, engine in enumerate(engines)
+        ]
+        found = [sorted({row for rows in parts for row in rows}) for parts in zip(*answers, strict=True)]
+        assert found == checked.match(*events, counts=counts, version=seen)
+    keyed = engines[0]._generations[1].delta._keyed
+    assert keyed is not None
+    assert 1 < len(keyed._parts) < len(checked.trees) / shards / 6 - 1
+
+
 def test_a_part_is_built_only_when_batches_have_paid_for_it() -> None:
     checked = Checked('t CONTAINS "x"', 't SUFFIX "y"')
     events = [{"t": "xy"}] * 200
@@ -155,7 +273,7 @@ def test_rows_that_do_not_fit_use_bitmaps(rule: str, events: Any, monkeypatch: p
 
 def test_colliding_and_renumbered_names_match_correctly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(names, "LEARNED_NAMES_MAX", 8)
-    checked = Checked("a = 1")
+    checked = Checked("a = 1", *["b = 1"] * GUARDED_ROWS_MIN)
     others = {f"n{number}": 1 for number in range(BUCKETS + 10)}
     assert checked.match({"a": 0, **others}) == [[]]
     assert checked.match({"z": 0, "a": 1, **others}) == [[0]]

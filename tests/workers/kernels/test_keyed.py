@@ -98,7 +98,7 @@ def check_pruned(keyed: KeyedRows, removed: Any, version: int, label_start: Any)
     gone = [row for _, _, row in before if 0 < removed[row] <= version]
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(delta_keyed, "PRUNE_SHARE", 0.0)
-        assert not keyed.prune(version)
+        keyed.prune(version)
     kept = [clause for clause in before if clause[2] not in gone]
     assert reference.clauses_of(keyed._tables, label_start) == kept
     assert keyed.pruned_version == max((int(removed[row]) for row in gone), default=0)

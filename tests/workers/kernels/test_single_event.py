@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import msgspec
 import orjson
 import pytest
 from hypothesis import given, settings
@@ -18,6 +19,7 @@ from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.workers.delta import pairs
 from pubsub_cluster.workers.kernels.matching.visible import ORDERED_MAX
 from pubsub_cluster.workers.matching import layout_index
+from tests.support import computed
 from tests.support.strategies import cases
 
 
@@ -63,6 +65,35 @@ def test_changes_between_events_and_batches_are_seen(third: str, monkeypatch: py
             assert engine.publish([{}, event], at=now, ids=True).ids_of(1) == expected
         sizes.add(len(expected))
     assert min(sizes) < ORDERED_MAX < max(sizes)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_checks_of_single_events_agree_with_the_naive_matcher(seed: int) -> None:
+    """New shapes and attributes arrive between the events."""
+    rng, engine, naive = random.Random(seed), Engine(), NaiveMatcher()
+    for number in range(80):
+        rule = computed.expression(rng)
+        engine.subscribe(rule, id=str(number))
+        naive.subscribe(str(number), parse_text(rule))
+        if number % 50 == 0:
+            engine.rebuild()
+        event = computed.event(rng, is_odd=number % 2)
+        assert engine.match(msgspec.json.encode(event)) == naive.match(event)
+
+
+def test_texts_of_single_events_agree_with_the_naive_matcher() -> None:
+    """Some events have more texts, and set more bits, than the reused buffers hold."""
+    rng, engine, naive = random.Random(6), Engine(), NaiveMatcher()
+    forms = ['t CONTAINS "w{}"', 't LIKE "*{}*w*"', 'u CONTAINS WORDS "w{}"', 't MATCHES "{}$"']
+    rules = [forms[number % 4].format(number // 4) for number in range(480)]
+    for number, rule in enumerate([*rules, 'ANY ATTRIBUTE SUFFIX "7"']):
+        engine.subscribe(rule, id=str(number))
+        naive.subscribe(str(number), parse_text(rule))
+    engine.rebuild()
+    for count in [1, 0, 2, 100, 1, 70, 0, 3]:
+        texts = [f"w{rng.randrange(120)} w{rng.randrange(120)}" for _ in range(count)]
+        event = {"t": texts, "u": texts[:2], f"new{count}": "7" if count % 2 else 7}
+        assert engine.match(event) == naive.match(event)
 
 
 def test_no_state_leaks_from_one_event_to_the_next() -> None:

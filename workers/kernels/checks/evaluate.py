@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
-from pubsub_cluster.base.arrays import I1, I4, I8
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
@@ -14,6 +12,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     START,
     STOP,
     UNDECIDED,
+    Candidates,
     Outline,
     Scratch,
 )
@@ -42,16 +41,8 @@ from pubsub_cluster.workers.kernels.tables import Index
 
 TOO_EXPENSIVE = -4
 """The verdict on a check that takes more than its steps. A step reads one entry or one byte of text."""
+UNFINISHED = -1
 _PREFETCH_AHEAD = 8
-
-
-class Candidates(NamedTuple):
-    """The matches that the index found, event by event."""
-
-    offsets: I8
-    program: I4  # the first instruction, or a verdict
-    first_constant: I8
-    verdict: I1  # the result
 
 
 @leaf
@@ -215,23 +206,28 @@ def _run(
 @kernel
 def run_checks(
     candidates: Candidates,
+    offsets: I8,
     first: int,
     steps_max: int,
     code: I4,
     outline: Outline,
     constants: ConstantSource,
     scratch: Scratch,
-) -> int:
-    """Write the verdicts from candidate `first` on; return where to resume once `steps_max` are spent."""
-    offsets, program, first_constant, verdict = candidates
-    spent = 0
+) -> tuple[int, int]:
+    """Write the verdicts from candidate `first` on, until `steps_max` are spent.
+
+    Returns where to resume, and the number of candidates in `kept`. That is `UNFINISHED`, or `UNDECIDED`
+    while a verdict is.
+    """
+    program, first_constant, verdict, kept = candidates
+    spent, count = 0, offsets[len(offsets) - 1]
     for event in range(len(offsets) - 1):
         scratch.scopes[0, START], scratch.scopes[0, STOP] = (
             outline.event_first[event],
             outline.event_stop[event],
         )
         for at in range(max(first, offsets[event]), offsets[event + 1]):
-            if at + _PREFETCH_AHEAD < len(program):
+            if at + _PREFETCH_AHEAD < count:
                 for ahead in (0, 2):
                     prefetch(constants.constant_whole, first_constant[at + _PREFETCH_AHEAD] + ahead)
                     prefetch(constants.constant_part, first_constant[at + _PREFETCH_AHEAD] + ahead)
@@ -243,5 +239,11 @@ def run_checks(
             )
             spent += steps
             if spent > steps_max:
-                return at + 1
-    return len(program)
+                return at + 1, UNFINISHED
+    kept_count = 0
+    for at in range(count):
+        if verdict[at] == UNDECIDED:
+            return count, UNDECIDED
+        kept[kept_count] = at
+        kept_count += int(verdict[at] == HOLDS)
+    return count, kept_count

@@ -50,6 +50,15 @@ class Values(NamedTuple):
     stop: I8
 
 
+class Candidates(NamedTuple):
+    """The matches that the index found, event by event. The arrays may go on after the last one."""
+
+    program: I4  # the first instruction, or a verdict
+    first_constant: I8
+    verdict: I1
+    kept: I8  # the result: indices of those that hold
+
+
 class Outline(NamedTuple):
     """The events of a batch, with the entries that checks read."""
 

@@ -4,6 +4,8 @@ Text operators are left to the caller. A row is first evaluated as if its text l
 each text that matters becomes a *question*, and the caller runs the kernel again with the answers. Which
 questions are asked never depends on an answer, so both runs number them alike.
 
+A row's guard (`guards`) usually spares evaluating it.
+
 Work is counted in *steps* of about one comparison, and the kernel gives up when its budget is spent.
 """
 
@@ -15,14 +17,30 @@ from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.delta.guards import (
+    ALWAYS_MARKED,
+    GRAM_BYTES,
+    HAS_GRAMS,
+    MARKS,
+    VALUE_MARKS,
+    Rules,
+    gram_mark,
+    guard_of,
+    number_mark,
+    passes,
+    text_mark,
+)
 from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
-from pubsub_cluster.workers.kernels.delta.keyed_rows import RowSource
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
+from pubsub_cluster.workers.kernels.tables import Index
 
 BUCKETS = 256
 ROW_STEPS = 4
 """Of a row that fails its first comparison."""
+GUARDS_PER_STEP = 4
+GUARDED_ROWS_MIN = 8
+"""Fewer rows are evaluated sooner than an event's values are marked."""
 QUESTION_STEPS = 100
 BYTES_PER_STEP = 8
 STEPS_LEFT, ASKED = range(2)
@@ -31,15 +49,6 @@ STEPS_LEFT, ASKED = range(2)
 _EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
 _TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
 _TO_VALUE_KIND = int(ValueKind.BOOLEAN) - KIND_BOOLEAN  # both list the kinds in one order
-
-
-class Rules(NamedTuple):
-    """The catalogue, and the `NameTable` number of each of its attributes."""
-
-    rows: RowSource
-    predicates: PredicateSource
-    constants: ConstantSource
-    name_of: I4
 
 
 class Events(NamedTuple):
@@ -64,6 +73,9 @@ class Scratch(NamedTuple):
     stack: U1
     question: I8  # [q, 3]: predicate, start and stop of the text
     answer: U1  # [q]
+    marked: U1  # [MARKS]
+    guard: I8  # by row from `base_row` on; 0 until it is read
+    base_row: int
 
 
 @leaf
@@ -148,7 +160,7 @@ def ask(predicate: int, start: int, stop: int, scratch: Scratch) -> bool:
 @leaf
 def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, scratch: Scratch) -> bool:
     """Return whether some value of an event satisfies a predicate; gives up on comparing two attributes."""
-    _, predicates, constants, name_of = rules
+    predicates, constants, name_of = rules.predicates, rules.constants, rules.name_of
     kind, attribute = predicates.predicate_kind[predicate], predicates.predicate_attribute[predicate]
     first, state = events.event_first[event], scratch.state
     is_any = attribute < 0
@@ -217,12 +229,40 @@ def evaluate_clause(
     return holds, is_assumed
 
 
+@leaf
+def mark_values(events: Events, event: int, marked: U1) -> None:
+    """Mark the values of an event, and only those."""
+    for mark in range(VALUE_MARKS):
+        marked[mark] = 0
+    marked[ALWAYS_MARKED] = 1
+    for entry in range(events.event_first[event], events.event_stop[event]):
+        name, whole = int64(events.name[entry]), events.whole[entry]
+        if events.kind[entry] == KIND_TEXT:
+            marked[text_mark(name, events.data, whole, events.stop[entry])] = 1
+        else:
+            marked[number_mark(name, whole)] = 1
+
+
+@leaf
+def mark_grams(events: Events, event: int, marked: U1) -> int:
+    """Mark the grams of an event's texts, and only those; return the steps taken."""
+    for mark in range(VALUE_MARKS, MARKS):
+        marked[mark] = 0
+    size = 0
+    for entry in range(events.event_first[event], events.event_stop[event]):
+        if events.kind[entry] == KIND_TEXT:
+            size += events.stop[entry] - events.whole[entry]
+            for at in range(events.whole[entry], events.stop[entry] - GRAM_BYTES + 1):
+                marked[Index(gram_mark(events.data, at))] = 1
+    return size // BYTES_PER_STEP
+
+
 @kernel
 def match_directly(
     rows: I4,
-    bounds: tuple[int, int, int, int, int, int],
+    bounds: tuple[int, int, int, int, int, int, int, int],
     rules: Rules,
-    events: Events,
+    scanned: tuple[I8, I8, I4, I1, I8, F8, I8, U1],
     scratch: Scratch,
     out: tuple[I4, I4],
 ) -> tuple[int, int, int]:
@@ -233,32 +273,53 @@ def match_directly(
     rows : int32[]
         Catalogue rows, ascending.
     bounds : tuple
-        First and stop index in `rows`, the catalogue row to stop before, the version (rows removed by then
-        are skipped), the pairs already in `out`, and the budget in steps.
+        First and stop index in `rows`; the first and the step of a range of further rows; the catalogue row
+        to stop before; the version (rows removed by then are skipped); the pairs already in `out`; and the
+        budget in steps.
+    scanned : tuple
+        The fields of `Events`.
 
     Returns
     -------
     steps_left, pair_count, question_count : int
         Negative `steps_left`: the kernel gave up.
     """
-    first, stop, row_stop, version, count, budget = bounds
+    first, stop, range_first, range_step, row_stop, version, count, budget = bounds
+    events = Events(*scanned)
     out_event, out_row = out
     state, clause_start = scratch.state, rules.rows.clause_start
     state[STEPS_LEFT], state[ASKED] = budget, 0
+    end_at = stop + max(row_stop - range_first + range_step - 1, 0) // range_step
+    is_guarded = end_at - first >= GUARDED_ROWS_MIN
     for event in range(len(events.event_first)):
         entry_count = events.event_stop[event] - events.event_first[event]
-        if entry_count > len(scratch.link):
+        state[STEPS_LEFT] -= entry_count + (end_at - first) // GUARDS_PER_STEP
+        if entry_count > len(scratch.link) or state[STEPS_LEFT] < 0:
             return -1, 0, 0
-        state[STEPS_LEFT] -= entry_count + stop - first
         for bucket in range(BUCKETS):
             scratch.head[bucket] = -1
         for at in range(entry_count):
             bucket = events.name[events.event_first[event] + at] % BUCKETS
             scratch.link[at] = scratch.head[bucket]
             scratch.head[bucket] = at
-        for at in range(first, stop):
-            row = rows[at]
-            if row >= row_stop or 0 < rules.rows.removed_version[row] <= version:
+        if is_guarded:
+            mark_values(events, event, scratch.marked)
+        unmarked = HAS_GRAMS
+        for at in range(first, end_at):
+            row = int64(rows[Index(at)]) if at < stop else range_first + (at - stop) * range_step
+            if row >= row_stop:
+                continue
+            if is_guarded:
+                place = Index(row - scratch.base_row)
+                if scratch.guard[place] == 0:
+                    scratch.guard[place] = guard_of(row, rules)
+                if scratch.guard[place] & unmarked:
+                    state[STEPS_LEFT] -= mark_grams(events, event, scratch.marked)
+                    unmarked = 0
+                if not passes(scratch.guard[place], scratch.marked):
+                    continue
+            state[STEPS_LEFT] -= 1
+            if 0 < rules.rows.removed_version[row] <= version:
                 continue
             clause, end = int(int64(clause_start[row])) >> 1, int64(clause_start[row + 1])
             matches = is_exact = False

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.base.arrays import I4, I8, U1, U8
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.strings.automaton import Automata, Folding, search_text
 from pubsub_cluster.workers.kernels.strings.like import FAILS, HOLDS, NO_PATTERN, confirm_like
@@ -140,6 +141,28 @@ def keep_texts(table: TextTable, texts: tuple[U1, I8, I4], bits: tuple[I4, I8], 
 
 
 @kernel
+def select_texts(
+    scanned: tuple[I8, I8, I4, I1, I8, F8, I8], group_of: I4, wants_all: bool, out: tuple[I4, I4, I8, I8]
+) -> int:
+    """Write the first four columns of `TextRows` for the texts that have a group, or for all.
+
+    `scanned` is the arrays of a `FlatBatch`, and `group_of` is by name. Returns the number of texts; those
+    beyond the size of `out` are not written.
+    """
+    first, stop, name, kind, whole, _, text_stop = scanned
+    out_event, out_group, out_start, out_stop = out
+    count = 0
+    for event in range(len(first)):
+        for at in range(first[event], stop[event]):
+            if kind[at] == KIND_TEXT and (wants_all or group_of[name[at]] != NO_GROUP):
+                if count < len(out_event):
+                    out_event[count], out_group[count] = event, group_of[name[at]]
+                    out_start[count], out_stop[count] = whole[at], text_stop[at]
+                count += 1
+    return count
+
+
+@kernel
 def find_bits(
     rows: TextRows,
     groups: Groups,
@@ -233,7 +256,7 @@ def arrange_bits(pairs: tuple[I4, I4], seen: I8, stamp: int, bit_start: I8, bit:
     pairs      (event int32[k], bit int32[k]); negative bits are left out          in
     seen       int64[B], the last stamp of each bit                                in/out
     stamp      int, above all stamps so far; ``stamp + event`` are used             in
-    bit_start  int64[n+1], zeros                                                   in/out
+    bit_start  int64[n+1]                                                          out
     bit        int32[k]                                                            out
     =========  ==================================================================  ======
 
@@ -244,6 +267,8 @@ def arrange_bits(pairs: tuple[I4, I4], seen: I8, stamp: int, bit_start: I8, bit:
     """
     event, value = pairs
     event_count = bit_start.shape[0] - 1
+    for at in range(event_count + 1):
+        bit_start[at] = 0
     for at in range(event.shape[0]):
         if value[at] >= 0:
             bit_start[event[at] + 1] += 1
