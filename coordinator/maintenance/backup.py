@@ -48,7 +48,14 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.store import rows_for
 from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
-from pubsub_cluster.shm.files.change_groups import NO_CHANGES, Change, read_groups, write_groups
+from pubsub_cluster.shm.files.change_groups import (
+    NO_CHANGES,
+    Change,
+    check_groups,
+    group_names,
+    read_groups,
+    write_groups,
+)
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, free_shared_bytes
 from pubsub_cluster.system.fault_points import fault_point
@@ -112,7 +119,7 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
     _check_not_reserved(task)
     data_dir = Path(task.data_dir)
     with opened(Path(task.path), BACKUP_KIND) as file:
-        file.check()
+        check_groups(file)
         schema_text = file.facts["schema"]
         if task.given_schema is not None and not is_extension(
             Schema.from_json(orjson.loads(schema_text)), Schema.from_json(orjson.loads(task.given_schema))
@@ -183,7 +190,7 @@ def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
 @fault_point("restore.copy")
 def _copy(file: PackedFile, path: Path, lineage: str) -> None:
     with PackedWriter(path, BACKUP_KIND, mode=0o600) as copy:
-        for name in file.names():
+        for name in group_names(file):
             copy.add(name, file.column(name))
         copy.finish({**file.facts, "lineage": lineage})
 

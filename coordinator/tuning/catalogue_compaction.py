@@ -23,7 +23,7 @@ from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.copy import Renumbered
-from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
+from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy, free_some
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.owner import unlink_segment
@@ -35,7 +35,6 @@ WORK_S, TIDY_UP_S = 0.0025, 0.001  # per event-loop iteration
 FIRST_SHARE, SHARE = 1 / 3, 2 / 3  # CPU fractions; catching up must outpace a bulk load
 TIDY_UP_SHARE = 0.1  # clean-up is not urgent
 INDEX_BUCKETS = 1_024  # renumbered in one go: less than half a millisecond
-LEFTOVERS = 1_024  # old predicates freed per step
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -165,15 +164,8 @@ class CatalogueCompactor:
         """Free the old epoch's objects in slices, to avoid a long pause."""
         if self._is_settling:
             self._is_settling = self._registry.settle(INDEX_BUCKETS)
-            return
-        pool = self._leftovers[-1]
-        if not pool:
-            self._leftovers.pop()
-        elif isinstance(pool, dict):
-            for _ in range(min(LEFTOVERS, len(pool))):
-                pool.popitem()
         else:
-            del pool[-LEFTOVERS:]
+            free_some(self._leftovers)
 
     def _give_up(self, error: Exception) -> list[Instruction]:
         assert self._build is not None

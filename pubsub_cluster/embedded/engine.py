@@ -92,7 +92,7 @@ class Engine:
         sampling: bool = True,
     ) -> None:
         self._locks = Locks()
-        self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1))
+        self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1), self._locks)
         self._matcher = Matcher(self._table, sampling)
         self._table.registry.linter.real_clock = not injected_clock
         self._units = UnitCheck(schema)
@@ -349,7 +349,7 @@ class Engine:
         self._generation_offset = value - self._matcher.generation
 
     def rebuild(self, partition_count: int = 1) -> int:
-        """Build the index now instead of during a later match; return its generation. Never required."""
+        """Build the index now and wait for it; return its generation. Never required."""
         with self._locks.state:
             self._matcher.rebuild(partition_count)
             return self.generation
@@ -415,8 +415,10 @@ class Engine:
 
     # -- files -------------------------------------------------------------------------------------
 
-    def save(self, path: str | os.PathLike[str]) -> None:
+    def save(self, path: str | os.PathLike[str], *, cache: bool = True) -> None:
         """Write the schema, limits and subscriptions to one file, atomically.
+
+        With `cache`, a large engine adds its compiled subscriptions and an index, which speed up `load`.
 
         Raises
         ------
@@ -426,7 +428,8 @@ class Engine:
         with self._locks.saving:
             with self._locks.state:
                 snapshot = saving.snapshot_of(self._table, time.time_ns() // 1_000)
-            saving.write(Path(path), snapshot)
+                compiled = saving.cache_of(self._table, self._matcher.sample) if cache else None
+            saving.write(Path(path), snapshot, compiled)
 
     @classmethod
     def load(
@@ -437,22 +440,25 @@ class Engine:
         rows_max: int | None = None,
         injected_clock: bool = False,
         sampling: bool = True,
+        cache: bool = True,
     ) -> Self:
         """Return a new engine from a file of `save`, or from a cluster's backup.
 
-        `limits` and `rows_max` default to the saved ones.
+        `limits` and `rows_max` default to the saved ones. Without `cache`, or if the file's cache is damaged
+        or from another release, the expressions are compiled again.
 
         Raises
         ------
         StoreError, LimitError
             The file is missing, damaged or of an unknown format, or its subscriptions do not fit.
         """
-        snapshot = saving.read(Path(path))
+        file, snapshot = saving.read(Path(path))
         saved = saving.settings_of(snapshot.facts)
         if rows_max is None:
             rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * snapshot.facts["subscriptions"])
         engine = cls(saved.schema, limits or saved.limits, rows_max, injected_clock, sampling)
-        saving.fill(engine._table, snapshot)
+        is_cached = cache and limits in (None, saved.limits)  # other limits may refuse some expressions
+        engine._matcher.loaded_layout = saving.fill(engine._table, snapshot, file if is_cached else None)
         return engine
 
     def __getstate__(self) -> dict[str, Any]:

@@ -4,25 +4,51 @@ from __future__ import annotations
 
 import logging
 import time
+import weakref
+from typing import Any, NamedTuple
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.embedded.upkeep import Job, is_large
 from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.protocol.batch import Payload
-from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
-from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION
+from pubsub_cluster.workers.swap import SLICE_ROWS
+
+BUILD_S_PER_ROW = 2e-6
+"""The assumed cost of a layout that was loaded, not built."""
 
 log = logging.getLogger("pubsub_cluster.engine")
 
 
+ATTACHED = 1
+"""Each layout has a `VisibleEngine` of its own, in which this is its generation."""
+
+
+class _Built(NamedTuple):
+    """A layout, and the table's `epoch` and `removed_count` when it was built."""
+
+    layout: LayoutView
+    epoch: int
+    removed_count: int
+
+
 class Index:
-    """Does the work of a cluster's worker and tuner, in turn. Not thread-safe.
+    """Does the work of a cluster's worker and tuner. Call it under the engine's lock.
+
+    Parameters
+    ----------
+    table : SubscriptionTable
+    sample : PayloadSample
+    loaded : LayoutView, optional
+        Of the table's first epoch.
 
     Attributes
     ----------
@@ -30,46 +56,50 @@ class Index:
         Layouts built so far.
     """
 
-    def __init__(self, table: SubscriptionTable, sample: PayloadSample) -> None:
+    def __init__(self, table: SubscriptionTable, sample: PayloadSample, loaded: LayoutView | None) -> None:
         self.generation = 0
         self._table = table
         self._sample = sample
         self._policy = RebuildPolicy()
-        self._open_catalogue()
-
-    def _open_catalogue(self) -> None:
-        table = self._table
-        self._matcher = VisibleEngine(table.reader, table.schema, table.limits)
-        self._single = self._matcher.single_event_matcher(EMPTY_GENERATION)
-        self._attached, self._is_new = EMPTY_GENERATION, True
-        self._removed_count = table.registry.removed_count
-        self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
-        self._reader: CatalogueReader | None = table.reader
+        self._built: _Built | None = None
+        self._reader: CatalogueReader | None = None
+        self._counts, self._version = table.registry.catalogue.counts(), -1
+        if loaded is not None and table.epoch == 0:
+            self._built, self._counts, self.generation = _Built(loaded, 0, 0), loaded.counts, 1
+            self._policy.built(loaded.version, 0, loaded.counts.rows, BUILD_S_PER_ROW * loaded.counts.rows)
+        this = weakref.ref(self)  # a cycle would keep the catalogue mapped
+        table.next_index = lambda: None if (index := this()) is None else _Build(index, sample.copy())
 
     def discard(self) -> None:
-        """Make the next call start again from the table, as after a compaction."""
+        """Make the next call attach the layout again, with an empty delta."""
         self._reader = None
 
     def rebuild(self, partition_count: int = 1) -> None:
-        """Index all subscriptions."""
-        reader = self._table.reader
-        if self._reader is not reader:
-            self._open_catalogue()
-        started_s, registry = time.thread_time(), self._table.registry
-        counts, generation = registry.catalogue.counts(), self.generation + 1
-        try:
-            events = self._sample.decoded(reader, counts)
-            layout = build_layout(reader, counts, registry.version, events, generation, partition_count)
-            self._matcher.attach_layout(generation, layout, counts)
-        finally:  # a failed build is not repeated at once either
-            build_s = time.thread_time() - started_s
-            self._policy.built(registry.version, self._sample.taken_count, registry.live_count, build_s)
-            self._is_new = False
-        previous, self._attached, self.generation = self._attached, generation, generation
-        self._single = self._matcher.single_event_matcher(generation)
-        self._matcher.drop_layout(previous)
-        self._removed_count = registry.removed_count
-        log.debug("indexed %d subscriptions in %.3f s", registry.live_count, build_s)
+        """Index all subscriptions now."""
+        self._table.upkeep.run(self._job(self._sample, partition_count))
+
+    def _job(self, sample: PayloadSample, partition_count: int = 1) -> Job:
+        table, build = self._table, _Build(self, sample, partition_count)
+        snapshot = table.reader, table.registry.catalogue.counts(), table.registry.version
+
+        def steps() -> Job:
+            build.prepare(*snapshot)
+            yield
+            while not build.catch_up(table.registry.catalogue.counts(), table.registry.version):
+                yield
+            replaced = build.install()
+            yield
+            replaced.clear()
+
+        return steps()
+
+    def _use(self, built: _Built, matcher: VisibleEngine) -> None:
+        table = self._table
+        self._reader = None  # until the rest agrees
+        self._built, self._removed_count, self._matcher = built, built.removed_count, matcher
+        self._single = matcher.single_event_matcher(ATTACHED)
+        self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
+        self._reader = table.reader
 
     def match(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload; raises `LimitError` for too many matches."""
@@ -112,24 +142,86 @@ class Index:
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
         started_s = time.thread_time()
         (offsets, rows, delta_us), refused = self._matcher.match_payload(
-            payload, self._attached, self._counts, self._version, now_us
+            payload, ATTACHED, self._counts, self._version, now_us
         )
         total_s = time.thread_time() - started_s
         self._policy.measured(len(offsets) - 1, total_s, min(delta_us / 1e6, total_s))
         return MatchedRows(offsets, rows, refused)
 
     def _refresh(self) -> None:
-        """Follow the changes of the table, and rebuild if that is due."""
+        """Follow the changes of the table, and start a build if that is due."""
         table = self._table
-        if (
-            self._is_new
-            or self._reader is not table.reader
-            or self._policy.asks_for_build(table.registry.version, self._sample.taken_count)
+        if table.upkeep.job is not None:
+            table.upkeep.advance()
+        registry = table.registry
+        if self._reader is not table.reader:
+            self._reopen()
+        elif not table.upkeep.is_busy and self._policy.asks_for_build(
+            registry.version, self._sample.taken_count
         ):
-            try:
-                self.rebuild()
-            except (PubSubError, MemoryError) as error:
-                log.warning("the index was not rebuilt, so matching may be slow: %r", error)
-                if self._reader is not table.reader:
-                    raise
-        self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
+            self._build_soon()
+        self._counts, self._version = registry.catalogue.counts(), registry.version
+
+    def _reopen(self) -> None:
+        """Match against the table's present catalogue, with the same layout if its rows are still right."""
+        table, built = self._table, self._built
+        if built is None or built.epoch != table.epoch or self._is_mostly_new():
+            self._try_to_rebuild()
+        if self._reader is not table.reader:
+            if built is None or built.epoch != table.epoch:
+                built = _Built(empty_layout(), table.epoch, table.registry.removed_count)
+            self._use(built, _attached(table, table.reader, built.layout))
+
+    def _build_soon(self) -> None:
+        if is_large(self._table.registry.catalogue.counts()) and not self._is_mostly_new():
+            self._table.upkeep.start(self._job(self._sample.copy()))
+        else:
+            self._try_to_rebuild()
+
+    def _is_mostly_new(self) -> bool:
+        """Return whether so many rows came since the last match that a build is no slower than the delta."""
+        return self._table.registry.catalogue.counts().rows > 2 * self._counts.rows
+
+    def _try_to_rebuild(self) -> None:
+        try:
+            self.rebuild()
+        except (PubSubError, MemoryError) as error:
+            log.warning("the index was not rebuilt, so matching may be slow: %r", error)
+
+
+class _Build:
+    """The next generation of an index; see `table.NextIndex`."""
+
+    def __init__(self, index: Index, sample: PayloadSample, partition_count: int = 1) -> None:
+        registry = index._table.registry
+        self._index, self._sample, self._partition_count = index, sample, partition_count
+        self._removed_count = registry.removed_count
+        self._indexed = registry.version, sample.taken_count, registry.live_count
+        index._policy.built(*self._indexed, index._policy.build_s)  # a failed build is not repeated at once
+
+    def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
+        started_s, table = time.thread_time(), self._index._table
+        events = self._sample.decoded(reader, counts)
+        self._layout = build_layout(reader, counts, version, events, ATTACHED, self._partition_count)
+        self._matcher = _attached(table, reader, self._layout)
+        self._matcher.follow(ATTACHED, counts)
+        self._build_s = time.thread_time() - started_s
+
+    def catch_up(self, counts: CatalogueCounts, version: int) -> bool:
+        self._matcher.follow(ATTACHED, counts)
+        return self._matcher.prepare(ATTACHED, counts, 0, 1, version, SLICE_ROWS)
+
+    def install(self) -> list[Any]:
+        index = self._index
+        replaced = list(vars(index).values())
+        index._use(_Built(self._layout, index._table.epoch, self._removed_count), self._matcher)
+        index._policy.built(*self._indexed, self._build_s)
+        index.generation += 1
+        log.debug("indexed %d subscriptions in %.3f s", self._indexed[2], self._build_s)
+        return replaced
+
+
+def _attached(table: SubscriptionTable, reader: CatalogueReader, layout: LayoutView) -> VisibleEngine:
+    matcher = VisibleEngine(reader, table.schema, table.limits)
+    matcher.attach_layout(ATTACHED, layout)
+    return matcher

@@ -1,7 +1,8 @@
 """The locks of an engine, and what a fork does with them.
 
 A child process has only the thread that forked. A call that another thread was making would stay half done
-there, with its lock held for ever. So a fork waits until no engine is in a call.
+there, with its lock held for ever. So a fork waits until no engine is in a call or in a build, which may
+hold Numba's lock.
 """
 
 from __future__ import annotations
@@ -30,12 +31,14 @@ class Locks:
         Guards the subscriptions and the index.
     saving
         Keeps an older state from replacing a newer one in a file.
+    building
+        Held while a job works on its snapshot (`upkeep`); taken under `state`, and released by the job.
     """
 
     def __init__(self) -> None:
         self.state: AbstractContextManager[object]
         self.state = self._state = threading.Lock()
-        self.saving = threading.Lock()
+        self.saving, self.building = threading.Lock(), threading.Lock()
         _instances[next(_numbers)] = self
 
 
@@ -73,6 +76,8 @@ def _before_fork() -> None:
             timeout=max(deadline_s - time.monotonic(), 0)
         ):
             held.append(locks)
+            if locks.building.acquire(timeout=max(deadline_s - time.monotonic(), 0)):
+                locks.building.release()
 
 
 def _in_parent() -> None:
@@ -84,7 +89,7 @@ def _in_parent() -> None:
 def _in_child() -> None:
     held, _fork.held = set(_fork.held), ()
     for locks in _all_locks():
-        locks.saving = threading.Lock()
+        locks.saving, locks.building = threading.Lock(), threading.Lock()
         if locks in held or not locks._state.locked():
             locks.state = locks._state = threading.Lock()  # the old one may have waiters that no longer exist
         else:

@@ -16,6 +16,7 @@ from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded.index import Index
+    from pubsub_cluster.shm.index.layout import LayoutView
 
 INTERPRETED_S_MAX = 0.25
 """CPU time in the interpreter after which the kernels are worth loading."""
@@ -38,7 +39,8 @@ class Matcher:
     def __init__(self, table: SubscriptionTable, sampling: bool) -> None:
         self._table = table
         self._sampling = sampling
-        self._sample = PayloadSample(table.schema, table.limits)
+        self.loaded_layout: LayoutView | None = None
+        self.sample = PayloadSample(table.schema, table.limits)
         self.recent = RecentEvents()
         self._calls_to_skip = 0
         self._document_bytes_max = table.limits.batch_size_bytes_max - 16  # a batch of one has two offsets
@@ -55,7 +57,8 @@ class Matcher:
         if self._index is None:
             from pubsub_cluster.embedded.index import Index  # imports Numba
 
-            self._index = Index(self._table, self._sample)
+            self._index = Index(self._table, self.sample, self.loaded_layout)
+            self.loaded_layout = None
             del self._interpreter
         return self._index
 
@@ -70,7 +73,7 @@ class Matcher:
     def match_batch(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload."""
         if self._is_sample_due():
-            self._sample.add(payload.header, payload.buffers)
+            self.sample.add(payload.header, payload.buffers)
         if self._sampling and self.recent.is_due:
             self.recent.add(payload.header, payload.buffers)
         if self._index is None and keeps_interpreting(self._interpreter.spent_s):
@@ -91,7 +94,7 @@ class Matcher:
                     self._calls_to_skip -= 1
                     return self._index.match_document(format, document, now_us)
                 if self._is_sample_due():
-                    self._sample.add_document(format, document)
+                    self.sample.add_document(format, document)
                     if self.recent.is_due:
                         self.recent.add(*payload_from_documents(format, [document])[:2])
                 return self._index.match_document_timed(format, document, now_us, self._calls_to_skip + 1)
@@ -114,6 +117,6 @@ class Matcher:
         if self._calls_to_skip:
             self._calls_to_skip -= 1
             return False
-        if not self._sampling or self._sample.taken_count >= INFORMED_EVENTS:
+        if not self._sampling or self.sample.taken_count >= INFORMED_EVENTS:
             self._calls_to_skip = SAMPLE_INTERVAL - 1
         return self._sampling

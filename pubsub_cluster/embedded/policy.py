@@ -1,6 +1,6 @@
 """When an engine rebuilds its index: a pure rule over counts and measured times.
 
-A build runs in the caller's thread, so it has to pay for itself. It is due after many changes, or once a
+A build takes CPU time from the callers, so it has to pay for itself. It is due after many changes, or once a
 stale index has wasted more time than a build takes. What the first sample of events would gain is unknown,
 and often nothing, so that build waits until matching has taken as long as a build.
 """
@@ -34,7 +34,7 @@ class RebuildPolicy:
         """Start again with a new index of `rows` subscriptions."""
         self._version, self._sampled = version, sampled
         self._changes_max = max(CHANGES_MIN, CHANGED_SHARE * rows)
-        self._build_s = max(build_s, BUILD_S_MIN)
+        self.build_s = max(build_s, BUILD_S_MIN)
         self._matched_s = self._wasted_s = 0.0
         # By order of magnitude of the batch size, on which the time per event depends.
         self._windows: dict[int, list[tuple[float, float, int]]] = defaultdict(list)
@@ -58,15 +58,15 @@ class RebuildPolicy:
 
     def asks_for_build(self, version: int, sampled: int) -> bool:
         """Return whether to build now."""
-        if self._sampled < INFORMED_EVENTS <= sampled and self._matched_s >= self._build_s:
+        if self._sampled < INFORMED_EVENTS <= sampled and self._matched_s >= self.build_s:
             return True
         if version != self._version:
             return (
                 version - self._version >= self._changes_max
-                or self._wasted_s >= WASTED_BUILDS * self._build_s
-                or self._matched_s >= MATCHED_BUILDS * self._build_s
+                or self._wasted_s >= WASTED_BUILDS * self.build_s
+                or self._matched_s >= MATCHED_BUILDS * self.build_s
             )
-        if sampled - self._sampled < INFORMED_EVENTS or self._wasted_s < self._drift_builds * self._build_s:
+        if sampled - self._sampled < INFORMED_EVENTS or self._wasted_s < self._drift_builds * self.build_s:
             return False
         # The events may have become slower for a reason that no index cures, so try ever more rarely.
         self._drift_builds *= DRIFT_BACKOFF

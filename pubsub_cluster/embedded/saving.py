@@ -8,19 +8,32 @@ import itertools
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
 from pubsub_cluster.base.errors import StartError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.embedded.interpreter import SUBSCRIPTIONS_MAX
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.registry.registry import given_window
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.files.backup_file import BACKUP_KIND, check_backup_path
-from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change, read_groups, write_groups
-from pubsub_cluster.shm.files.packed_file import PackedWriter, opened
+from pubsub_cluster.shm.files.change_groups import (
+    GROUP_CHANGES,
+    SUBSCRIBE,
+    Change,
+    check_groups,
+    read_groups,
+    write_groups,
+)
+from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter, opened
+from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+
+if TYPE_CHECKING:
+    from pubsub_cluster.embedded.cache import CacheWriter
 
 
 class Snapshot(NamedTuple):
@@ -50,7 +63,7 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
     """Copy what may change now; leave the work per subscription to the iterator, which needs no lock."""
     reader, rows, details = table.reader, table.live_rows(), table.registry.details.copy()
     columns, window_count = reader.columns, table.registry.catalogue.counts().windows
-    ids, sources = table.ids[rows], table.sources.take(rows.tolist())
+    ids, sources = table.ids[rows], table.sources.copy().each(rows)
     owner_name = functools.cache(reader.owner_name)
 
     def change(version: int, row: int, id: str, source: bytes) -> Change:
@@ -58,10 +71,19 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
         handle, owner = columns.handle.item(row), owner_name(columns.owner.item(row))
         return Change(version, SUBSCRIBE, handle, id, owner, source, since, until, *details.of(id))
 
-    return map(change, itertools.count(1), rows.tolist(), ids, sources)
+    return map(change, itertools.count(1), rows.data, ids, sources)
 
 
-def write(path: Path, snapshot: Snapshot) -> None:
+def cache_of(table: SubscriptionTable, sample: PayloadSample) -> CacheWriter | None:
+    """Return a writer of the table's present state, compiled; None if compiling it again is quick."""
+    if table.registry.live_count <= SUBSCRIPTIONS_MAX:
+        return None
+    from pubsub_cluster.embedded.cache import CacheWriter  # loads the builder
+
+    return CacheWriter(table, sample)
+
+
+def write(path: Path, snapshot: Snapshot, cache: CacheWriter | None = None) -> None:
     """Replace a file atomically and durably; raises `StoreError`."""
     facts, groups = snapshot
     try:
@@ -69,7 +91,7 @@ def write(path: Path, snapshot: Snapshot) -> None:
         check_backup_path(path)
         with PackedWriter(path, BACKUP_KIND, concurrent=True, mode=0o600) as file:
             write_groups(file, groups)
-            file.finish(facts)
+            file.finish(facts if cache is None else {**facts, "cache": cache.write(file)})
     except OSError as error:
         raise StoreError(
             f"the engine could not be saved: {error.strerror}",
@@ -78,12 +100,12 @@ def write(path: Path, snapshot: Snapshot) -> None:
         ) from error
 
 
-def read(path: Path) -> Snapshot:
-    """Return a saved engine or a cluster's backup, checked for damage; raises `StoreError`."""
+def read(path: Path) -> tuple[PackedFile, Snapshot]:
+    """Return a saved engine or a cluster's backup, with its expressions checked; raises `StoreError`."""
     with opened(path, BACKUP_KIND) as file:
-        file.check()
+        check_groups(file)
     # The file stays mapped while it is referenced.
-    return Snapshot(file.facts, (group for _, group in read_groups(file)))
+    return file, Snapshot(file.facts, (group for _, group in read_groups(file)))
 
 
 class Settings(NamedTuple):
@@ -101,14 +123,22 @@ def settings_of(facts: dict[str, Any]) -> Settings:
     return Settings(Schema.from_json(orjson.loads(facts["schema"])), limits, settings.get("rows_max"))
 
 
-def fill(table: SubscriptionTable, snapshot: Snapshot) -> None:
-    """Put the subscriptions of a snapshot in an empty table; raises `LimitError` or `StoreError`."""
+def fill(table: SubscriptionTable, snapshot: Snapshot, file: PackedFile | None = None) -> LayoutView | None:
+    """Put the subscriptions of a snapshot in an empty table; raises `LimitError` or `StoreError`.
+
+    If its `file` is given and has a usable cache, they come from there, and its layout is returned.
+    """
     facts, count = snapshot.facts, snapshot.facts["subscriptions"]
     remedy = "Load the file with a larger rows_max, or larger limits."
     check_limit("subscriptions_max", count, table.live_max, "saved subscriptions", remedy)
     table.reserve(count)
+    layout = None
+    if file is not None and "cache" in facts:
+        from pubsub_cluster.embedded.cache import read_cache
+
+        layout = read_cache(file, table)
     try:
-        for changes in snapshot.groups:
+        for changes in snapshot.groups if layout is None else ():
             table.restore(changes)
     except StartError as error:
         raise StoreError(error.condition, seen=error.seen, limit=error.limit, remedy=remedy) from error
@@ -120,3 +150,4 @@ def fill(table: SubscriptionTable, snapshot: Snapshot) -> None:
             remedy="It is damaged. Use another one.",
         )
     table.registry.start_at(facts["version"], facts["next_handle"])
+    return layout

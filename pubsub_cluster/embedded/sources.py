@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4
 
 BLOCK_ROWS = 256
+PASSES_MAX, PASS_ROWS_MIN = 32, 1 << 14
+"""A pass holds its expressions uncompressed, and may have to decompress every block."""
 _decode = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -32,8 +38,36 @@ class Sources:
 
     def take(self, rows: Sequence[int]) -> list[bytes]:
         """Return the expressions of some rows, in their order."""
-        blocks = {number: self._block(number) for number in {row // BLOCK_ROWS for row in rows}}
-        return [blocks[row // BLOCK_ROWS][row % BLOCK_ROWS] for row in rows]
+        found = [b""] * len(rows)
+        order = np.argsort(rows, kind="stable").tolist()
+        for number, places in itertools.groupby(order, lambda at: rows[at] // BLOCK_ROWS):
+            block = self._block(number)
+            for at in places:
+                found[at] = block[rows[at] % BLOCK_ROWS]
+        return found
+
+    def each(self, rows: I4) -> Iterator[bytes]:
+        """Yield what `take` returns, without holding it all in memory."""
+        step = max(PASS_ROWS_MIN, -(-len(rows) // PASSES_MAX))
+        for first in range(0, len(rows), step):
+            yield from self.take(rows[first : first + step].tolist())
+
+    def copy(self) -> Sources:
+        """Return a copy that another thread may read while this one grows; it shares the blocks."""
+        copied = Sources()
+        copied._blocks, copied._tail = list(self._blocks), list(self._tail)
+        return copied
+
+    def encoded(self) -> bytes:
+        """Return the input of `decoded`."""
+        return msgspec.msgpack.encode((self._blocks, self._tail))
+
+    @staticmethod
+    def decoded(data: memoryview) -> Sources:
+        """Return the sources that were `encoded`."""
+        made = Sources()
+        made._blocks, made._tail = msgspec.msgpack.decode(data, type=tuple[list[bytes], list[bytes]])
+        return made
 
     def _block(self, number: int) -> list[bytes]:
         return self._tail if number == len(self._blocks) else _decode(zlib.decompress(self._blocks[number]))

@@ -6,16 +6,19 @@ import dataclasses
 import weakref
 from collections.abc import Callable, Sequence
 from itertools import compress
-from typing import Any, NamedTuple, TypeGuard
+from operator import gt
+from typing import Any, NamedTuple, Protocol, TypeGuard
 
 import numpy as np
-import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import LimitError, PubSubError, SegmentError, StartError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.embedded.compaction import IDS_AT_ONCE, Ids, TableCopy, make_room
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
+from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.embedded.sources import Sources
+from pubsub_cluster.embedded.upkeep import STEPS_S, Job, Upkeep, is_large
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import decoded
@@ -25,14 +28,19 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import GONE, copy_live_rows
-from pubsub_cluster.shm.catalogue.cutover import Copy
+from pubsub_cluster.shm.catalogue.cutover import free_some
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, packed_ids
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
 from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.details import Details
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
-SETTLED_BUCKETS = 1 << 14
+DEAD_SHARE_SLOWED = 0.75
+"""From here on changes wait a little for a compaction, which they could otherwise outrun."""
+SETTLED_BUCKETS = 1 << 11
+BULK_STEPS_S = 10 * STEPS_S  # a compaction has to gain on bulk changes
 ROOM_ROWS_FIRST = 1 << 13
 """The size of a new catalogue. Its pages count towards `ulimit -d` even while they are untouched."""
 ROOM_FACTOR = 8
@@ -46,29 +54,51 @@ class _Mark(NamedTuple):
     next_handle: int
 
 
+class NextIndex(Protocol):
+    """An index that replaces the present one together with the rows."""
+
+    def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
+        """Index a snapshot; needs no lock."""
+
+    def catch_up(self, counts: CatalogueCounts, version: int) -> bool:
+        """Take in a slice of the later rows; return whether that was all."""
+
+    def install(self) -> list[Any]:
+        """Match with it from now on; return what it replaces."""
+
+
 class SubscriptionTable:
     """Applies changes at once. Not thread-safe.
 
     Attributes
     ----------
     registry : Registry
-        Replaced by growth, and after an interrupted change.
+        Replaced after an interrupted change.
     reader : CatalogueReader
-        Replaced by these and by compaction, which all renumber the rows.
+        Replaced then, and by compaction and growth.
+    epoch : int
+        Increases when rows are renumbered, which growth does not do.
     ids : object[at least rows]
         The id of each row, so that a match decodes nothing.
     sources : Sources
+    upkeep : Upkeep
+    next_index : callable
+        Returns the index to build during a compaction, or None. The present index sets it.
     """
 
-    def __init__(self, schema: Schema, limits: Limits, rows_max: int) -> None:
+    def __init__(self, schema: Schema, limits: Limits, rows_max: int, locks: Locks) -> None:
         self.schema, self.limits = schema, limits
+        self.epoch = 0
+        self.upkeep = Upkeep(locks)
+        self.next_index: Callable[[], NextIndex | None] = lambda: None
+        self._compact_from = 0  # a version; keeps a failed compaction from being repeated at once
         self.live_max = min(rows_max, limits.subscriptions_max)
         self._room_rows = ROOM_ROWS_FIRST
         catalogue = CatalogueWriter(self._new_store(self._room_rows))
         bounded = dataclasses.replace(limits, subscriptions_max=self.live_max)
         self.registry = self._new_registry(catalogue, bounded)
         self.reader = CatalogueReader.of(catalogue)
-        self.ids: npt.NDArray[np.object_] = np.empty(0, object)
+        self.ids: Ids = np.empty(0, object)
         self.sources = Sources()
         self._row_count = 0
 
@@ -92,7 +122,7 @@ class SubscriptionTable:
             registry.rollback()
             self._set_remedy(error)
             if self._needs_growth(error):
-                self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+                self._grow()
             elif _is_pool_full(error) and registry.dead_count:
                 self.compact()
             else:
@@ -103,7 +133,7 @@ class SubscriptionTable:
     @interrupt_deferred()
     def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
         """Apply changes of one kind in order; a refused one has its error in its place."""
-        self._compact_if_due()
+        self._compact_if_due(BULK_STEPS_S)
         mark, needs_growth = self._mark(), False
         changes: list[Change] = []
         results: list[Answer | PubSubError] = []
@@ -127,7 +157,8 @@ class SubscriptionTable:
             raise
         if needs_growth:
             self.registry.rollback()
-            self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+            self.registry.staging.next_handle = mark.next_handle
+            self._grow()
             return self.change_many(op, items)
         if len(results) < len(items):  # the rest goes one by one, with compaction where it helps
             self.registry.rollback()
@@ -147,18 +178,28 @@ class SubscriptionTable:
         except StartError as error:
             if not self._needs_growth(error.__cause__):
                 raise
-            self._rebuild(mark, self._room_rows * ROOM_FACTOR)
+            self._go_back(mark)
+            self._grow()
             self.restore(changes)
         else:
             self._record(changes)
 
+    def adopt(self, packed: PackedCatalogue, sources: Sources, details: Details) -> bool:
+        """Take compiled subscriptions into this empty table; return False if they do not fit."""
+        if any(map(gt, packed.counts, capacity_for(rows_for(self.live_max)))):
+            return False
+        while any(map(gt, packed.counts, self.registry.catalogue.capacity)):
+            self._grow()
+        self.registry.catalogue.take_over(packed)
+        names = packed_ids(packed)
+        self.registry.adopt_rows(names, details, np.arange(1, len(names) + 1))
+        self.ids, self.sources, self._row_count = np.array(names, object), sources, len(names)
+        return True
+
     def reserve(self, row_count: int) -> None:
         """Grow at once for so many rows, which saves copying them on the way."""
-        room_rows = self._room_rows
-        while room_rows < row_count:
-            room_rows *= ROOM_FACTOR
-        if room_rows > self._room_rows:
-            self._rebuild(self._mark(), room_rows)
+        while self._room_rows < row_count:
+            self._grow()
 
     def live_rows(self) -> I4:
         """Return the rows of all subscriptions, oldest first."""
@@ -179,24 +220,68 @@ class SubscriptionTable:
         window = window_of(self.reader.columns, self.registry.catalogue.counts().windows, row)
         return window is None or window[0] <= now_us < window[1]
 
-    @interrupt_deferred()
     def compact(self) -> None:
-        """Move the live rows to a new catalogue; ids and handles stay the same."""
-        registry, rows = self.registry, self.live_rows()
-        ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
-        store = self._new_store(self._room_rows)
-        copied = copy_live_rows(self.reader.columns, registry.catalogue.counts(), registry.version, store)
-        registry.finish_move(registry.begin_move(Copy(store, *copied, registry.version)))
-        self.ids, self.sources, self._row_count = ids, sources, len(rows)
-        self.reader = CatalogueReader.of(registry.catalogue)
-        while registry.settle(SETTLED_BUCKETS):
-            pass
+        """Move the live rows to a new catalogue now; ids and handles stay the same."""
+        self.upkeep.run(self._compaction(self._copy(), None))
 
-    def _compact_if_due(self) -> None:
+    def _compact_if_due(self, steps_s: float = STEPS_S) -> None:
+        upkeep = self.upkeep
+        if upkeep.job is not None:
+            upkeep.advance(steps_s)
         live = self.registry.live_count
         dead = self._row_count - live
-        if dead >= DEAD_ROWS_MIN and dead >= DEAD_SHARE_MAX * live:
+        if dead < DEAD_ROWS_MIN or dead < DEAD_SHARE_MAX * live:
+            return
+        if upkeep.is_busy:
+            if dead >= DEAD_SHARE_SLOWED * live:
+                upkeep.wait(steps_s)
+        elif not is_large(self.registry.catalogue.counts()):
             self.compact()
+        elif self.registry.version >= self._compact_from:
+            self._compact_from = self.registry.version + dead // 4
+            upkeep.start(self._compaction(self._copy(), self.next_index()))
+
+    def _copy(self) -> TableCopy:
+        return TableCopy(self.registry, self.ids, self.sources, self._new_store(self._room_rows))
+
+    def _compaction(self, copy: TableCopy, index: NextIndex | None) -> Job:
+        copy.fill()
+        if index is not None:
+            index.prepare(copy.reader, copy.counts, copy.version)
+        yield
+        registry = self.registry
+        old, old_ids, cutover = registry.catalogue, self.ids, copy.begin(registry)
+        try:
+            while not copy.catch_up(self.ids, self.sources) or (
+                index is not None and not index.catch_up(copy.counts, registry.version)
+            ):
+                yield
+            registry.finish_move(cutover)
+        finally:
+            cutover.give_up()
+        self.reader, self.ids, self.sources = copy.reader, copy.ids, copy.sources
+        self._row_count, self.epoch = copy.counts.rows, self.epoch + 1
+        replaced = [] if index is None else index.install()
+        yield
+        # Freeing everything at once would be the longest pause of all.
+        while registry.settle(SETTLED_BUCKETS):
+            yield
+        for first in range(0, len(old_ids), IDS_AT_ONCE):
+            old_ids[first : first + IDS_AT_ONCE] = None
+            yield
+        pools = [replaced, *old.take_dictionaries()]
+        while pools:
+            free_some(pools)
+            yield
+
+    @interrupt_deferred()
+    def _grow(self) -> None:
+        """Move to a larger catalogue."""
+        store = self._new_store(self._room_rows * ROOM_FACTOR)
+        self.upkeep.drop()
+        self.registry.switch_to(self.registry.catalogue.moved_to(store))
+        self.reader = CatalogueReader.of(self.registry.catalogue)
+        self._room_rows *= ROOM_FACTOR
 
     def _mark(self) -> _Mark:
         return _Mark(self.registry.catalogue.counts(), self.registry.version, self.registry.next_handle)
@@ -235,17 +320,18 @@ class SubscriptionTable:
 
         Deferring Ctrl-C instead would add two system calls to every change.
         """
-        self._rebuild(mark, self._room_rows)
+        self._go_back(mark)
         for change in changes:  # one by one, because a replay skips superseded changes
             self.restore([change])
 
     @interrupt_deferred()
-    def _rebuild(self, mark: _Mark, room_rows: int) -> None:
+    def _go_back(self, mark: _Mark) -> None:
         """Put the table as it was at `mark` in a new catalogue and registry."""
+        self.upkeep.drop()
         counts, version, next_handle = mark
         old, rows = self.registry, live_rows(self.reader.columns, counts.rows, version)
-        ids, sources = self.ids[rows], Sources(self.sources.take(rows.tolist()))
-        store = self._new_store(room_rows)
+        ids, sources = self.ids[rows], Sources(self.sources.each(rows))
+        store = self._new_store(self._room_rows)
         copied, numbers = copy_live_rows(self.reader.columns, counts, version, store)
         reader = CatalogueReader.of(CatalogueWriter(store))
         attributes = {reader.attribute_name(number): number for number in range(copied.attributes)}
@@ -259,13 +345,13 @@ class SubscriptionTable:
         registry.start_at(version, next_handle)
         self.registry, self.reader = registry, CatalogueReader.of(catalogue)
         self.ids, self.sources, self._row_count = ids, sources, len(rows)
-        self._room_rows = room_rows
+        self.epoch += 1
         _free(old)
 
     def _record(self, changes: list[Change]) -> None:
         row = self._row_count
         if row + len(changes) > len(self.ids):
-            self.ids = np.concatenate((self.ids, np.empty(row // 4 + len(changes), object)))
+            make_room(self.ids, row + len(changes))
         for change in changes:
             if change.expression is not None:
                 self.ids[row] = change.subscription_id

@@ -30,6 +30,7 @@ from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Stag
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
+from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -220,12 +221,17 @@ class Registry:
         """
         new_row = move.finish()
         self.ready_move(move)
-        self.catalogue = move.new
-        self._reader = CatalogueReader.of(move.new)
-        self._tenants = RowTenants(self._reader)
+        self.switch_to(move.new)
         self._live.renumber(new_row, self._reader.id_bytes)
         self.row_versions.move(new_row)
         self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
+
+    def switch_to(self, catalogue: CatalogueWriter) -> None:
+        """Go on with a copy of the catalogue."""
+        self.catalogue = catalogue
+        self._reader = CatalogueReader.of(catalogue)
+        self._tenants = RowTenants(self._reader)
+        self._live.id_of = self._reader.id_bytes
 
     def settle(self, bucket_count: int) -> bool:
         """Renumber a slice of the row indexes after a cutover; return False when done."""
@@ -364,15 +370,8 @@ class Registry:
             It does not fit.
         """
         self.catalogue.take_over(snapshot.catalogue)
-        columns, rows = snapshot.catalogue.columns, snapshot.catalogue.counts.rows
-        text = columns["id_text"].tobytes()
-        bounds = itertools.pairwise(columns["id_start"][: rows + 1].tolist())
         go_on()
-        if text.isascii():  # common case: decode once and slice
-            whole = text.decode()
-            names = [whole[first:stop] for first, stop in bounds]
-        else:
-            names = [text[first:stop].decode() for first, stop in bounds]
+        names = packed_ids(snapshot.catalogue)
         go_on()
         self.adopt_rows(names, snapshot.details, snapshot.row_version)
         self.start_at(snapshot.facts.version, snapshot.facts.next_handle)

@@ -52,6 +52,10 @@ PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.star
 CONSTANT_COLUMNS = ("constant_kind", "constant_whole", "constant_part", "constant_size")
 _OPERATOR_NUMBER = {name: number for number, name in enumerate(TEXT_OPERATOR_NAMES)}
 _NO_END = (0, 0.0)
+# Calling an enumeration takes ten times as long.
+_PREDICATE_KINDS = {int(kind): kind for kind in PredicateKind}
+_VALUE_KINDS = {int(kind): kind for kind in ValueKind}
+_RANGE_KINDS = PredicateKind.RANGE, PredicateKind.EXCEPT
 
 
 class Heap:
@@ -149,8 +153,8 @@ def decode_predicate(
     columns: CatalogueColumns, predicate_idx: int, attribute: str | None, other: str | None
 ) -> Predicate:
     """Return a predicate of the catalogue; its attributes' names are given by the caller."""
-    kind = PredicateKind(int(columns.predicate_kind[predicate_idx]))
-    value_kind = ValueKind(int(columns.predicate_value_kind[predicate_idx]) or 1)
+    kind = _PREDICATE_KINDS[int(columns.predicate_kind[predicate_idx])]
+    value_kind = _VALUE_KINDS[int(columns.predicate_value_kind[predicate_idx]) or 1]
     flags = int(columns.predicate_flags[predicate_idx])
     lo: CanonicalConstant | None = None
     hi: CanonicalConstant | None = None
@@ -169,12 +173,12 @@ def decode_predicate(
     return Predicate(
         kind,
         attribute,
-        value_kind if kind in (PredicateKind.RANGE, PredicateKind.EXCEPT) else None,
+        value_kind if kind in _RANGE_KINDS else None,
         lo,
         hi,
         bool(flags & FLAG_LO_OPEN),
         bool(flags & FLAG_HI_OPEN),
-        tuple(decode_constant(columns, idx) for idx in range(first, first + count)),
+        tuple([decode_constant(columns, idx) for idx in range(first, first + count)]) if count else (),
         TEXT_OPERATOR_NAMES[int(columns.predicate_operator[predicate_idx])],
         bool(flags & FLAG_IGNORE_CASE),
         other,
@@ -185,7 +189,7 @@ def decode_predicate(
 
 def decode_constant(columns: CatalogueColumns, constant_idx: int) -> tuple[ValueKind, CanonicalConstant]:
     """Return a constant of the catalogue with its kind."""
-    kind = ValueKind(int(columns.constant_kind[constant_idx]))
+    kind = _VALUE_KINDS[int(columns.constant_kind[constant_idx])]
     if kind == ValueKind.TEXT:
         return kind, _text(columns, constant_idx)
     whole = int(columns.constant_whole[constant_idx])

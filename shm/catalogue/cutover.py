@@ -20,6 +20,7 @@ from pubsub_cluster.shm.catalogue.writer import CatalogueWriter
 
 SLICE_PREDICATES = 8_192  # about 2 ms
 SLICE_ROWS = 2_048
+SLICE_FREED = 1_024
 SLICE_REMOVALS = 1 << 18  # rows that are looked at; less than half a millisecond
 
 
@@ -80,6 +81,17 @@ class CatalogueCutover:
         """Rows that were appended meanwhile and are not carried over yet."""
         return self._old.counts().rows - len(self._rows.array)
 
+    @property
+    def new_row(self) -> I4:
+        """The new number of each row that has been dealt with; `GONE` where it has none."""
+        return self._rows.array
+
+    @property
+    def is_level(self) -> bool:
+        """Whether `step` has nothing left to do now."""
+        done = self._interned_predicates, self._interned_owners, self._looked_at
+        return done == (self._known_predicates, self._known_owners, self._known_rows) and not self.rows_left
+
     def step(self) -> bool:
         """Carry over a slice; return False when nothing is left now.
 
@@ -116,8 +128,8 @@ class CatalogueCutover:
         while self.step():
             pass
         self._old.ignore_removals()
-        for rows in self._removed:
-            self._carry_removals(rows)
+        if self._removed:
+            self._carry_removals(np.concatenate(self._removed))
         return self._rows.array
 
     def _carry_earlier_removals(self) -> None:
@@ -181,6 +193,18 @@ class CatalogueCutover:
         first_row = self.new.write(collect)
         self._rows.grow(first + count)
         self._rows.array[live] = np.arange(first_row, first_row + len(live), dtype=np.int32)
+
+
+def free_some(pools: list[Any]) -> None:
+    """Free a slice of the last of an old catalogue's dictionaries and lists, or drop it once it is empty."""
+    pool = pools[-1]
+    if not pool:
+        pools.pop()
+    elif isinstance(pool, dict):
+        for _ in range(min(SLICE_FREED, len(pool))):
+            pool.popitem()
+    else:
+        del pool[-SLICE_FREED:]
 
 
 class _Numbers:

@@ -29,7 +29,6 @@ MANY_IDS = 8  # fewer are done one by one
 SPLIT_AT_ONCE = 16  # buckets: hardly slower than splitting one
 FIRST_BITS = 10  # initial bucket bits, disjoint from the tag's
 TAG_BITS = 31
-FILLED_AT_ONCE = 1 << 16
 _FIRST_MASK = (1 << FIRST_BITS) - 1
 _TAG_MASK = (1 << TAG_BITS) - 1
 _NONE = np.zeros(0, np.int32)
@@ -41,13 +40,13 @@ class IdIndex:
     Parameters
     ----------
     id_of : callable
-        Gives the UTF-8 of a row's text id.
+        Gives the UTF-8 of a row's text id. It is kept as an attribute, which may be replaced.
     ids_max : int
         Number of ids to reserve address space for. Exceeding it works but is slow.
     """
 
     def __init__(self, id_of: Callable[[int], bytes], ids_max: int = 1 << 20) -> None:
-        self._id_of = id_of
+        self.id_of = id_of
         self._doubled = _FIRST_MASK + 1  # bucket count at the last doubling
         self._split = 0
         most = 1 << max(FIRST_BITS, (ids_max // LOAD).bit_length())
@@ -144,8 +143,17 @@ class IdIndex:
         """Initialise an empty index with the distinct ids of rows 0, 1, 2, ..."""
         if self._count:
             raise ValueError(f"the index already contains {self._count} ids")
-        for first in range(0, len(text_ids), FILLED_AT_ONCE):
-            self.add_many(text_ids[first : first + FILLED_AT_ONCE], first)
+        self._grow(len(text_ids))
+        bucket, tag = self._homes(text_ids)
+        keys = np.sort(bucket << 32 | np.arange(len(bucket)))
+        bucket, rows = keys >> 32, keys.astype(np.int32)
+        sizes = np.bincount(bucket)
+        slot = np.arange(len(rows)) - (sizes.cumsum() - sizes)[bucket]
+        fits = slot < SLOTS
+        self._full = {text_ids[row]: row for row in rows[~fits].tolist()}
+        places, rows = (SLOTS * bucket + slot)[fits], rows[fits]
+        self._tags.reshape(-1)[places], self._rows.reshape(-1)[places] = tag[rows], rows
+        self._count = len(text_ids)
 
     def move(self, text_id: str, row: int) -> None:
         """Change the row of an existing id."""
@@ -200,7 +208,7 @@ class IdIndex:
         """
         while self.settle(self._bucket_count):
             pass
-        self._id_of = id_of
+        self.id_of = id_of
         self._new_row = new_row
         self._full, self._old_full = {}, self._full
         self._is_old[: self._bucket_count] = self._has_old = True
@@ -284,7 +292,7 @@ class IdIndex:
         tags = self._tag_at[first : first + SLOTS].tolist()
         if tag in tags:
             for at, other in enumerate(tags, first):
-                if other == tag and self._id_of(self._row_at[at]) == text_id.encode():
+                if other == tag and self.id_of(self._row_at[at]) == text_id.encode():
                     return at, self._row_at[at]
         return -1, self._full_row(text_id)
 
@@ -320,7 +328,7 @@ class IdIndex:
         tags, rows = np.take_along_axis(tags, order, 1), np.take_along_axis(rows, order, 1)
         self._tags[low], self._rows[low] = tags[:, :SLOTS], rows[:, :SLOTS]
         for row in rows[:, SLOTS:][tags[:, SLOTS:] != 0].tolist():
-            self._full[self._id_of(row).decode()] = row
+            self._full[self.id_of(row).decode()] = row
         self._tags[high] = 0
         self._split = first
         self._give_back(self._bucket_count, high.stop)

@@ -6,6 +6,7 @@ There is no per-row Python work.
 
 from __future__ import annotations
 
+import itertools
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
@@ -160,6 +161,15 @@ def _heap(columns: CatalogueColumns, owners: I8, found: Arrays) -> None:
     found["owner_name_size"] = sizes[2]
 
 
+def packed_ids(packed: PackedCatalogue) -> list[str]:
+    """Return the id of each row."""
+    text, starts = packed.columns["id_text"], packed.columns["id_start"][: packed.counts.rows + 1]
+    if text.all():  # splitting is several times as fast as slicing
+        return np.insert(text, starts[1:].astype(np.int64), 0).tobytes().decode().split("\0")[:-1]
+    data = text.tobytes()
+    return [data[first:stop].decode() for first, stop in itertools.pairwise(starts.tolist())]
+
+
 def known_items(
     columns: CatalogueColumns, counts: CatalogueCounts
 ) -> tuple[dict[Predicate, int], dict[str, int], dict[str, int]]:
@@ -169,8 +179,9 @@ def known_items(
     name_of = [*attributes, None]  # the last one, -1, is none
     attribute = columns.predicate_attribute[: counts.predicates].tolist()
     other = columns.predicate_other[: counts.predicates].tolist()
+    views = CatalogueColumns._make(column.data for column in columns)  # their items are quicker to read
     literals = {
-        decode_predicate(columns, number, name_of[first], name_of[second]): 2 * number
+        decode_predicate(views, number, name_of[first], name_of[second]): 2 * number
         for number, (first, second) in enumerate(zip(attribute, other, strict=True))
     }
     return literals, attributes, owners

@@ -201,6 +201,13 @@ class CatalogueStore:
             if needed > self._reserved[symbol]:
                 self._reserve(symbol, needed)
 
+    def fill(self, columns: CatalogueColumns, counts: CatalogueCounts) -> None:
+        """Copy another catalogue into this empty one, item for item; raises as `make_room`."""
+        self.make_room(counts)
+        for name, symbol in _SYMBOLS.items():
+            length = length_in(symbol, counts._asdict())
+            getattr(self.columns, name)[:length] = getattr(columns, name)[:length]
+
     def _reserve(self, symbol: str, needed: int) -> None:
         reserved = self._reserved[symbol]
         step = max(min(reserved, RESERVE_STEP_MAX), RESERVE_STEP_FIRST)

@@ -249,6 +249,13 @@ class CatalogueWriter:
         self._owners, self._literals, self.predicates = {}, {}, []
         return taken
 
+    def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
+        """Return this writer's successor, over a copy in an empty store in which nothing is renumbered."""
+        store.fill(self.columns, self._counts)
+        moved = CatalogueWriter(store, self._counts, self._attributes)
+        moved._owners, moved._literals, moved.predicates = self._owners, self._literals, self.predicates
+        return moved
+
     def take_over(self, packed: PackedCatalogue) -> None:
         """Load a packed catalogue into this empty one.
 

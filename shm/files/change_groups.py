@@ -103,8 +103,19 @@ def write_groups(file: PackedWriter, groups: Iterable[list[Change]]) -> None:
         file.add(f"{_GROUP}{number}", np.frombuffer(encode_changes(changes), np.uint8))
 
 
+def group_names(file: PackedFile) -> list[str]:
+    """Return the names of the columns that hold groups, in order."""
+    return [f"{_GROUP}{number}" for number in range(sum(name.startswith(_GROUP) for name in file.names()))]
+
+
+def check_groups(file: PackedFile) -> None:
+    """Raise `StoreError` if a group is damaged. The cache in a saved engine is optional, so not checked."""
+    for name in group_names(file):
+        file.column(name)
+
+
 def read_groups(file: PackedFile) -> Iterator[tuple[bytes, list[Change]]]:
     """Yield the groups of a packed file, as bytes and as changes; raises `StoreError`."""
-    for number in range(sum(name.startswith(_GROUP) for name in file.names())):
-        body = file.column(f"{_GROUP}{number}").tobytes()
+    for name in group_names(file):
+        body = file.column(name).tobytes()
         yield body, decode_changes(body, file.path)

@@ -180,12 +180,27 @@ def write_part(path: Path, catalogue: PackedCatalogue, layout: LayoutView) -> Pa
         The file cannot be written.
     """
     with PackedWriter(path, PART_KIND) as file:
-        for name in _CATALOGUE_COLUMNS:
-            file.add(_CATALOGUE + name, catalogue.columns[name])
-        for name, column in layout._asdict().items():
-            file.add(_LAYOUT + name, column)
+        add_part(file, catalogue, layout)
         size_bytes = file.finish({"counts": list(catalogue.counts), "versions": part_versions()})
     return PartInfo(path.name, catalogue.counts.rows, size_bytes)
+
+
+def add_part(file: PackedWriter, catalogue: PackedCatalogue, layout: LayoutView) -> None:
+    """Append the columns of a catalogue and its layout to a file."""
+    for name in _CATALOGUE_COLUMNS:
+        file.add(_CATALOGUE + name, catalogue.columns[name])
+    for name, column in layout._asdict().items():
+        file.add(_LAYOUT + name, column)
+
+
+def catalogue_in(file: PackedFile, counts: list[int]) -> PackedCatalogue:
+    """Return the catalogue of `add_part`, mapped; raises `StoreError`."""
+    return PackedCatalogue(CatalogueCounts(*counts), _columns(file, _CATALOGUE, _CATALOGUE_COLUMNS))
+
+
+def layout_in(file: PackedFile) -> LayoutView:
+    """Return the layout of `add_part`, mapped; raises `StoreError`."""
+    return LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
 
 
 def map_part(path: Path) -> MappedPart:
@@ -200,11 +215,9 @@ def map_part(path: Path) -> MappedPart:
         generation = _open_generation(path.parent)
         return MappedPart(CatalogueReader.over(recompile_part(generation, path)), None)
     with opened(path, PART_KIND) as file:
-        packed = PackedCatalogue(
-            CatalogueCounts(*file.facts["counts"]), _columns(file, _CATALOGUE, _CATALOGUE_COLUMNS)
-        )
+        packed = catalogue_in(file, file.facts["counts"])
         has_tree = file.facts["versions"][1] == _TREE_VERSION and len(file.column(_LAYOUT + "tree_first")) > 0
-        layout = None if has_tree else LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
+        layout = None if has_tree else layout_in(file)
         return MappedPart(CatalogueReader.over(packed), layout)
 
 

@@ -24,12 +24,15 @@ def random_rule(rng: random.Random) -> str:
     return rng.choice([f"a = {a} AND n.b{b} = {b}", f"a > {a} OR NOT n.b1 = {b}", f't CONTAINS "{a}{b}"'])
 
 
+@pytest.mark.parametrize("background", [False, True])
 @pytest.mark.parametrize("kernels", [True, False])
 def test_churn_gives_the_answers_of_the_naive_matcher(
-    kernels: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+    kernels: bool, background: bool, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not kernels:
         request.getfixturevalue("interpreted")
+    if background:
+        request.getfixturevalue("in_background")
     monkeypatch.setattr(table, "DEAD_ROWS_MIN", 100)
     monkeypatch.setattr(policy, "CHANGES_MIN", 70)
     rng, engine, naive = random.Random(1), Engine(injected_clock=True), NaiveMatcher()
@@ -53,7 +56,7 @@ def test_churn_gives_the_answers_of_the_naive_matcher(
         if step % 5 == 0:
             assert engine.publish([{}, event], ids=True).ids_of(1) == expected
             assert list(engine.subscriptions()) == list(listed.values())
-    assert engine.generation >= 8 if kernels else engine.generation == 0
+    assert engine.generation >= (1 if background else 8) if kernels else engine.generation == 0
 
 
 def test_full_engine_accepts_unlimited_replacements() -> None:
@@ -133,7 +136,10 @@ def test_ctrl_c_does_not_shift_ids(bulk: bool) -> None:
     assert engine.match({"a": 2}) == ["later"]
 
 
-def test_threads_get_their_own_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("background", [False, True])
+def test_threads_get_their_own_answers(background, request, monkeypatch) -> None:
+    if background:
+        request.getfixturevalue("in_background")
     monkeypatch.setattr(table, "DEAD_ROWS_MIN", 50)
     engine = Engine()
 
@@ -147,7 +153,7 @@ def test_threads_get_their_own_answers(monkeypatch: pytest.MonkeyPatch) -> None:
 
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(work, range(4)))
-    assert engine.generation >= 3
+    assert engine.generation >= (1 if background else 3)
 
 
 def calls_until_build(rule: policy.RebuildPolicy, version: int, total_s: float, delta_s: float) -> int | None:

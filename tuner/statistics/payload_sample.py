@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -105,6 +106,14 @@ class PayloadSample:
         """Keep one ``json`` or ``msgpack`` event."""
         self._keep(_Piece(format, [document], 1, len(document)))
 
+    def copy(self) -> PayloadSample:
+        """Return a sample of the same events, which another thread may decode."""
+        copied = PayloadSample(self.schema, self._limits)
+        for piece in self._recent.pieces:
+            copied._keep(piece)
+        copied.taken_count = self.taken_count
+        return copied
+
     def decoded(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> EventSample:
         """Return the sample with the attributes that a catalogue names.
 
@@ -117,15 +126,18 @@ class PayloadSample:
         pieces, self._pending = self._pending.pieces, _Recent()
         if known is None or not names <= known:
             pieces, self._decoded = self._recent.pieces, EventSample()
-        events: list[dict[str, Any]] = []
         for piece in pieces:
             if isinstance(piece.events, RawBatch):
                 self._decoded.add_all(piece.events)
-            else:
-                events += self._projected(piece.format, piece.events, piece.tenants, names)
+        # Few events at a time: thousands of live objects would set off a full garbage collection.
+        events = chain.from_iterable(
+            self._projected(piece.format, piece.events, piece.tenants, names)
+            for piece in pieces
+            if not isinstance(piece.events, RawBatch)
+        )
         reader = event_reader(EMPTY_SCHEMA, self._limits)  # the values are canonical already
-        for start in range(0, len(events), EVENTS_PER_BATCH):
-            self._decoded.add_all(transpose_events(events[start : start + EVENTS_PER_BATCH], reader))
+        while some := list(islice(events, EVENTS_PER_BATCH)):
+            self._decoded.add_all(transpose_events(some, reader))
         self._names = names
         return self._decoded
 
