@@ -204,11 +204,10 @@ class _Build:
         events = self._sample.decoded(reader, counts)
         self._layout = build_layout(reader, counts, version, events, ATTACHED, self._partition_count)
         self._matcher = _attached(table, reader, self._layout)
-        self._matcher.follow(ATTACHED, counts)
+        self._matcher.names(counts, reader)  # which the first match would otherwise register
         self._build_s = time.thread_time() - started_s
 
     def catch_up(self, counts: CatalogueCounts, version: int) -> bool:
-        self._matcher.follow(ATTACHED, counts)
         return self._matcher.prepare(ATTACHED, counts, 0, 1, version, SLICE_ROWS)
 
     def install(self) -> list[Any]:

@@ -141,12 +141,6 @@ class MatchEngine:
         delta = self._generations[generation].delta
         return delta.prepare(counts.rows, (shard_idx, shard_count), version, rows_max)
 
-    def follow(self, generation: int, counts: CatalogueCounts) -> None:
-        """Read the catalogue's attributes and checks up to `counts`, which the next batch would do."""
-        checker = self._generations[generation].checker
-        self._scanner(counts, checker.catalogue)
-        checker.rows.follow(counts)
-
     def catch_up(self, generation: int, row_count: int, shard: tuple[int, int], version: int) -> None:
         """Index a generation's new rows while no events arrive; see `DeltaIndex.catch_up`."""
         self._generations[generation].delta.catch_up(row_count, shard, version)
