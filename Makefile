@@ -13,7 +13,7 @@
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
-#   make peers                speed beside event-ruler and quamina (needs JDK, Maven, Go, npm); PEERS_FLAGS=--help
+#   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server); PEERS_FLAGS=--help
 #   make figures              record the other tables of docs/performance.md on an idle machine; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments, the slow ones too
@@ -165,9 +165,10 @@ queue-faults: $(VENV)/.installed-dev
 
 PEERS_FLAGS ?= --keep
 
-peers: $(VENV)/.installed-demo
-	$(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS)
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures
+peers: $(VENV)/.installed-peers
+	$(BIN)/pubsub-cluster precompile
+	status=0; $(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
+	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
 PARTS ?= cluster shared-index words http spark sigma changes rule-sets restart first-use fan-out webhooks
@@ -256,6 +257,10 @@ $(VENV)/.installed-demo: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[demo]'
 	@touch $@
 
+$(VENV)/.installed-peers: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[peers]'
+	@touch $@
+
 $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	@echo "Installing Spark and Java. DEMO_FLAGS=--no-spark runs the demo without them."
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[spark]'
@@ -263,5 +268,5 @@ $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 
 # Every extra but `integration`, so that no test is skipped: tests/repository/test_extras.py checks it.
 $(VENV)/.installed-dev: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
-	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[dev,demo,connect,reproduce,sql]'
-	@touch $(VENV)/.installed-demo $(VENV)/.installed-spark $@
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[dev,demo,connect,reproduce,sql,peers]'
+	@touch $(VENV)/.installed-demo $(VENV)/.installed-peers $(VENV)/.installed-spark $@

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from pubsub_cluster.benchmarks import paper_figures
-from pubsub_cluster.benchmarks.peers import report
+from pubsub_cluster.benchmarks.peers import churn, report, services
 from pubsub_cluster.benchmarks.record import ROOT, read
 from pubsub_cluster.benchmarks.tables import NOT_MEASURED, Table, provenance
 
@@ -34,6 +34,15 @@ def _peers_headline() -> str:
     lines = read(report.CSV)
     return (
         f"{report.headline(lines)}\n\n{provenance(lines, report.CSV, 'make peers')}"
+        if lines
+        else NOT_MEASURED
+    )
+
+
+def _nats() -> str:
+    lines = report.lines_of(read(report.CSV), services.NAME, services.RULES)
+    return (
+        f"{report.services_table(lines)}\n\n{provenance(lines, report.CSV, 'make peers')}"
         if lines
         else NOT_MEASURED
     )
@@ -72,6 +81,43 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "engine / event-ruler, load": "loading speed-up",
         },
         run_per_row=True,
+    ),
+    "single-ratio": Table(
+        "peers", "make peers", {report.SINGLE_RATIO: "single / batched"}, run_per_row=True, is_part=True
+    ),
+    "lucene": Table(
+        "peers",
+        "make peers",
+        {
+            "lucene-monitor / engine, batch": "batched speed-up",
+            "engine / lucene-monitor, single": "single event, time ratio",
+            "engine / lucene-monitor, change": "subscribe then match, time ratio",
+            "engine / lucene-monitor, load": "loading speed-up",
+        },
+        run_per_row=True,
+        is_part=True,
+    ),
+    "nats": _nats,
+    "engine-churn": Table(
+        "peers",
+        "make peers",
+        {
+            churn.LONGEST: "longest call, ms",
+            churn.TAIL: "p99.9 of all calls, ms",
+            churn.GENERATIONS: "indexes built meanwhile",
+        },
+        is_part=True,
+    ),
+    "engine-load": Table(
+        "peers",
+        "make peers",
+        {
+            churn.SUBSCRIBED: "`subscribe_many` and the first match, s",
+            churn.LOADED: "`Engine.load` and the first match, s",
+            churn.READY_RATIO: "time ratio",
+            churn.LOAD_RATIO: "time ratio without the first match",
+        },
+        is_part=True,
     ),
     "loading": Table(
         "peers",

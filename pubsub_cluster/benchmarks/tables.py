@@ -59,23 +59,27 @@ class Table:
         The heading, with its unit, for each figure to show.
     run_per_row : bool
         Put runs in rows and figures in columns, instead of the reverse.
+    is_part : bool
+        The figures come from a part of the benchmark, so the CSV may have none of them.
     """
 
     csv: str
     command: str
     labels: Mapping[str, str]
     run_per_row: bool = False
+    is_part: bool = False
 
     def __call__(self) -> str:
         """Return the table and its provenance; a figure that the CSV lacks is an error."""
-        if not (recorded := read(self.csv)):
-            return NOT_MEASURED
+        recorded = read(self.csv)
         lines = [line for line in recorded if line["figure"] in self.labels]
+        if not (lines if self.is_part else recorded):
+            return NOT_MEASURED
         if missing := self.labels.keys() - {line["figure"] for line in lines}:
             raise LookupError(f"{self.csv}.csv lacks the figures {sorted(missing)}")
         runs: dict[str, dict[str, str]] = {}
         for line in lines:
-            runs.setdefault(_run_name(line), {})[line["figure"]] = _cell(line)
+            runs.setdefault(_run_name(line), {})[line["figure"]] = cell(line)
         grid = [("", *self.labels.values())]
         grid += [(run, *(cells.get(figure, "") for figure in self.labels)) for run, cells in runs.items()]
         if not self.run_per_row:
@@ -87,6 +91,7 @@ def _run_name(line: Line) -> str:
     return run_name(line["workload"], int(line["subscriptions"] or 0)) or "measured"
 
 
-def _cell(line: Line) -> str:
+def cell(line: Line) -> str:
+    """Return a figure's median, with its range if it has one."""
     spread = re.sub(r"[\d.]+e\+\d+", lambda number: rounded(float(number[0])), line["spread"])
     return rounded(float(line["value"])) + (f" ({spread})" if spread else "")

@@ -1,8 +1,10 @@
-"""The comparison with other matchers, as far as it runs without Java, Go and npm."""
+"""The comparison with other matchers, as far as it runs without Java, Go, npm and nats-server."""
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import itertools
 import subprocess
 import sys
 from pathlib import Path
@@ -11,15 +13,29 @@ from random import Random
 import orjson
 import pytest
 
-from pubsub_cluster.benchmarks import record
+from pubsub_cluster import Engine
+from pubsub_cluster.benchmarks import figures, record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.peers import report, rules, workloads
+from pubsub_cluster.benchmarks.peers import __main__ as command
+from pubsub_cluster.benchmarks.peers import churn, nats_server, report, rules, services, workloads
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Samples, Settings, check
+from pubsub_cluster.benchmarks.peers.contender import Contender
 from pubsub_cluster.benchmarks.peers.driver import batches_of
 from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER, ENGINE, QUAMINA, RULER, System, configure
-from pubsub_cluster.benchmarks.tables import Table
+from pubsub_cluster.benchmarks.peers.sides import NATS, ClusterSide, Message, OnEvent
+from pubsub_cluster.benchmarks.peers.systems import (
+    CLUSTER,
+    ENGINE,
+    LUCENE,
+    QUAMINA,
+    RULER,
+    System,
+    can_run,
+    configure,
+)
+from pubsub_cluster.benchmarks.runner import Results
+from pubsub_cluster.benchmarks.tables import NOT_MEASURED, Table
 
 DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 
@@ -122,3 +138,163 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
     assert "| 7 | 1,100 |" in report.headline(lines)
     columns = {"engine, batch": "time", "event-ruler / engine, batch": "speed-up"}
     assert "| 2 (1 to 9) | 10 (2 to 20) |" in Table(report.CSV, "make peers", columns, run_per_row=True)()
+
+
+def test_oracle_and_engine_agree_on_word_alerts() -> None:
+    draw = workloads.WORKLOADS["WORDS"].draw(Random(1), 40)
+    oracle, engine = Oracle(draw.rules), Engine()
+    for number, rule in enumerate(draw.rules):
+        engine.subscribe(rules.expression(rule).decode(), id=str(number))
+    events = [orjson.dumps(draw.event(number)) for number in range(0, 300, 5)]
+    found = list(map(oracle.match, events))
+    assert found == [sorted(map(int, engine.match(event))) for event in events]
+    assert all(found[::2])
+    assert not all(found[1::2])  # a phrase in reverse order
+
+
+def test_only_lucene_gets_word_alerts() -> None:
+    assert [can_run(system, "WORDS") for system in (ENGINE, RULER, QUAMINA, LUCENE)] == [1, 0, 0, 1]
+    assert not can_run(f"{LUCENE}:1+100", "TEXT")
+    assert rules.phrase([("text", "words", "red car")]) == b"red car"
+    assert rules.phrase([("text", "words", "red car"), ("price", "=", 1)]) is None
+
+
+def test_a_run_that_no_selected_system_can_do_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command.gc, "disable", lambda: None)
+    with pytest.raises(SystemExit, match="WORDS:5 failed: quamina cannot express its rules"):
+        command.main(["WORDS:5", "--system", QUAMINA])
+
+
+@pytest.mark.heavy
+def test_rules_that_a_peer_had_no_time_to_add_are_not_expected_of_it() -> None:
+    script = "import sys\nfor line in sys.stdin: open('answers', 'w').write('r7\\n'); print(1, flush=True)"
+    peer = Contender(System("peer", (sys.executable, "-c", script)))
+    with contextlib.closing(peer.process):
+        _, answers = peer.change(7, [[("a", "=", 1)]] * 3, [b"{}"] * 3)
+    assert (answers, peer.unsupported) == ({0: [7]}, {8, 9})
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
+def test_churn_and_loading_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(churn, "EVENTS", 20)
+    found = {one.figure: one for one in churn.measure(50).figures()}
+    assert found["rules replaced"].value == 30
+    assert found[churn.LONGEST].value >= found[churn.TAIL].value > 0
+    assert found[churn.READY_RATIO].value == found[churn.LOADED].value / found[churn.SUBSCRIBED].value
+    assert (found[churn.LONGEST].target, found[churn.READY_RATIO].target) == ("<= 50", "<= 0.1")
+
+
+def test_churn_catches_a_removed_rule_that_still_matches() -> None:
+    class Forgetful(Engine):
+        def unsubscribe(self, id: str) -> None:
+            pass
+
+    engine = Forgetful()
+    engine.subscribe("a = 1", id="r0")
+    with pytest.raises(WrongAnswer, match=r"expected \['new0'\]"):
+        churn.churn(engine, [churn.Case(b'{"a": 1}', [0])], ["a = 1"])
+
+
+@pytest.fixture
+def quick_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"TOPICS": 2, "LISTENERS_PER_TOPIC": 2}.items():
+        monkeypatch.setattr(services, name, value)
+    monkeypatch.setattr("pubsub_cluster.benchmarks.peers.sides.SETTLE_S", 0)
+    monkeypatch.setattr(services, "wait_until_idle", lambda pid: None)
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("quick_turns")
+def test_requests_and_deliveries_of_a_cluster_are_measured() -> None:
+    with contextlib.ExitStack() as cleanup:
+        results = services.compare(ClusterSide(cleanup), [], workloads.service(Random(1), 2_000), 2, 10)
+    for system, kind in report.SERVICE_ROWS.values():
+        total, servers = (
+            results.values[f"{system}, {kind}{part}", "us"] for part in ("", ", without the client")
+        )
+        assert len(total) == 2
+        assert 0 < servers[0] < total[0]
+    assert [values for (figure, _), values in results.values.items() if "lost" in figure] == [[0]] * 4
+
+
+class Repeater:
+    """A side that calls each listener of a topic as often as `counts` says, in turn."""
+
+    name = "peer"
+
+    def __init__(self, *counts: int) -> None:
+        self._counts = itertools.cycle(counts)
+        self._listeners: list[tuple[str, OnEvent]] = []
+        self.pids, self.receive, self.settle = list, lambda seconds: None, lambda: None
+
+    def listen(self, name: str, topic: str, is_durable: bool, on_event: OnEvent) -> None:
+        self._listeners.append((topic, on_event))
+
+    def send(self, messages: list[Message], is_durable: bool) -> None:
+        for (topic, event), (wanted, on_event) in itertools.product(messages, self._listeners):
+            for _ in range(next(self._counts) if topic == wanted else 0):
+                on_event(orjson.loads(event))
+
+    def turn(self) -> services.Turn:
+        return services.Audience(self, services.LIVE).turn(self.send, iter([[{"number": 0}, {"number": 1}]]))
+
+
+@pytest.mark.usefixtures("quick_turns")
+def test_lost_deliveries_are_counted_and_repeated_ones_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(services, "SILENCE_S_MAX", 0)
+    assert Repeater(1, 1, 1, 0).turn().lost_count == 1
+    with pytest.raises(WrongAnswer, match="live-0-0 got event 0 once too often"):
+        Repeater(2, 0).turn()
+    with pytest.raises(WrongAnswer, match="none of 4 deliveries"):
+        Repeater(0).turn()
+
+
+@pytest.mark.heavy
+def test_a_missing_or_failing_nats_server_is_explained(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(nats_server, "SYSTEM_FOLDER", str(tmp_path))
+    with pytest.raises(DriverError, match="apt install nats-server"):
+        services.measure(10, 1)
+    (tmp_path / "nats-server").write_text('#!/bin/sh\necho "refused $1 $2"\n')
+    (tmp_path / "nats-server").chmod(0o700)
+    with pytest.raises(DriverError, match=r"did not start:\nrefused --addr 127\.0\.0\.1"):
+        services.measure(10, 1)
+
+
+def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    names = ("single-ratio", "lucene", "nats", "engine-churn", "engine-load")
+    earlier = {(ENGINE, "batch"): [1.0], (ENGINE, "load and first match"): [3.0]}
+    record.write(report.CSV, report.results_of("W0", 100_000, earlier).figures())
+    assert [figures.BLOCKS[name]() for name in names] == [NOT_MEASURED] * len(names)
+
+    quantities = ("batch", "single", "change", "load")
+    samples: Samples = {(LUCENE, quantity): [24] for quantity in quantities}
+    samples |= {(ENGINE, quantity): [2 if quantity == "batch" else 6] for quantity in quantities}
+    beside_nats = Results(services.NAME, services.RULES)
+    for kind in (services.REQUEST, services.LIVE, services.DURABLE):
+        turns = {CLUSTER: (30, 20, 1), services.BATCHED: (5, 3, 0), NATS: (10, 2, 0)}
+        services.add_turns(beside_nats, kind, {name: [services.Turn(*turn)] for name, turn in turns.items()})
+    changing = Results(churn.NAME, churn.RULES)
+    for number, figure in enumerate((churn.LONGEST, churn.TAIL, churn.GENERATIONS, churn.SUBSCRIBED), 1):
+        changing.add(figure, "", number)
+    for figure in (churn.LOADED, churn.READY_RATIO, churn.LOAD_RATIO):
+        changing.add(figure, "", 0.5)
+    for results in (report.results_of("WORDS", 50_000, samples), beside_nats, changing):
+        record.write(report.CSV, results.figures(), keep_others=True)
+    text = "".join(figures.BLOCKS[name]() for name in (*names, "peers-headline"))
+    for shown in (
+        "| WORDS, 50,000 | 3 |",
+        "| WORDS, 50,000 | 12 | 0.25 | 0.25 | 0.25 |",
+        "| live delivery, single events | 30 | 10 | 3 | 20 / 2 | 1 / 0 |",
+        "| longest call, ms | 1 |",
+        "| `Engine.load` and the first match, s | 0.5 |\n",
+        "| WORDS, 50,000 rules (Engine / Lucene Monitor) | **2** / 24 |",
+        "| cluster / nats-server | 30 / **10** | 30 / **10** | **5** / 10 |",
+        "after 0.5 s, against 4 s",
+    ):
+        assert shown in text

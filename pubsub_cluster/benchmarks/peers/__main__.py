@@ -1,18 +1,24 @@
-"""Compare Engine and a cluster with event-ruler and quamina; docs/performance.md describes the method."""
+"""Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor and nats-server.
+
+A run is a workload, NATS (a cluster beside nats-server) or CHURN (an Engine's longest call under changes, and
+loading it from a file). docs/performance.md describes the method.
+"""
 
 from __future__ import annotations
 
 import argparse
 import gc
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
+from pubsub_cluster.benchmarks.peers import churn, services
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.report import CSV, results_of
-from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER_VARIANTS, SYSTEMS, configure
+from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, SYSTEMS, VARIANTS, can_run, configure
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.runner import (
     Options,
@@ -24,7 +30,13 @@ from pubsub_cluster.benchmarks.runner import (
     positive,
 )
 
-DEFAULT_RUNS = (*WORKLOADS, "W0:1000000", "NESTED:1000000")
+SIZES = {
+    **{name: workload.rules for name, workload in WORKLOADS.items()},
+    services.NAME: services.RULES,
+    churn.NAME: churn.RULES,
+}
+LARGE_RUNS = ("W0:1000000", "NESTED:1000000")
+DEFAULT_RUNS = (*SIZES, *LARGE_RUNS)
 PEER_RULES_MAX = 100_000
 """Larger runs measure only Engine, unless other systems are named."""
 LOADS = {("SERVICE", 100_000): 3}
@@ -33,9 +45,9 @@ LOADS = {("SERVICE", 100_000): 3}
 
 def _run_spec(text: str) -> tuple[str, int]:
     name, _, size = text.partition(":")
-    if name not in WORKLOADS:
-        raise argparse.ArgumentTypeError(f"unknown workload {name!r}; choose from {', '.join(WORKLOADS)}")
-    return name, positive(size) if size else WORKLOADS[name].rules
+    if name not in SIZES:
+        raise argparse.ArgumentTypeError(f"unknown workload {name!r}; choose from {', '.join(SIZES)}")
+    return name, positive(size) if size else SIZES[name]
 
 
 def _checkout(text: str) -> Path:
@@ -45,9 +57,15 @@ def _checkout(text: str) -> Path:
 
 
 def _compare(name: str, size: int, options: Options) -> Results:
+    if name == services.NAME:
+        return services.measure(size, options.rounds)
+    if name == churn.NAME:
+        return churn.measure(size)
     is_large = size > PEER_RULES_MAX
     names = dict.fromkeys(options.system or ((ENGINE,) if is_large else SYSTEMS))
-    systems = [configure(system, name) for system in names]
+    systems = [configure(system, name) for system in names if can_run(system, name)]
+    if not systems:
+        raise DriverError(f"{', '.join(names)} cannot express its rules: select other systems")
     if options.baseline:
         systems += [one.of_checkout(options.baseline) for one in systems if one.name in BASELINES]
     loads = options.loads or LOADS.get((name, size), 1)
@@ -55,17 +73,21 @@ def _compare(name: str, size: int, options: Options) -> Results:
     return results_of(name, size, comparison.run(systems))
 
 
+def _default_runs(options: Options) -> Sequence[str]:
+    """Return the runs that the selected systems take part in; NATS and CHURN have no choice of systems."""
+    if not options.system and not options.baseline:
+        return DEFAULT_RUNS
+    systems = options.system or SYSTEMS
+    return [run for run in (*WORKLOADS, *LARGE_RUNS) if any(can_run(system, run) for system in systems)]
+
+
 @benchmark(
     CSV,
     option(
         "runs", nargs="*", type=_run_spec, metavar="NAME[:RULES]", help=f"default: {' '.join(DEFAULT_RUNS)}"
     ),
-    option(
-        "--system", nargs="+", choices=SYSTEMS + RULER_VARIANTS, metavar="SYSTEM", help="any of %(choices)s"
-    ),
-    option(
-        "--survey", dest="system", action="store_const", const=RULER_VARIANTS, help="all event-ruler variants"
-    ),
+    option("--system", nargs="+", choices=SYSTEMS + VARIANTS, metavar="SYSTEM", help="any of %(choices)s"),
+    option("--survey", dest="system", action="store_const", const=VARIANTS, help="all variants of the peers"),
     option("--loads", type=positive, help="loads of engine and event-ruler (3 on SERVICE, otherwise 1)"),
     option("--load-budget", type=positive, default=Settings().load_budget_s, help="seconds per peer"),
     option("--baseline", type=_checkout, metavar="CHECKOUT", help="also run its engine and cluster"),
@@ -77,11 +99,11 @@ def main(options: Options) -> Iterator[Results]:
         raise UsageError("--baseline needs the system engine or cluster, and cannot be combined with --keep")
     gc.disable()  # scanning millions of rules would slow the run down and inflate the time of orjson.loads
     failures = []
-    for name, size in options.runs or map(_run_spec, DEFAULT_RUNS):
+    for name, size in options.runs or map(_run_spec, _default_runs(options)):
         note(f"{time.strftime('%X')} {name}, {size:,} rules")
         try:
             yield _compare(name, size, options)
-        except (DriverError, WrongAnswer) as error:
+        except (DriverError, PubSubError, WrongAnswer) as error:
             failures.append(f"{name}:{size} failed: {error}")
             note(failures[-1])
         gc.collect()

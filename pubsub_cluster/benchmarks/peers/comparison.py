@@ -68,7 +68,7 @@ class Comparison:
             loaded = [self._start(system, warm_events, cleanup) for system in systems]
             contenders = [one for one in loaded if one is not None]
             for one in contenders:
-                factor = JVM_WARM_UP_FACTOR if one.system.name.startswith(RULER) else 1
+                factor = JVM_WARM_UP_FACTOR if one.system.is_java else 1
                 one.warm_up(warm_events, factor * self._settings.warm_up_s)
             for command in self._round_size:
                 note(f"  timing {command}")

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable
 
-from pubsub_cluster.benchmarks.peers.process import UNLIMITED_S, Cost, DriverProcess
+from pubsub_cluster.benchmarks.peers.process import Cost, DriverProcess
 from pubsub_cluster.benchmarks.peers.rules import Rule
 from pubsub_cluster.benchmarks.peers.systems import System
 
-TURN_BUDGET_S = 0.4
+TURN_BUDGET_S, CHANGE_BUDGET_S = 0.4, 1.0
+WARM_UP_TURNS_MIN = 8
 REHEARSAL_RULES, REHEARSAL_BUDGET_S = 10_000, 1.0
 Answers = dict[int, list[int]]
 """Sorted rule numbers by the event's position in its round; a slow peer answers only the first events."""
 
 
 class Contender:
-    """A system's process. `unsupported` holds the numbers of the rules that it cannot express."""
+    """A system's process. `unsupported` holds the rules that it cannot express or had no time to add."""
 
     def __init__(self, system: System) -> None:
         self.system = system
@@ -36,8 +38,10 @@ class Contender:
         """Match the same events for some CPU seconds, then wait for the background work this causes."""
         self._put_events(events)
         watch = self.process.stopwatch()
+        # The JVM compiles only the code that runs often, and single events may take another path.
+        commands = itertools.cycle(("batch", "single") if self.system.is_java else ("batch",))
         while watch.cpu_s() < seconds:
-            self.process.call("batch", seconds)
+            self.process.call(next(commands), seconds / WARM_UP_TURNS_MIN)
             self.process.call("write")
             self.process.call("read")
         self.process.wait_until_idle()
@@ -53,7 +57,9 @@ class Contender:
         self._put_rules(enumerate(rules, first))
         positions = [at for at in range(len(rules)) if first + at not in self.unsupported]
         self._put_events([events[at] for at in positions])
-        return self.process.timed("change", UNLIMITED_S), self._answers(positions)
+        cost = self.process.timed("change", CHANGE_BUDGET_S)
+        self.unsupported.update(first + at for at in positions[cost.done :])
+        return cost, self._answers(positions[: cost.done])
 
     def _rehearse(self, rules: list[Rule], events: list[bytes]) -> None:
         changes = min(len(rules), len(events))

@@ -18,8 +18,11 @@ SOURCES = Path(__file__).resolve().parent
 BUILD = ROOT / "build" / "peers"
 WEBHOOKS_VERSION = "7.6.1"
 COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
-# No concurrent collector threads, and no full collections just to grow the heap: both would cost CPU time.
-JVM_FLAGS = ("-XX:+UseSerialGC", "-Xms4g", "-Xmn128m")
+JVM_FLAGS = ("-XX:+UseSerialGC", "-Xmn128m")  # concurrent collector threads would cost CPU time
+HEAP_FLAGS = {
+    "ruler": "-Xms4g",  # no full collections just to grow the heap
+    "lucene": "-XX:-ShrinkHeapInSteps",  # loading leaves gigabytes of garbage, which would count as memory
+}
 
 
 def _run(tool: str, *arguments: str | Path) -> None:
@@ -32,15 +35,15 @@ def _run(tool: str, *arguments: str | Path) -> None:
 
 
 @functools.cache
-def ruler_command() -> tuple[str, ...]:
-    """Build the event-ruler driver if its sources changed; return the command that starts it."""
-    source, target = SOURCES / "ruler", BUILD / "ruler"
+def java_command(name: str) -> tuple[str, ...]:
+    """Build the Java driver in the folder `name` if it changed; return the command that starts it."""
+    source, target = SOURCES / name, BUILD / name
     built = target / "Driver.class"
     if not built.exists() or any(path.stat().st_mtime > built.stat().st_mtime for path in source.iterdir()):
         shutil.rmtree(target, ignore_errors=True)
         _run("mvn", "-q", "-B", "-f", source / "pom.xml", COPY_JARS, f"-DoutputDirectory={target}")
         _run("javac", "-cp", f"{target}/*", "-d", target, source / "Driver.java")
-    return ("java", *JVM_FLAGS, "-cp", f"{target}:{target}/*", "Driver")
+    return ("java", *JVM_FLAGS, HEAP_FLAGS[name], "-cp", f"{target}:{target}/*", "Driver")
 
 
 @functools.cache

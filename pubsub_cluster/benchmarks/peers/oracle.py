@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fnmatch
 import itertools
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
@@ -22,7 +23,12 @@ HOLDS: dict[str, Callable[[Any, Any], bool]] = {
     "suffix": str.endswith,
     "contains": lambda value, text: text in value,
     "like": fnmatch.fnmatchcase,
+    "words": lambda value, phrase: f" {phrase} " in f" {' '.join(_words(value))} ",
 }
+
+
+def _words(text: str) -> list[str]:
+    return re.findall("[a-z0-9]+", text.lower())
 
 
 def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
@@ -47,17 +53,21 @@ def _elements(document: dict[str, Any], prefix: str = "") -> Iterator[tuple[str,
 
 
 class Oracle:
-    """Rules numbered from 0, grouped by their leading equalities so that a million can be checked."""
+    """Rules numbered from 0, grouped by leading equalities or words so that a million can be checked."""
 
     def __init__(self, rules: Iterable[Rule]) -> None:
         self.rules: list[Rule] = []
-        self._groups: dict[tuple[str, ...], dict[tuple[Any, ...], list[int]]] = defaultdict(dict)
+        self._groups: dict[tuple[tuple[str, str], ...], dict[tuple[Any, ...], list[int]]] = defaultdict(dict)
         self.add(rules)
 
     def add(self, rules: Iterable[Rule]) -> None:
         """Append rules."""
         for rule in rules:
-            key = {path: constant for path, operator, constant in rule[:2] if operator == "="}
+            key = {
+                (path, operator): constant if operator == "=" else _words(constant)[0]
+                for path, operator, constant in rule[:2]
+                if operator in ("=", "words")
+            }
             self._groups[tuple(key)].setdefault(tuple(key.values()), []).append(len(self.rules))
             self.rules.append(rule)
 
@@ -69,11 +79,15 @@ class Oracle:
             values[path].add(value)
         return sorted(
             number
-            for paths, groups in self._groups.items()
-            for key in itertools.product(*(values[path] for path in paths))
+            for tests, groups in self._groups.items()
+            for key in itertools.product(*(_keys(values[path], operator) for path, operator in tests))
             for number in groups.get(key, ())
             if _satisfies(values, self.rules[number])
         )
+
+
+def _keys(values: set[Any], operator: str) -> set[Any]:
+    return values if operator == "=" else {word for text in values for word in _words(text)}
 
 
 def _satisfies(values: dict[str, set[Any]], rule: Rule) -> bool:

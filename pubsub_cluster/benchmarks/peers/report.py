@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+from pubsub_cluster.benchmarks.peers import churn, services
 from pubsub_cluster.benchmarks.peers.comparison import ORJSON, SEED, Samples
-from pubsub_cluster.benchmarks.peers.systems import BASELINES, CLUSTER, ENGINE, QUAMINA, RULER
+from pubsub_cluster.benchmarks.peers.sides import NATS
+from pubsub_cluster.benchmarks.peers.systems import (
+    BASELINES,
+    CLUSTER,
+    ENGINE,
+    LUCENE,
+    QUAMINA,
+    RULER,
+    can_run,
+)
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import rounded
 from pubsub_cluster.benchmarks.runner import (
     Results,
 )
-from pubsub_cluster.benchmarks.tables import markdown_table
+from pubsub_cluster.benchmarks.tables import cell, markdown_table
 
 CSV = "peers"
 UNITS = {
@@ -33,11 +43,20 @@ COLUMNS = {
 }
 RATIOS = [
     (ENGINE, ORJSON, "batch"),
-    (RULER, ENGINE, "batch"),
+    *((peer, ENGINE, "batch") for peer in (RULER, LUCENE)),
     (CLUSTER, ENGINE, "batch"),
-    *((ENGINE, RULER, quantity) for quantity in ("single", "load", "change")),
+    *((ENGINE, peer, quantity) for peer in (RULER, LUCENE) for quantity in ("single", "load", "change")),
     *((*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS),
 ]
+SINGLE_RATIO = f"{ENGINE}, single / batch"
+TARGETS = {SINGLE_RATIO: "<= 4"}
+SERVICE_ROWS = {
+    "one request": (CLUSTER, services.REQUEST),
+    "live delivery, single events": (CLUSTER, services.LIVE),
+    "live delivery, cluster given batches": (services.BATCHED, services.LIVE),
+    "durable delivery, single events": (CLUSTER, services.DURABLE),
+    "durable delivery, cluster given batches": (services.BATCHED, services.DURABLE),
+}
 Line = dict[str, str]
 Run = dict[str, Line]
 """The CSV lines of one workload and size, by figure."""
@@ -45,18 +64,20 @@ Run = dict[str, Line]
 
 def results_of(workload: str, size: int, samples: Samples) -> Results:
     """Return the samples, and the ratios between systems that both have a quantity."""
-    results = Results(workload, size, SEED)
+    results = Results(workload, size, SEED, TARGETS)
     for (system, quantity), values in samples.items():
         results.add(f"{system}, {quantity}", UNITS.get(quantity, ""), *values)
     for top, bottom, quantity in RATIOS:
         tops, bottoms = samples.get((top, quantity), []), samples.get((bottom, quantity), [])
         if count := min(len(tops), len(bottoms)):  # some systems are loaded more often than others
             results.add_ratio(f"{top} / {bottom}, {quantity}", tops[:count], bottoms[:count])
+    if (ENGINE, "single") in samples:
+        results.add_ratio(SINGLE_RATIO, samples[ENGINE, "single"], samples[ENGINE, "batch"])
     return results
 
 
 def headline(lines: list[Line]) -> str:
-    """Return the medians at each workload's usual size, with the better of Engine and event-ruler in bold."""
+    """Return the medians at each workload's usual size, with the better of Engine and its peer in bold."""
     paired = ("batch", "single", "change", "load", "memory")
     alone = {
         f"cluster, {COLUMNS['batch']}": (CLUSTER, "batch"),
@@ -66,8 +87,8 @@ def headline(lines: list[Line]) -> str:
     heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired), *alone]
     rows = [
         [
-            f"{workload}, {size:,} rules",
-            *(_pair(run, quantity) for quantity in paired),
+            f"{workload}, {size:,} rules" + " (Engine / Lucene Monitor)" * can_run(LUCENE, workload),
+            *(_pair(run, LUCENE if can_run(LUCENE, workload) else RULER, quantity) for quantity in paired),
             *(_median(run, system, quantity) for system, quantity in alone.values()),
         ]
         for workload, size, run in _runs(lines)
@@ -76,17 +97,65 @@ def headline(lines: list[Line]) -> str:
     notes = [
         f"{workload}: {system} {note}."
         for workload, size, run in _runs(lines)
-        for system in (RULER, QUAMINA)
+        for system in (RULER, QUAMINA, LUCENE)
         if size == WORKLOADS[workload].rules and (note := _note(run, system, size))
     ]
     table = markdown_table(heads, rows)
-    return f"{table}\n\n{' '.join(['Medians of CPU time; the better of each pair is bold.', *notes])}"
+    legend = " ".join(["Medians of CPU time; the better of each pair is bold.", *notes])
+    return "\n\n".join(filter(None, (table, legend, _services_summary(lines), _churn_summary(lines))))
+
+
+def services_table(lines: list[Line]) -> str:
+    """Return the cluster's and nats-server's times with their ranges, from the lines of one run."""
+    run = {line["figure"]: line for line in lines}
+    heads = ["", "cluster, µs", "nats-server, µs", "time ratio", "without the client, µs", "lost"]
+    rows = []
+    for label, (ours, kind) in SERVICE_ROWS.items():
+        sides = (ours, NATS)
+        rows.append(
+            [
+                label,
+                *(cell(run[f"{system}, {kind}"]) for system in (*sides, " / ".join(sides))),
+                *(
+                    " / ".join(_median(run, side, f"{kind}, {part}") for side in sides)
+                    for part in ("without the client", "lost")
+                ),
+            ]
+        )
+    return markdown_table(heads, rows)
+
+
+def lines_of(lines: list[Line], name: str, size: int) -> list[Line]:
+    """Return the lines of one run."""
+    return [line for line in lines if (line["workload"], line["subscriptions"]) == (name, str(size))]
+
+
+def _services_summary(lines: list[Line]) -> str:
+    if not (run := {line["figure"]: line for line in lines_of(lines, services.NAME, services.RULES)}):
+        return ""
+    rows = [[label, _pair(run, NATS, kind, ours)] for label, (ours, kind) in SERVICE_ROWS.items()]
+    labels, pairs = zip(*rows, strict=True)
+    return markdown_table(["CPU µs", *labels], [["cluster / nats-server", *pairs]])
+
+
+def _churn_summary(lines: list[Line]) -> str:
+    value = {
+        line["figure"]: rounded(float(line["value"])) for line in lines_of(lines, churn.NAME, churn.RULES)
+    }
+    if not value:
+        return ""
+    return (
+        f"With {churn.RULES:,} rules that keep changing, the longest call of an `Engine` takes "
+        f"{value[churn.LONGEST]} ms. Loaded from a file, it gives its first answer after "
+        f"{value[churn.LOADED]} s, against {value[churn.SUBSCRIBED]} s by subscribing."
+    )
 
 
 def _runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
     runs: dict[str, dict[int, Run]] = {workload: {} for workload in WORKLOADS}
     for line in lines:
-        runs[line["workload"]].setdefault(int(line["subscriptions"]), {})[line["figure"]] = line
+        if line["workload"] in runs:
+            runs[line["workload"]].setdefault(int(line["subscriptions"]), {})[line["figure"]] = line
     return [(workload, size, run) for workload, sizes in runs.items() for size, run in sizes.items()]
 
 
@@ -95,9 +164,9 @@ def _median(run: Run, system: str, quantity: str) -> str:
     return rounded(float(line["value"])) if line else "-"
 
 
-def _pair(run: Run, quantity: str) -> str:
-    cells = {system: _median(run, system, quantity) for system in (ENGINE, RULER)}
-    if "-" not in cells.values() and cells[ENGINE] != cells[RULER]:
+def _pair(run: Run, peer: str, quantity: str, ours: str = ENGINE) -> str:
+    cells = {system: _median(run, system, quantity) for system in (ours, peer)}
+    if "-" not in cells.values() and cells[ours] != cells[peer]:
         lower, higher = sorted(cells, key=lambda system: float(run[f"{system}, {quantity}"]["value"]))
         better = higher if quantity == "load" else lower
         cells[better] = f"**{cells[better]}**"

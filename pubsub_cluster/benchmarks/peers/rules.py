@@ -38,11 +38,19 @@ def expression(rule: Rule) -> bytes:
 def _comparison(path: str, operator: str, constant: Any) -> str:
     if operator == "element":
         return f"ANY {path} ({expression([(name, '=', value) for name, value in constant.items()]).decode()})"
+    if operator == "words":
+        return f"{path} CONTAINS WORDS {orjson.dumps(constant).decode()} IGNORE CASE"
     if operator == "range":
         return f"{path} BETWEEN {constant[0]} AND {constant[1]}"
     if isinstance(constant, list):
         return f"{path} {operator.upper()} ({b', '.join(map(orjson.dumps, constant)).decode()})"
     return f"{path} {operator.upper()} {orjson.dumps(constant).decode()}"
+
+
+def phrase(rule: Rule) -> bytes | None:
+    """Return the phrase of a rule that only looks for words in ``text``; otherwise None."""
+    (path, operator, constant), *others = rule
+    return constant.encode() if (path, operator, others) == ("text", "words", []) else None
 
 
 def pattern(operators: Operators, rule: Rule) -> bytes | None:

@@ -10,11 +10,16 @@ from typing import NamedTuple
 
 from pubsub_cluster.benchmarks.peers import fetch, rules
 
-ENGINE, CLUSTER, RULER, QUAMINA = SYSTEMS = ("engine", "cluster", "event-ruler", "quamina")
+SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor")
+ENGINE, CLUSTER, RULER, QUAMINA, LUCENE = SYSTEMS
 RULER_VARIANTS = tuple(
     f"{RULER}:{options}"
     for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
 )
+LUCENE_VARIANTS = tuple(f"{LUCENE}:{passes}+{batch}" for passes in (1, 2, 3) for batch in (100, 1_000))
+"""The presearcher's passes, and the documents in a batch."""
+LUCENE_BEST = "2+1000"
+VARIANTS = RULER_VARIANTS + LUCENE_VARIANTS
 BASELINES = {ENGINE: "baseline engine", CLUSTER: "baseline cluster"}
 RULER_BEST = {"SERVICE": "reuse+unstructured", "WEBHOOKS-WIDE": "default"}
 """The variant that matches fastest, where it is not ``unstructured``; ``--survey`` compares them."""
@@ -35,6 +40,11 @@ class System(NamedTuple):
         """Whether it is a cluster, of this checkout or another."""
         return self.command[-1] == CLUSTER
 
+    @property
+    def is_java(self) -> bool:
+        """Whether it runs on the JVM."""
+        return self.command[0] == "java"
+
     def of_checkout(self, checkout: Path) -> System:
         """Return `ENGINE` or `CLUSTER` as another checkout of this project has it."""
         command = ("env", f"PYTHONPATH={checkout.resolve()}", *self.command)
@@ -46,16 +56,24 @@ class System(NamedTuple):
         return document.replace(b'"%s":' % key, b'"_%s":' % key) if key else document
 
 
+def can_run(name: str, workload: str) -> bool:
+    """Return whether a system has the operators of a workload: of the peers, only Lucene knows words."""
+    return name in (ENGINE, CLUSTER) or name.startswith(LUCENE) == (workload == "WORDS")
+
+
 def configure(name: str, workload: str) -> System:
-    """Return one of `SYSTEMS` or `RULER_VARIANTS` set up for a workload, building its driver if necessary."""
+    """Return one of `SYSTEMS` or `VARIANTS` set up for a workload, building its driver if necessary."""
     if name in (ENGINE, CLUSTER):
         driver = (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name)
         if workload == "EVENTBRIDGE":
             return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
         return System(name, driver)
+    if name.startswith(LUCENE):
+        options = name.partition(":")[2] or LUCENE_BEST
+        return System(name, (*fetch.java_command("lucene"), *options.split("+")), rules.phrase)
     if name == QUAMINA:
         command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
     else:
         options = name.partition(":")[2] or RULER_BEST.get(workload, "unstructured")
-        command, operators = (*fetch.ruler_command(), *options.split("+")), rules.RULER_OPERATORS
+        command, operators = (*fetch.java_command("ruler"), *options.split("+")), rules.RULER_OPERATORS
     return System(name, command, functools.partial(rules.pattern, operators), SELECTIVE_KEY.get(workload, ""))

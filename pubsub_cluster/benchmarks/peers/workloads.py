@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import json
 import re
 import time
@@ -206,6 +207,31 @@ def text(rng: Random, count: int) -> Draw:
     return Draw(rules, rule, event)
 
 
+def word_alerts(rng: Random, count: int) -> Draw:
+    """Listings of 30 words, of 50,000 with Zipf's frequencies; 25 % one word, 50 % two, 25 % three.
+
+    No alert has one of the 100 most frequent words. Every fifth listing has the words of some alert, in every
+    other case in reverse order.
+    """
+    words = words_of(rng, 50_000)
+    searched, weights = words[100:], list(itertools.accumulate(1 / rank for rank in range(1, len(words) + 1)))
+
+    def rule(number: int) -> Rule:
+        return [("text", "words", " ".join(rng.sample(searched, (1, 2, 2, 3)[number % 4])))]
+
+    rules = [rule(number) for number in range(count)]
+
+    def event(number: int) -> Event:
+        chosen = rng.choices(words, cum_weights=weights, k=30)
+        if number % 5 == 0:
+            planted = rng.choice(rules)[0][2].split()[:: -1 if number % 10 else 1]
+            chosen[10 : 10 + len(planted)] = planted
+        sentences = (" ".join(chosen[first : first + 12]).capitalize() for first in range(0, 30, 12))
+        return {"price": rng.randrange(1_000), "text": ". ".join(sentences) + "."}
+
+    return Draw(rules, rule, event)
+
+
 def webhooks(fields: re.Pattern[str], rng: Random, count: int) -> Draw:
     """Real GitHub payloads. A rule takes a repository, the action and one of `fields` from one payload.
 
@@ -242,6 +268,7 @@ WORKLOADS = {
     "NESTED": Workload(nested),
     "EVENTBRIDGE": Workload(functools.partial(nested, same_element=True)),
     "TEXT": Workload(text, rules=20_000),
+    "WORDS": Workload(word_alerts, rules=50_000),
     "WEBHOOKS": Workload(functools.partial(webhooks, ROUTING_FIELDS), events=4_000),
     "WEBHOOKS-WIDE": Workload(functools.partial(webhooks, ALL_FIELDS), events=4_000),
 }
