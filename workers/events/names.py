@@ -153,4 +153,5 @@ def empty_trie(node_count: int, heap_size: int, default_flags: int = 0) -> kerne
     state = np.zeros(kernels.DEFAULT_FLAGS + 1, np.int64)
     state[kernels.SEED], state[kernels.DEFAULT_FLAGS] = _SEED, default_flags
     node = np.zeros((node_count, kernels.NODE_COLUMNS), np.int64)
-    return kernels.Trie(np.full(4 * node_count, -1, np.int32), node, np.empty(heap_size, np.uint8), state)
+    slot, follower = np.full(4 * node_count, -1, np.int32), np.full(node_count + 1, -1, np.int32)
+    return kernels.Trie(slot, node, np.empty(heap_size, np.uint8), state, follower)

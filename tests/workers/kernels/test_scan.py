@@ -226,6 +226,24 @@ def test_scanner_agrees_with_the_decoder_on_damaged_json(
     check(rows_payload("json", [damaged, b'{"a":1}', damaged]), *cluster)
 
 
+@pytest.mark.parametrize(
+    "key", [b"ab", b"", b"a long key of words", b'a\\"', b"a\\\\", b"a\\n", b"b.c", b"c"]
+)
+def test_an_expected_key_is_read_as_strictly_as_any_other(key: bytes) -> None:
+    """Each damaged document follows the intact one, from which the scanner learns the order of keys."""
+    intact = b'{"a":1,"%b":2,"b":{"c":3}}' % key
+    changed = [
+        intact[:at] + inserted + intact[at + 1 :]
+        for at in range(len(intact))
+        for inserted in (b"", b" ", b'"', b"x")
+    ]
+    changed += [intact[:at] for at in range(len(intact))]
+    changed += [b'{"a":1,"%b":2}' % json.loads(b'"%b"' % key).encode(), b'{"b":{"a":1,"%b":2}}' % key]
+    changed += [b'{"%b":0,"a":1,"%b":2}' % (key, key), b'{"b":{},"c":4}']
+    for limits in (DEFAULT_LIMITS, TIGHT):
+        check(rows_payload("json", [one for each in changed for one in (intact, each)]), EMPTY_SCHEMA, limits)
+
+
 PACKED = [
     msgspec.msgpack.encode(event)
     for event in (

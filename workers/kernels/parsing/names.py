@@ -33,12 +33,13 @@ class Trie(NamedTuple):
     node: I8  # [capacity, NODE_COLUMNS]
     heap: U1  # bytes of the segments
     state: I8
+    follower: I4  # [capacity + 1], by node + 1: the node of the key that last came after its own
 
 
 @leaf
 def child(trie: Trie, parent: int, data: U1, start: int, stop: int, insert: bool) -> int:
     """Return the child of `parent` for the segment ``data[start:stop]``, `NOT_FOUND` or `TRIE_FULL`."""
-    slot, node, heap, state = trie
+    slot, node, heap, state, _ = trie
     size = stop - start
     word = word_of(data, start, stop)
     mask = len(slot) - 1
@@ -66,6 +67,14 @@ def child(trie: Trie, parent: int, data: U1, start: int, stop: int, insert: bool
     node[new, START], node[new, SIZE] = used, size
     state[NODE_COUNT], state[HEAP_USED] = new + 1, used + size
     return new
+
+
+@leaf
+def is_segment(trie: Trie, node: int, data: U1, start: int) -> bool:
+    """Return whether a node's segment is at `start`, where `data` must have as many bytes."""
+    size = trie.node[Index(node), SIZE]
+    is_same = trie.node[Index(node), WORD] == integer_of(word_of(data, start, start + size))
+    return is_same and same_tails(trie.heap, trie.node[Index(node), START], data, start, size)
 
 
 @leaf

@@ -58,19 +58,38 @@ class ScanRules(NamedTuple):
 
 
 @leaf
-def _read_key(data: U1, at: int, stop: int, is_json: bool) -> tuple[int, int, int]:
-    """Return where a member's value starts (-1 if it is malformed) and the span of its decoded key."""
+def _read_key(data: U1, at: int, stop: int, is_json: bool) -> tuple[int, int, int, bool]:
+    """Return where a member's value starts (-1 if it is malformed) and the span of its decoded key.
+
+    The last item says whether the key is JSON without escapes.
+    """
     if not is_json:
         token, at, start, _ = msgpack.read_value(data, at, stop)
-        return at if token == tokens.STRING else -1, start, at
+        return at if token == tokens.STRING else -1, start, at, False
     if data[Index(at)] != json.QUOTE:
-        return -1, at, at
+        return -1, at, at, False
     token, at, start, _ = json.read_string(data, at + 1)
     end = json.unescape(data, start, at - 1) if token == tokens.ESCAPED_STRING else at - 1
     at = json.skip_space(data, at)
     if token == tokens.INVALID or data[Index(at)] != json.COLON:
-        return -1, at, at
-    return json.skip_space(data, at + 1), start, end
+        return -1, at, at, False
+    return json.skip_space(data, at + 1), start, end, token == tokens.STRING
+
+
+@leaf
+def _after_key(trie: Trie, node: int, parent: int, data: U1, at: int, stop: int) -> int:
+    """Return where the value starts if the JSON key at `at` is that of `node`, a child of `parent`; or -1."""
+    end = at + 1 + trie.node[Index(node), names.SIZE]
+    if (
+        end + 1 < stop
+        and trie.node[Index(node), names.PARENT] == parent
+        and names.is_segment(trie, node, data, at + 1)
+        and data[Index(at)] == json.QUOTE
+        and data[Index(end)] == json.QUOTE
+        and data[Index(end + 1)] == json.COLON
+    ):
+        return json.skip_space(data, end + 2)
+    return -1
 
 
 @routine
@@ -101,6 +120,7 @@ def _scan_event(
     node, name_size = names.ROOT, -1
     # The innermost container: the same two, a serial number (0 for an array), members read and announced.
     parent = parent_size = serial = position = length = 0
+    last_key = names.ROOT
     if is_json:
         at = json.skip_space(data, at)
     while True:
@@ -182,8 +202,19 @@ def _scan_event(
             at = json.skip_space(data, at + 1)
         position += 1
         node, name_size = parent, parent_size
+        if serial and is_json and parent != NOT_FOUND:
+            # Events mostly have their keys in the same order, and comparing a key is quicker than finding it.
+            expected = int64(trie.follower[Index(last_key + 1)])
+            value_at = _after_key(trie, expected, parent, data, at, stop) if expected >= 0 else -1
+            if value_at >= 0:
+                name_size += 1 + nodes[Index(expected), names.SIZE]
+                if name_size > rules.name_size_max or nodes[Index(expected), names.SEEN_AS_KEY] >= serial:
+                    return FALLBACK, 0
+                nodes[Index(expected), names.SEEN_AS_KEY] = serial
+                at, node, last_key = value_at, expected, expected
+                continue
         if serial:
-            at, key_start, key_stop = _read_key(data, at, stop, is_json)
+            at, key_start, key_stop, is_plain = _read_key(data, at, stop, is_json)
             if at < 0:
                 return FALLBACK, 0
             name_size += 1 + key_stop - key_start
@@ -206,6 +237,9 @@ def _scan_event(
                     if nodes[Index(node), seen] >= serial:
                         return FALLBACK, 0
                     nodes[Index(node), seen] = serial
+                    if is_plain and not is_dotted:  # so the segment, quoted, is a valid key
+                        trie.follower[Index(last_key + 1)] = node
+                        last_key = node
 
 
 @kernel
