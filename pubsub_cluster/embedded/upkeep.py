@@ -16,7 +16,7 @@ from typing import TypeAlias
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.system.memory import release_memory
+from pubsub_cluster.system.memory import release_thread_memory
 
 Job: TypeAlias = Generator[None, None, None]
 
@@ -108,7 +108,7 @@ class Upkeep:
         self._prepare(job)
         while self._takes_turn(job):
             time.sleep(REST_S)
-        release_memory()
+        release_thread_memory()
 
     def _takes_turn(self, job: Job) -> bool:
         with self._locks.state:

@@ -20,6 +20,8 @@ _MAPS = Path("/proc/self/maps")
 
 KEPT_SIZE_BYTES_MAX = 16 << 20
 FORGOTTEN_BYTES = 4 << 20  # 0.1 milliseconds
+_HEAP_BLOCK_BYTES = 120 << 10  # malloc may map larger ones instead
+_ARENA_BLOCKS = 1_100  # twice the 64 MiB that a top can have
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 
 
@@ -55,6 +57,16 @@ def release_memory() -> None:
             library.sbrk.restype = ctypes.c_void_p
             size_bytes = library.sbrk(ctypes.c_ssize_t(0)) - start
             library.madvise(ctypes.c_void_p(start), ctypes.c_size_t(size_bytes), mmap.MADV_NOHUGEPAGE)
+
+
+def release_thread_memory() -> None:
+    """As `release_memory`, in a thread other than the main one.
+
+    The free top of its arena is never trimmed, but a gap is. So fill the top, and free all but the end.
+    """
+    blocks = [np.empty(_HEAP_BLOCK_BYTES, np.uint8) for _ in range(_ARENA_BLOCKS)]
+    del blocks[:-1]
+    release_memory()
 
 
 def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
