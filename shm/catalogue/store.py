@@ -6,10 +6,12 @@ size from what has been appended. Pools (all but the rows) are sized generously,
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from operator import gt
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U4, U8
 from pubsub_cluster.base.errors import LimitError
@@ -201,12 +203,19 @@ class CatalogueStore:
             if needed > self._reserved[symbol]:
                 self._reserve(symbol, needed)
 
-    def fill(self, columns: CatalogueColumns, counts: CatalogueCounts) -> None:
-        """Copy another catalogue into this empty one, item for item; raises as `make_room`."""
+    def used(self, counts: CatalogueCounts) -> dict[str, npt.NDArray[Any]]:
+        """Return the part of each column that holds so many items, by name."""
+        lengths = counts._asdict()
+        return {
+            name: getattr(self.columns, name)[: length_in(symbol, lengths)]
+            for name, symbol in _SYMBOLS.items()
+        }
+
+    def fill(self, columns: Mapping[str, npt.NDArray[Any]], counts: CatalogueCounts) -> None:
+        """Copy another catalogue's `used` columns into this empty one; raises as `make_room`."""
         self.make_room(counts)
-        for name, symbol in _SYMBOLS.items():
-            length = length_in(symbol, counts._asdict())
-            getattr(self.columns, name)[:length] = getattr(columns, name)[:length]
+        for name, values in columns.items():
+            getattr(self.columns, name)[: len(values)] = values
 
     def _reserve(self, symbol: str, needed: int) -> None:
         reserved = self._reserved[symbol]

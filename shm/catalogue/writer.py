@@ -251,7 +251,7 @@ class CatalogueWriter:
 
     def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
         """Return this writer's successor, over a copy in an empty store in which nothing is renumbered."""
-        store.fill(self.columns, self._counts)
+        store.fill(self._store.used(self._counts), self._counts)
         moved = CatalogueWriter(store, self._counts, self._attributes)
         moved._owners, moved._literals, moved.predicates = self._owners, self._literals, self.predicates
         return moved
@@ -266,9 +266,7 @@ class CatalogueWriter:
         """
         if self._counts != NO_COUNTS:
             raise ValueError(f"the catalogue has {self._counts.rows} rows already")
-        self._store.make_room(packed.counts)
-        for name, values in packed.columns.items():
-            getattr(self.columns, name)[: len(values)] = values
+        self._store.fill(packed.columns, packed.counts)
         self._counts = packed.counts
         predicates, self._attributes, owners = known_items(self.columns, packed.counts)
         self.know_predicates(predicates)
