@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from contextvars import Context, ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, TypeVar
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
@@ -47,7 +47,7 @@ class Budget:
 
     def context(self) -> Context:
         """Return a context whose `run` calls functions under this budget."""
-        context = Context()
+        context = copy_context()
         context.run(_active.set, self)
         return context
 

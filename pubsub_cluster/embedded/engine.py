@@ -134,7 +134,7 @@ class Engine:
             item["metadata"] = metadata
         if enabled is not True:
             item["enabled"] = enabled
-        return self._change(Registry.stage_subscribe, item)
+        return self._change(Registry.subscribe_now, item)
 
     def subscribe_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None

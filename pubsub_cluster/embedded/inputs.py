@@ -96,9 +96,9 @@ def batch_payload(batch: Any, limits: Limits) -> Payload:
 
 def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.Raw:
     """Return an expression as plain text, or encoded as a client would send it."""
-    expression = in_dialect(expression, dialect)
-    if type(expression) is str:
+    if dialect is None and type(expression) is str:
         return expression
+    expression = in_dialect(expression, dialect)
     return msgspec.Raw(expression_json(dict(expression) if isinstance(expression, Mapping) else expression))
 
 

@@ -107,14 +107,18 @@ class SubscriptionTable:
             _free(self.registry)
 
     def change(self, stage: Callable[[Registry, Any], tuple[Change, Answer]], item: Any) -> Answer:
-        """Apply one change, given the registry's method that stages it; raises `CallerError`."""
+        """Apply one change, given the registry's method that stages or applies it; raises `CallerError`."""
         self._compact_if_due()
         registry, mark = self.registry, self._mark()
         changes: list[Change] = []
         try:
             change, answer = stage(registry, item)
             changes.append(change)
-            self._apply(changes)
+            if change.version > registry.version:
+                registry.apply(1)
+            elif change.metadata is not None or not change.enabled:
+                registry.details.follow(changes)  # only now, because going back to `mark` keeps details
+            self._record(changes)
         except BaseException as error:
             if changes or not isinstance(error, PubSubError):
                 self._recover(mark, changes)
@@ -151,7 +155,8 @@ class SubscriptionTable:
                     self._set_remedy(staged)
                     results.append(staged.detached())
             if not needs_growth:
-                self._apply(changes)
+                self.registry.apply(len(changes))
+                self._record(changes)
         except BaseException:
             self._recover(mark, changes)
             raise
@@ -309,10 +314,6 @@ class SubscriptionTable:
         if _is_capacity(error):
             setting = "rows_max" if self.live_max < self.limits.subscriptions_max else "subscriptions_max"
             error.remedy = f"Unsubscribe some, or create the Engine with a larger {setting}."
-
-    def _apply(self, changes: list[Change]) -> None:
-        self.registry.apply(len(changes))
-        self._record(changes)
 
     @interrupt_deferred()
     def _recover(self, mark: _Mark, changes: list[Change]) -> None:

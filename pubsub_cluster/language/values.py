@@ -189,6 +189,8 @@ def check_name(
     LimitError
         Longer than `limits.name_size_bytes_max`.
     """
+    if type(name) is str and name.isascii() and 0 < len(name) <= limits.name_size_bytes_max:
+        return name
     if not isinstance(name, str):
         is_number = type(name) in (int, float)
         raise error(

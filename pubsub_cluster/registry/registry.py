@@ -112,6 +112,28 @@ class Registry:
         """
         return self.staging.subscribe(item)
 
+    def subscribe_now(self, item: Any) -> tuple[Change, Answer]:
+        """Validate and apply a new subscription, where nothing is staged and no commit is awaited.
+
+        It reserves no space, because a failed append changes nothing. The caller adds the change to `details`.
+
+        Raises
+        ------
+        CallerError
+            As `stage_subscribe`.
+        """
+        staging = self.staging
+        change, form = staging.new_subscription(item)
+        version, _, handle, name, owner, _, valid_from, valid_until, _, enabled, _ = change
+        stored, answer = owned_form(form, owner), staging.answer_of(change, form)
+        row = self.catalogue.append(handle, name, owner, stored if enabled else PAUSED, valid_from, valid_until)
+        self.row_versions.add(row, version)
+        self._live.add(name, row)
+        staging.next_version, staging.next_handle = version + 1, handle + 1
+        self.version = version
+        self.live_count += 1
+        return change, answer
+
     def stage_many(
         self, op: Op, items: Sequence[Any], guard: Callable[[Change], None] | None = None
     ) -> list[tuple[Change, Answer] | Exception]:

@@ -176,6 +176,9 @@ class Compiled(NamedTuple):
     expression: bytes
 
 
+_new_compiled = partial(tuple.__new__, Compiled)
+
+
 class _Plain(NamedTuple):
     """The first items of a request in columns. The form is None where an item needs `Staging.subscribe`."""
 
@@ -433,22 +436,34 @@ class Staging:
         CallerError
             When the item is not well formed or its id exists; nothing is changed.
         """
-        self._check_count()
-        body = body_of(item, _SUBSCRIBE_KEYS)
-        handle = self.next_handle
-        owner = check_name(body.get("owner", DEFAULT_OWNER), what="owner", limits=self.limits)
-        subscription_id = self._new_id(body.get("id"), handle, owner)
-        window = window_given(body.get("valid_from"), body.get("valid_until"))
-        metadata = encode_metadata(body.get("metadata"), self.limits)
-        enabled = "enabled" not in body or enabled_given(body["enabled"])
-        form, expression = compiled or self.compile(body)
-        change = Change(
-            self.next_version, SUBSCRIBE, handle, subscription_id, owner, expression, *window, metadata,
-            enabled, member,
-        )  # fmt: skip
+        change, form = self.new_subscription(item, compiled, member)
         answer = self._stage_row(change, form, is_linted=compiled is not None)
         self.next_handle += 1
         return change, answer
+
+    def new_subscription(
+        self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
+    ) -> tuple[Change, Form]:
+        """Return the change that `subscribe` would stage, and the form of its expression."""
+        limits, handle = self.limits, self.next_handle
+        if (count := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
+            what, remedy = "live subscriptions", "Unsubscribe some."
+            check_limit("subscriptions_max", count, limits.subscriptions_max, what, remedy)
+        body = body_of(item, _SUBSCRIBE_KEYS)
+        owner = check_name(body.get("owner", DEFAULT_OWNER), what="owner", limits=limits)
+        name = self._new_id(body.get("id"), handle, owner)
+        valid_from = valid_until = metadata = None
+        if "valid_from" in body or "valid_until" in body:
+            valid_from, valid_until = window_given(body.get("valid_from"), body.get("valid_until"))
+        if "metadata" in body:
+            metadata = encode_metadata(body["metadata"], limits)
+        enabled = "enabled" not in body or enabled_given(body["enabled"])
+        form, expression = compiled or self.compile(body)
+        change = _new_change(
+            (self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
+             enabled, member)
+        )  # fmt: skip
+        return change, form
 
     def update(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
@@ -512,7 +527,8 @@ class Staging:
                 name += "'"
             return name
         name = check_name(given, what="subscription id", limits=self.limits)
-        if self.find(name) is not None:
+        last = self._overlay.get(name)
+        if self._find_row(name) >= 0 if last is None else last.operation != UNSUBSCRIBE:
             raise DuplicateIdError(
                 "a subscription with this id exists", seen=name, remedy="Use update, or another id."
             )
@@ -564,7 +580,7 @@ class Staging:
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
                 self._budget.renew()
-                return Compiled(self._quickly(self._quick_form, given, expression), expression)
+                return _new_compiled((self._quickly(self._quick_form, given, expression), expression))
             except NotQuick:
                 pass
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
@@ -581,10 +597,6 @@ class Staging:
         total = needed if self.reserved is NO_COUNTS else _new_counts(map(add, self.reserved, needed))
         self._ensure_capacity(total)
         self.reserved = total
-
-    def _check_count(self) -> None:
-        count, limit = self._count_live() + self._staged_live + 1, self.limits.subscriptions_max
-        check_limit("subscriptions_max", count, limit, "live subscriptions", "Unsubscribe some.")
 
     def changes(self) -> list[Change]:
         """Return the staged changes in version order."""

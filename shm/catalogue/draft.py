@@ -224,50 +224,26 @@ class Draft:
             *shared_counts,
         )
 
-    def write_row(self, row: NewRow, store: CatalogueStore) -> CatalogueCounts:
-        """Write one row value by value, which is much faster than slices; return the counts afterwards."""
-        handle, name, owner, form, valid_from, valid_until = row
+    def write_shared(
+        self, owner: str | None, form: NormalForm | Conjunction, store: CatalogueStore
+    ) -> tuple[int, list[int], list[int], CatalogueCounts]:
+        """Write what one row adds to the predicates and names, value by value, beyond the counts.
+
+        Return the owner's number, the literals per clause, the literals, and the counts without the row.
+        """
         counts, columns = self._counts, store.columns
         owner_idx = self.number_of_owner(owner)
-        if isinstance(form, Conjunction):
-            literals = self._number_spelled(form.vocabulary, form.numbers)
-            literal_counts, is_program = [len(literals)], False
-        else:
-            _, literal_counts, literals, _ = self._number_forms([form])
-            is_program = form.clauses is None
+        _, literal_counts, literals, _ = self._number_forms([form])
         tables, shared_counts = self._shared_items()
-        id_bytes = name.encode()
-        has_window = valid_from is not None or valid_until is not None
-        after = CatalogueCounts(
-            counts.rows + 1,
-            counts.windows + has_window,
-            counts.id_bytes + len(id_bytes),
-            counts.clauses + len(literal_counts),
-            counts.literals + len(literals),
-            *shared_counts,
-        )
-        store.make_room(after)
-        columns.handle[counts.rows] = handle
-        columns.owner[counts.rows] = owner_idx
-        columns.id_start[after.rows] = after.id_bytes
-        columns.id_text.data[counts.id_bytes : after.id_bytes] = id_bytes
-        columns.clause_start[after.rows] = 2 * after.clauses + is_program
-        end = counts.literals
-        for clause, literal_count in enumerate(literal_counts, counts.clauses + 1):
-            end += literal_count
-            columns.literal_start[clause] = end
-        columns.literal[counts.literals : end] = literals
-        if has_window:
-            columns.window_row[counts.windows] = counts.rows
-            columns.window_from[counts.windows] = INT64_MIN if valid_from is None else valid_from
-            columns.window_until[counts.windows] = INT64_MAX if valid_until is None else valid_until
+        store.make_room(after := CatalogueCounts(*counts[:5], *shared_counts))
         for names, start, records in tables:
+            table = attrgetter(*names)(columns)
             for item, record in enumerate(records, start):
-                for column, value in zip(names, record, strict=True):
-                    getattr(columns, column)[item] = value
+                for column, value in zip(table, record, strict=True):
+                    column[item] = value
         if self._heap.pieces:
             columns.heap.data[counts.heap : after.heap] = b"".join(self._heap.pieces)
-        return after
+        return owner_idx, literal_counts, literals, after
 
     def _shared_items(self) -> tuple[list[_Table], tuple[int, int, int, int, int]]:
         """Encode new predicates and names; return them, and the new counts from `predicates` on."""
@@ -297,7 +273,7 @@ class Draft:
     ) -> tuple[list[int], list[int], list[int], list[int]]:
         """Return clauses per row, literals per clause, literals, rows with a program; numbered for good."""
         conjunctions = [form for form in forms if isinstance(form, Conjunction)]
-        if len(conjunctions) == len(forms) and len(set(map(_vocabulary_of, conjunctions))) == 1:
+        if 1 < len(conjunctions) == len(forms) and len(set(map(_vocabulary_of, conjunctions))) == 1:
             numbers = list(map(_numbers_of, conjunctions))
             flat = self._number_spelled(conjunctions[0].vocabulary, list(chain.from_iterable(numbers)))
             return [1] * len(forms), list(map(len, numbers)), flat, []

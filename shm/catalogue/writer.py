@@ -17,8 +17,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import LimitError, SegmentError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits
+from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.shm.catalogue.draft import Draft, NewRow, NewRows, Slices
@@ -34,6 +34,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 RESERVE_AHEAD_SHARE = 16
 RESERVE_AHEAD_ITEMS = 4_096
+_ROW_COLUMNS = "handle", "owner", "id_start", "id_text", "clause_start", "literal_start", "literal"
 
 
 class CatalogueWriter:
@@ -63,6 +64,7 @@ class CatalogueWriter:
     ) -> None:
         self._store = store
         self.columns: CatalogueColumns = store.columns
+        self._row_views = [getattr(store.columns, name).data for name in _ROW_COLUMNS]
         self._counts = counts
         self._ensured = NO_COUNTS
         self.predicates: list[Predicate] = []  # by number
@@ -152,15 +154,58 @@ class CatalogueWriter:
         valid_until: int | None = None,
     ) -> int:
         """Append one subscription and return its row; see `append_many`."""
-        row = NewRow(handle, subscription_id, owner, form, valid_from, valid_until)
+        owner_idx = -1 if owner is None else self._owners.get(owner)
+        if owner_idx is not None and isinstance(form, Conjunction):
+            known = form.vocabulary.literals(self._literals)
+            literals = [known[number] for number in form.numbers]
+            if UNNUMBERED not in literals:  # nothing to intern, and so nothing to undo
+                row = handle, subscription_id, owner_idx, valid_from, valid_until
+                return self._write_row(self._counts, row, (len(literals),), literals, False)
         draft = Draft(self._counts, self._literals, self._attributes, self._owners)
         try:
-            self._counts = draft.write_row(row, self._store)
+            owner_idx, literal_counts, literals, counts = draft.write_shared(owner, form, self._store)
+            row = handle, subscription_id, owner_idx, valid_from, valid_until
+            is_program = not isinstance(form, Conjunction) and form.clauses is None
+            row_idx = self._write_row(counts, row, literal_counts, literals, is_program)
         except BaseException:
             draft.forget()
             raise
         self.predicates += draft.new_predicates
-        return self._counts.rows - 1
+        return row_idx
+
+    def _write_row(
+        self,
+        counts: CatalogueCounts,
+        fields: tuple[int, str, int, int | None, int | None],
+        literal_counts: Sequence[int],
+        literals: list[int],
+        is_program: bool,
+    ) -> int:
+        """Write a row after `counts` value by value, which is much faster than slices, and count it."""
+        handle, name, owner_idx, valid_from, valid_until = fields
+        row, window, id_start, clause, literal_idx = counts[:5]
+        id_bytes, has_window = name.encode(), valid_from is not None or valid_until is not None
+        id_stop, clause_stop = id_start + len(id_bytes), clause + len(literal_counts)
+        own = row + 1, window + has_window, id_stop, clause_stop, literal_idx + len(literals)
+        after = tuple.__new__(CatalogueCounts, own + counts[5:])
+        self._store.make_room(after)
+        handles, owners, id_starts, id_text, clause_starts, literal_starts, literal_column = self._row_views
+        handles[row], owners[row] = handle, owner_idx
+        id_starts[row + 1], id_text[id_start:id_stop] = id_stop, id_bytes
+        clause_starts[row + 1] = 2 * clause_stop + is_program
+        end = literal_idx
+        for literal_count in literal_counts:
+            clause += 1
+            literal_starts[clause] = end = end + literal_count
+        for literal in literals:
+            literal_column[literal_idx] = literal
+            literal_idx += 1
+        if has_window:
+            self.columns.window_row[window] = row
+            self.columns.window_from[window] = INT64_MIN if valid_from is None else valid_from
+            self.columns.window_until[window] = INT64_MAX if valid_until is None else valid_until
+        self._counts = after
+        return row
 
     def append_many(self, new_rows: Iterable[NewRow]) -> int:
         """Append subscriptions; return the row of the first one (they follow each other).

@@ -37,6 +37,8 @@ def in_dialect(expression: Any, dialect: str | None) -> Any:
     if dialect is None:
         return expression
     check_dialect(dialect)
+    if type(expression) is str:
+        return {"dialect": dialect, "filter": expression}
     if dialect_of(expression):
         return expression
     return {"dialect": dialect, "filter": dict(expression) if isinstance(expression, Mapping) else expression}
