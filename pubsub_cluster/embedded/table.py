@@ -34,6 +34,7 @@ from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.details import Details
+from pubsub_cluster.system.memory import collection_paused
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
@@ -135,6 +136,7 @@ class SubscriptionTable:
         return answer
 
     @interrupt_deferred()
+    @collection_paused()
     def change_many(self, op: Op, items: Sequence[Any]) -> list[Answer | PubSubError]:
         """Apply changes of one kind in order; a refused one has its error in its place."""
         self._compact_if_due(BULK_STEPS_S)

@@ -12,8 +12,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import compress
-from operator import add, attrgetter, itemgetter, sub
+from itertools import compress, count, groupby, repeat
+from operator import add, itemgetter, sub
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -65,8 +65,6 @@ _Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
 """Owner, window, metadata and whether it is enabled."""
 
 _DEFAULT_FIELDS: _Fields = DEFAULT_OWNER, None, None, None, True
-_optional_members = attrgetter("owner", "valid_from", "valid_until", "metadata", "enabled", "if_revision")
-_ALL_UNSET = _optional_members(ChangeItem(msgspec.Raw()))
 # These skip the constructors of the named tuples, which are Python functions.
 _new_change = partial(tuple.__new__, Change)
 _new_counts = partial(tuple.__new__, CatalogueCounts)
@@ -289,32 +287,19 @@ class Staging:
         plain = self._quickly(self._plain, items)
         until_s = time.monotonic() + self.pace.pass_s
         reserved = self._reserve_plain(plain)
-        forms = plain.forms if reserved is not None else [None] * len(plain.forms)
-        first_version, overlay = self.next_version, self._overlay
+        first_version = self.next_version
+        are_new = [False] * len(plain.forms)
+        if reserved is not None:
+            rows = self._find_rows(plain.ids)
+            are_new = [row < 0 and form is not None for row, form in zip(rows, plain.forms, strict=True)]
         results: list[tuple[Change, Answer] | Exception] = []
-        rows = self._find_rows(plain.ids)
-        for item, name, form, expression, fields, row in zip(
-            items, plain.ids, forms, plain.expressions, plain.fields, rows, strict=False
-        ):
-            try:
-                if form is None or row >= 0 or name in overlay:
-                    if results and time.monotonic() > until_s:
-                        break
-                    results.append(self.subscribe(item))
-                    continue
-                owner, valid_from, valid_until, metadata, enabled = fields
-                version, handle = self.next_version, self.next_handle
-                change = _new_change(
-                    (version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
-                     enabled, None)
-                )  # fmt: skip
-                self._stage(change, form if enabled else PAUSED)
-                self.next_handle = handle + 1
-                results.append((change, self.answer_of(change, form)))
-            except NotQuick:
+        for is_new, alike in groupby(are_new):
+            stop = len(results) + len(list(alike))
+            if is_new:
+                results += self._subscribe_plain(plain, slice(len(results), stop))
+            self._add_each(self.subscribe, items[len(results) : stop], results, until_s)
+            if len(results) < stop:
                 break
-            except Exception as error:
-                results.append(_stored(error))
         if reserved is not None and self.next_version > first_version:
             self._reservations.append((self.next_version - 1, reserved))
         elif reserved is not None:
@@ -345,7 +330,16 @@ class Staging:
     ) -> list[tuple[Change, Answer] | Exception]:
         """Call `stage` on each item, collecting results and exceptions."""
         results: list[tuple[Change, Answer] | Exception] = []
-        until_s = time.monotonic() + self.pace.pass_s
+        self._add_each(stage, items, results, time.monotonic() + self.pace.pass_s)
+        return results
+
+    def _add_each(
+        self,
+        stage: Callable[[Any], tuple[Change, Answer]],
+        items: Sequence[Any],
+        results: list[tuple[Change, Answer] | Exception],
+        until_s: float,
+    ) -> None:
         for item in items:
             if results and time.monotonic() > until_s:
                 break
@@ -355,11 +349,10 @@ class Staging:
                 break
             except Exception as error:
                 results.append(_stored(error))
-        return results
 
     def _plain(self, items: Sequence[Any]) -> _Plain:
         """Validate the usual items, as many as the pace allows; those with an error are not usual."""
-        read, renew = self.expressions.conjunction, self._budget.renew
+        read, renew, unset = self.expressions.conjunction, self._budget.renew, msgspec.UNSET
         size_bytes_max, until_s = self.limits.name_size_bytes_max, time.monotonic() + self.pace.pass_s
         plain = ids, forms, expressions, all_fields = _Plain([], [], [], [])
         for item in items:
@@ -368,7 +361,10 @@ class Staging:
                 name, expression = item.id, bytes(item.expr)
                 if 0 < len(name) <= size_bytes_max and len(expression) <= QUICK_SIZE_BYTES_MAX:
                     try:
-                        if _optional_members(item) != _ALL_UNSET:
+                        if not (
+                            item.owner is item.valid_from is item.valid_until is item.metadata is unset
+                            and item.enabled is item.if_revision is unset
+                        ):
                             fields = self._plain_fields(item)
                         renew()
                         form = read(expression)
@@ -424,6 +420,54 @@ class Staging:
             return None
         return reserved
 
+    def _subscribe_plain(self, plain: _Plain, part: slice) -> list[tuple[Change, Answer] | Exception]:
+        """Stage usual items whose ids are not applied, with space reserved; the last ones may be left."""
+        ids, expressions, fields = plain.ids[part], plain.expressions[part], plain.fields[part]
+        if len(set(ids)) < len(ids) or not self._overlay.keys().isdisjoint(ids):
+            return []
+        forms = list(filter(None, plain.forms[part]))
+        is_default = fields.count(_DEFAULT_FIELDS) == len(fields)
+        owners, *others = map(repeat, _DEFAULT_FIELDS) if is_default else zip(*fields, strict=True)
+        versions, handles = count(self.next_version), count(self.next_handle)
+        columns = versions, repeat(SUBSCRIBE), handles, ids, owners, expressions, *others, repeat(None)
+        changes: list[Change] = list(map(_new_change, zip(*columns, strict=False)))
+        try:
+            answers = self._answers_of(changes, forms, is_default)
+        except Exception:
+            return []  # one by one, an internal error fails only its item
+        refusals = self._drop_refused(changes)
+        del ids[len(changes) :], forms[len(changes) :], answers[len(changes) :]
+        if not is_default:
+            forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
+        self.next_version += len(changes)
+        self.next_handle += len(changes)
+        self._staged_live += len(changes)
+        self._overlay.update(zip(ids, changes, strict=True))
+        self._changes += changes
+        self._forms += forms
+        return [*zip(changes, answers, strict=True), *refusals]
+
+    def _answers_of(self, changes: list[Change], forms: list[Form], is_default: bool) -> list[Answer]:
+        """Do what `answer_of` does for forms of one clause; with `is_default`, no change has a window."""
+        answers = [
+            {"ok": True, "id": one.subscription_id, "handle": one.handle, "clauses": 1, "never": False}
+            for one in changes
+        ]
+        for number in self.linter.doubtful(forms) if is_default else range(len(forms)):
+            answers[number] = self.answer_of(changes[number], forms[number])
+        return answers
+
+    def _drop_refused(self, changes: list[Change]) -> list[Exception]:
+        """Remove the changes from the first one on that the guard refuses, and return its error, if any."""
+        if self.guard is not None:
+            for number, change in enumerate(changes):
+                try:
+                    self.guard(change)
+                except Exception as error:
+                    del changes[number:]
+                    return [_stored(error)]
+        return []
+
     def subscribe(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
     ) -> tuple[Change, Answer]:
@@ -446,9 +490,9 @@ class Staging:
     ) -> tuple[Change, Form]:
         """Return the change that `subscribe` would stage, and the form of its expression."""
         limits, handle = self.limits, self.next_handle
-        if (count := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
+        if (live := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
             what, remedy = "live subscriptions", "Unsubscribe some."
-            check_limit("subscriptions_max", count, limits.subscriptions_max, what, remedy)
+            check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
         body = body_of(item, _SUBSCRIBE_KEYS)
         owner = check_name(body.get("owner", DEFAULT_OWNER), what="owner", limits=limits)
         name = self._new_id(body.get("id"), handle, owner)

@@ -6,8 +6,10 @@ faults cost more than the work itself.
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import functools
+import gc
 import mmap
 from collections.abc import Iterator
 from pathlib import Path
@@ -141,3 +143,16 @@ def _mapped() -> Iterator[tuple[int, int, str, str]]:
             span, mode, _, _, _, *path = line.split(maxsplit=5)
             start, stop = (int(end, 16) for end in span.split("-"))
             yield start, stop, mode, Path(path[0]).name if path else ""
+
+
+@contextlib.contextmanager
+def collection_paused() -> Iterator[None]:
+    """Pause the garbage collector, which would scan a block's many new objects again and again."""
+    if not gc.isenabled():
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()

@@ -56,7 +56,7 @@ class Linter:
         self.real_clock = real_clock
         self._vocabulary: Vocabulary | None = None
         # By predicate number in the vocabulary:
-        self._attributes: list[str | None] = []  # None for a suspect predicate
+        self._attributes: list[str | None] = []  # None for a suspect or unchecked predicate
         self._span: Callable[[int], rules.Span | None]
         self._findings: dict[int, Finding] = {}
         self._clean: set[Predicate] = set()
@@ -74,6 +74,8 @@ class Linter:
                 self._follow(form.vocabulary)
             names = set(map(self._attributes.__getitem__, form.numbers))
             if None in names:
+                names = self._checked_names(form)
+            if None in names:
                 found = _first(self._of_conjunction(form, expression))
             elif len(names) < len(form.numbers):
                 finding = rules.contradiction(map(self._span, form.numbers))
@@ -84,17 +86,39 @@ class Linter:
             return [*found, *rules.window_findings(valid_from, valid_until, time.time_ns() // 1_000)]
         return found
 
+    def doubtful(self, forms: Sequence[Form]) -> list[int]:
+        """Return the positions of the forms that need `check`; the others need it only for a window."""
+        vocabulary = next((form.vocabulary for form in forms if isinstance(form, Conjunction)), None)
+        if vocabulary is not None:
+            self._follow(vocabulary)
+        attribute_of = self._attributes.__getitem__
+        return [
+            position
+            for position, form in enumerate(forms)
+            if type(form) is not Conjunction
+            or form.vocabulary is not vocabulary
+            or len(names := set(map(attribute_of, form.numbers))) < len(form.numbers)
+            or None in names
+        ]
+
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
             self._vocabulary, self._attributes, self._findings = vocabulary, [], {}
             predicates, schema = vocabulary.predicates, self.schema
             self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
-        for predicate in vocabulary.predicates[len(self._attributes) :]:
-            if finding := rules.constant_finding(predicate, self.schema):
-                self._findings[len(self._attributes)] = finding
-            self._attributes.append(
-                None if finding or rules.has_doubtful_name(predicate) else predicate.attribute
-            )
+        self._attributes += [None] * (len(vocabulary.predicates) - len(self._attributes))
+
+    def _checked_names(self, form: Conjunction) -> set[str | None]:
+        """Check the predicates that are new here; return all attributes, with None for a suspect one."""
+        attributes = self._attributes
+        for number in form.numbers:
+            if attributes[number] is None and number not in self._findings:
+                predicate = form.vocabulary.predicates[number]
+                if finding := rules.constant_finding(predicate, self.schema):
+                    self._findings[number] = finding
+                elif not rules.has_doubtful_name(predicate):
+                    attributes[number] = predicate.attribute
+        return set(map(attributes.__getitem__, form.numbers))
 
     def _is_suspect(self, predicate: Predicate) -> bool:
         return (
