@@ -21,7 +21,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from pubsub_cluster.registry.registry import Registry
 
@@ -44,6 +44,10 @@ class SupportedReader(ExpressionReader):
     def conjunction(self, expression: bytes) -> None:
         """Return None, disabling the fast path so that every expression is checked."""
         return None
+
+    def known_texts(self, expressions: Sequence[bytes]) -> list[None]:
+        """Return None for each, as `conjunction` does."""
+        return [None] * len(expressions)
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of a supported expression.

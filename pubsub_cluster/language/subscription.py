@@ -6,6 +6,7 @@ The coordinator and offline catalogue builds share these checks.
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -46,6 +47,10 @@ class ExpressionReader:
     def conjunction(self, expression: bytes) -> Form | None:
         """Compile a simple expression of one clause; return None if the general compiler is needed."""
         return self._conjunctions.read(expression) or self._patterns.read(expression)
+
+    def known_texts(self, expressions: Sequence[bytes]) -> Sequence[Form | None]:
+        """Do what `conjunction` does where it compiles nothing new; None for the other expressions."""
+        return self._conjunctions.known_texts(expressions)
 
     def form_of(self, expression: bytes) -> Form:
         """Compile a stored expression: the text or JSON form, encoded as JSON.

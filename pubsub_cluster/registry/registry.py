@@ -115,7 +115,7 @@ class Registry:
     def subscribe_now(self, item: Any) -> tuple[Change, Answer]:
         """Validate and apply a new subscription, where nothing is staged and no commit is awaited.
 
-        It reserves no space, because a failed append changes nothing. The caller adds the change to `details`.
+        It reserves no space, because a failed append changes nothing. The caller updates `details`.
 
         Raises
         ------
@@ -126,7 +126,9 @@ class Registry:
         change, form = staging.new_subscription(item)
         version, _, handle, name, owner, _, valid_from, valid_until, _, enabled, _ = change
         stored, answer = owned_form(form, owner), staging.answer_of(change, form)
-        row = self.catalogue.append(handle, name, owner, stored if enabled else PAUSED, valid_from, valid_until)
+        row = self.catalogue.append(
+            handle, name, owner, stored if enabled else PAUSED, valid_from, valid_until
+        )
         self.row_versions.add(row, version)
         self._live.add(name, row)
         staging.next_version, staging.next_handle = version + 1, handle + 1

@@ -65,6 +65,7 @@ _Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
 """Owner, window, metadata and whether it is enabled."""
 
 _DEFAULT_FIELDS: _Fields = DEFAULT_OWNER, None, None, None, True
+_UNUSUAL = ChangeItem(msgspec.Raw())
 # These skip the constructors of the named tuples, which are Python functions.
 _new_change = partial(tuple.__new__, Change)
 _new_counts = partial(tuple.__new__, CatalogueCounts)
@@ -352,31 +353,35 @@ class Staging:
 
     def _plain(self, items: Sequence[Any]) -> _Plain:
         """Validate the usual items, as many as the pace allows; those with an error are not usual."""
-        read, renew, unset = self.expressions.conjunction, self._budget.renew, msgspec.UNSET
         size_bytes_max, until_s = self.limits.name_size_bytes_max, time.monotonic() + self.pace.pass_s
-        plain = ids, forms, expressions, all_fields = _Plain([], [], [], [])
-        for item in items:
-            name, form, expression, fields = "", None, b"", _DEFAULT_FIELDS
-            if type(item) is ChangeItem and type(item.id) is str and item.id.isascii():
-                name, expression = item.id, bytes(item.expr)
-                if 0 < len(name) <= size_bytes_max and len(expression) <= QUICK_SIZE_BYTES_MAX:
-                    try:
-                        if not (
-                            item.owner is item.valid_from is item.valid_until is item.metadata is unset
-                            and item.enabled is item.if_revision is unset
-                        ):
-                            fields = self._plain_fields(item)
-                        renew()
-                        form = read(expression)
-                    except (NotQuick, PubSubError):
-                        pass
-            ids.append(name)
-            forms.append(form)
-            expressions.append(expression)
-            all_fields.append(fields)
+        unset, typed = msgspec.UNSET, [item if type(item) is ChangeItem else _UNUSUAL for item in items]
+        ids = [
+            name if type(name := item.id) is str and name.isascii() and len(name) <= size_bytes_max else ""
+            for item in typed
+        ]
+        expressions = [bytes(item.expr) for item in typed]
+        forms = list(self.expressions.known_texts(expressions))
+        fields = [_DEFAULT_FIELDS] * len(typed)
+        for number, item in enumerate(typed):
+            is_default = (
+                item.owner is item.valid_from is item.valid_until is item.metadata is unset
+                and item.enabled is item.if_revision is unset
+            )
+            if is_default and ids[number] and forms[number] is not None:
+                continue
+            form, forms[number] = forms[number], None
+            if ids[number] and len(expressions[number]) <= QUICK_SIZE_BYTES_MAX:
+                try:
+                    if not is_default:
+                        fields[number] = self._plain_fields(item)
+                    self._budget.renew()
+                    forms[number] = form or self.expressions.conjunction(expressions[number])
+                except (NotQuick, PubSubError):
+                    pass
             if time.monotonic() > until_s:
-                break
-        return plain
+                stop = number + 1
+                return _Plain(ids[:stop], forms[:stop], expressions[:stop], fields[:stop])
+        return _Plain(ids, forms, expressions, fields)
 
     def _plain_fields(self, item: ChangeItem) -> _Fields:
         """Validate the optional members; raises `NotQuick` for those that need `subscribe`."""

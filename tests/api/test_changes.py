@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import astuple
 from typing import Any
 
 import orjson
 import pytest
 
-from pubsub_cluster.api.changes import encode_item, encode_items
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.api.changes import encode_item, encode_items, subscription_from, subscriptions_from
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.language.expression import Atom, Operator
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS
 
@@ -44,3 +45,28 @@ def test_unusual_item_disables_bulk_encoding(item: Any) -> None:
         encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX)
     except PubSubError as error:
         assert error.condition
+
+
+def test_filters_are_wrapped_alike_in_a_list_and_alone() -> None:
+    filters: list[Any] = ['{"a": [1]}', {"a": [1]}, {"dialect": "sql", "filter": "a = 1"}]
+    items = [{"dialect": name, "expr": one, "id": "x"} for one in filters for name in ("eventbridge", None)]
+    alone = [encode_item(item, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) for item in items]
+    assert encode_items(items, SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) == b"[%b]" % b",".join(alone)
+    assert encode_items([{"dialect": "other", "expr": "a"}], SUBSCRIBE_ITEM_FIELDS, SIZE_BYTES_MAX) is None
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {},
+        {"revision": 7},
+        {"warnings": [{"code": "c", "message": "m"}]},
+        {"retained": {"count": 1, "events": []}},
+    ],
+)
+def test_results_are_read_alike_in_a_list_and_alone(more: dict[str, Any]) -> None:
+    good = {"ok": True, "id": "a", "handle": 1, "clauses": 2, "never": False}
+    results, error = [good, good | more | {"id": "b"}], CallerError("refused")
+    expected = [astuple(subscription_from(one)) for one in results]
+    assert list(map(astuple, subscriptions_from(results))) == expected
+    assert subscriptions_from([good, error]) == [subscription_from(good), error]

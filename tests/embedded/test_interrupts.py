@@ -53,6 +53,7 @@ def is_interrupted(call: Callable[[], object], line: int) -> bool:
 
 CHANGES: dict[str, Callable[[Engine], object]] = {
     "subscribe": lambda engine: engine.subscribe("b = 2", id="new", owner="ops", valid_from=5),
+    "subscribe paused": lambda engine: engine.subscribe("a = 1", id="new", metadata={"n": 2}, enabled=False),
     "update": lambda engine: engine.update("x", "b = 2", metadata={"n": 2}),
     "update_many": lambda engine: engine.update_many([{"id": "x", "expr": "b = 2"}]),
     "unsubscribe": lambda engine: engine.unsubscribe("x"),

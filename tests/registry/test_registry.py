@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from random import Random
 from typing import Any, cast
 
 import msgspec
@@ -33,6 +34,7 @@ from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.store import _SYMBOLS
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.segments.column_plan import length_in
+from tests.support.random_filters import random_pattern
 
 ITEMS: list[Any] = [
     {
@@ -124,9 +126,72 @@ def test_bulk_staging_equals_staging_one_by_one() -> None:
     assert content(many) == content(one)
 
 
+@pytest.mark.parametrize("seed", range(6))
+def test_all_ways_to_subscribe_give_the_same_catalogue(seed: int) -> None:
+    rng = Random(seed)
+    pieces = [
+        "a = 1",
+        "a = 2",
+        "a > 0",
+        'b LIKE "x%"',
+        'c = " AND "',
+        "d = e",
+        "NOT EXISTS f",
+        "g =",
+        "h = 1",
+    ]
+    options: list[Any] = [{"owner": "me"}, {"valid_until": 5}, {"enabled": False}, {"metadata": {"n": 1}}]
+    one, many, now = registries = new_registry(), new_registry(), new_registry()
+    for registry in registries:
+        registry.linter.real_clock = True
+    for first in range(0, 200, 20):
+        items = []
+        for number in range(first, first + 20):
+            text = " AND ".join(rng.choices([*pieces, f"n = {number}"], k=rng.randint(1, 3)))
+            pattern = {"dialect": "eventbridge", "filter": random_pattern(rng)}
+            name = str(rng.randrange(number + 1) if rng.random() < 0.05 else number)
+            option = rng.choice(options) if seed % 2 and rng.random() < 0.3 else {}
+            items.append({"id": name, "expr": pattern if rng.random() < 0.2 else text, **option})
+        expected = decoded([staged_alone(one, item) for item in items])
+        assert decoded(many.stage_many(Op.SUBSCRIBE, as_received(Op.SUBSCRIBE, items))) == expected
+        assert decoded([staged_alone(now, item, "now") for item in items]) == expected
+        for registry in (one, many):
+            registry.apply(len(registry.staged_changes()))
+    assert one.version == many.version == now.version == now.live_count > 100
+    assert [rows_of(registry) for registry in (many, now)] == [rows_of(one)] * 2
+    assert vars(many.details) == vars(one.details)
+
+
+def rows_of(registry: Registry) -> list[Any]:
+    reader, rows = CatalogueReader.of(registry.catalogue), range(registry.catalogue.counts().rows)
+    names = [reader.id_bytes(row).decode() for row in rows]
+    return [(*registry.live(name)[2][:4], reader.normal_form(row)) for row, name in enumerate(names)]
+
+
+def test_a_guard_refuses_single_items_of_a_request() -> None:
+    def guard(change: Change) -> None:
+        seen.append(change.subscription_id)
+        if change.subscription_id in "bd":
+            raise LimitError("over the quota")
+
+    registry, seen = new_registry(), list[str]()
+    items = as_received(Op.SUBSCRIBE, [{"id": name, "expr": EXPR} for name in "abcde"])
+    staged = registry.stage_many(Op.SUBSCRIBE, items, guard)
+    assert [one[1]["handle"] if isinstance(one, tuple) else None for one in staged] == [1, None, 2, None, 3]
+    assert seen == list("abcde")
+    registry.apply(3)
+    assert registry.rows_of(list("abcde")) == [0, -1, 1, -1, 2]
+    assert registry.staging.reserved == NO_COUNTS
+
+
 def staged_alone(registry: Registry, item: Any, op: str = "subscribe") -> tuple[Change, Any] | Exception:
+    stage = {
+        "subscribe": registry.stage_subscribe,
+        "update": registry.stage_update,
+        "now": registry.subscribe_now,
+    }
     try:
-        return registry.stage_update(item) if op == "update" else registry.stage_subscribe(item)
+        return stage[op](item)
     except PubSubError as error:
         return error
 

@@ -10,8 +10,8 @@ The input is split at ``},{`` and each piece is looked up. A wrong split is harm
 cached only after it has parsed as a whole predicate. Other connectives, duplicates, tagged constants,
 unsatisfiable predicates and errors are left to `from_json`.
 
-The text form is split at `` AND `` in the same way. If a piece is unknown, `from_text` splits the text
-properly and compiles the new predicates.
+The text form is split at `` AND `` in the same way. If several pieces are unknown, or one is no predicate,
+`from_text` splits the text properly.
 
 Without this module, loading W0, SERVICE or NESTED rules takes 2.2 to 6 times the CPU time.
 """
@@ -19,7 +19,7 @@ Without this module, loading W0, SERVICE or NESTED rules takes 2.2 to 6 times th
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -34,6 +34,8 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 SPELLINGS_MAX = 65_536
 SPELLING_SIZE_BYTES_MAX = 256
+KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of one call for many texts
+UNCUT_PIECES_MAX = 32
 UNNUMBERED: Final = -1
 # Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
@@ -119,9 +121,10 @@ class ConjunctionCompiler:
         if data[:1] == b'"':
             try:
                 text = _decode_json(data)
-                return self._conjunction(self._known(text.split(" AND ")) or self._cut(text))
             except (msgspec.MsgspecError, UnicodeDecodeError):
                 return None
+            parts = text.split(" AND ")
+            return self._conjunction(self._known(parts) or self._learnt_text(text, parts))
         for head, between in _STYLES:
             if data.startswith(head) and data.endswith(_END):
                 pieces = data[len(head) : -3].split(between)
@@ -132,8 +135,36 @@ class ConjunctionCompiler:
             pieces = [data[1:-1]]
         return self._conjunction(self._known(pieces) or self._learnt(pieces))
 
-    def _cut(self, text: str) -> list[int] | None:
-        found = None if " OR " in text else self._text.cut(text)  # a disjunction would be cut in vain
+    def known_texts(self, expressions: Sequence[bytes]) -> list[Conjunction | None]:
+        """Do what `read` does for the texts whose predicates are all known; None for other expressions."""
+        vocabulary, size_bytes_max = self._vocabulary, min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
+        number_of = vocabulary.by_spelling.get
+        try:
+            found: list[list[Any]] = [
+                [*map(number_of, _decode_json(data).split(" AND "))]
+                if data[:1] == b'"' and len(data) <= size_bytes_max
+                else [None]
+                for data in expressions
+            ]
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            return [None] * len(expressions)
+        if self._schema.has_unique:
+            return [None if None in numbers else self._conjunction(numbers) for numbers in found]
+        return [
+            None
+            if None in (distinct := {*numbers}) or len(distinct) < len(numbers)
+            else Conjunction(vocabulary, numbers)
+            for numbers in found
+        ]
+
+    def _learnt_text(self, text: str, pieces: list[str]) -> list[int] | None:
+        if " OR " in text:  # a disjunction would be cut in vain
+            return None
+        # With a single new piece, the split is right if that piece is a predicate.
+        known_count = sum(map(self._vocabulary.by_spelling.__contains__, pieces))
+        if known_count == len(pieces) - 1 < UNCUT_PIECES_MAX and (numbers := self._learnt(pieces)):
+            return numbers
+        found = self._text.cut(text)
         if found is None or not found[0].is_conjunction:
             return None
         return self._known(found[1]) or self._learnt(found[1])
