@@ -7,6 +7,7 @@ import random
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -118,16 +119,17 @@ def test_a_failed_build_costs_only_speed(caplog: pytest.LogCaptureFixture) -> No
 
 @pytest.mark.parametrize("bulk", [True, False])
 def test_ctrl_c_does_not_shift_ids(bulk: bool) -> None:
-    engine, apply = Engine(), table.Registry.apply
+    engine, record = Engine(), table.SubscriptionTable._record
 
-    def interrupted(registry: table.Registry, count: int) -> None:
-        apply(registry, 1)
-        signal.raise_signal(signal.SIGINT)
-        apply(registry, count - 1)
+    def interrupted(subscriptions: table.SubscriptionTable, changes: list[Any]) -> None:
+        if patched.call_count == 1:  # the rows are in the catalogue, and their ids are not recorded yet
+            signal.raise_signal(signal.SIGINT)
+        record(subscriptions, changes)
 
+    patch = mock.patch.object(table.SubscriptionTable, "_record", autospec=True, side_effect=interrupted)
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        with mock.patch.object(table.Registry, "apply", interrupted), pytest.raises(KeyboardInterrupt):
+        with patch as patched, pytest.raises(KeyboardInterrupt):
             engine.subscribe_many([{"expr": "a = 1"}] * 2) if bulk else engine.subscribe("a = 1")
     finally:
         signal.signal(signal.SIGINT, previous)
