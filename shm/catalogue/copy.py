@@ -155,7 +155,7 @@ def copy_live_rows(
     for block in blocks:
         taken = read_rows(columns, counts.windows, block, now_us).numbered
         taken = renumbered(taken, made.rows, 2 * numbers.predicates, numbers.owners)
-        slices, after = Draft(made, {}, {}, {}).slices_of(taken, store.columns)
+        slices, after = Draft(made, [], {}, {}).slices_of(taken, store.columns)
         store.make_room(after)
         for column, start, values in slices:
             column[start : start + len(values)] = values

@@ -24,6 +24,9 @@ from pubsub_cluster.shm.catalogue.codec import (
 )
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts, CatalogueStore
 
+LITERAL_SHARDS = 17
+"""Dictionaries of predicates, by hash. Resizing one of a million entries would hold up a change."""
+
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
 _vocabulary_of, _numbers_of = attrgetter("vocabulary"), attrgetter("numbers")
@@ -115,7 +118,7 @@ class Draft:
     def __init__(
         self,
         counts: CatalogueCounts,
-        literals: dict[Predicate, int],
+        literals: list[dict[Predicate, int]],
         attributes: dict[str, int],
         owners: dict[str, int],
     ) -> None:
@@ -134,7 +137,7 @@ class Draft:
         for vocabulary in self._vocabularies:
             vocabulary.forget_literals()
         for predicate in self.new_predicates:
-            del self._literals[predicate]
+            del self._literals[hash(predicate) % LITERAL_SHARDS][predicate]
         for name in self._new_attributes:
             del self._attributes[name]
         for name in self._new_owners:
@@ -321,7 +324,7 @@ class Draft:
         fresh = 2 * (self._counts.predicates + len(self.new_predicates))
         positive = []
         for predicate in predicates:
-            literal = known.setdefault(predicate, fresh)
+            literal = known[hash(predicate) % LITERAL_SHARDS].setdefault(predicate, fresh)
             if literal == fresh:
                 self.new_predicates.append(predicate)
                 fresh += 2

@@ -21,7 +21,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Lim
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
-from pubsub_cluster.shm.catalogue.draft import Draft, NewRow, NewRows, Slices
+from pubsub_cluster.shm.catalogue.draft import LITERAL_SHARDS, Draft, NewRow, NewRows, Slices
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items
 from pubsub_cluster.shm.catalogue.store import (
     NO_COUNTS,
@@ -68,7 +68,8 @@ class CatalogueWriter:
         self._counts = counts
         self._ensured = NO_COUNTS
         self.predicates: list[Predicate] = []  # by number
-        self._literals: dict[Predicate, int] = {}  # positive literal, 2 * predicate
+        # The positive literal, 2 * predicate.
+        self._literals: list[dict[Predicate, int]] = [{} for _ in range(LITERAL_SHARDS)]
         self._attributes: dict[str, int] = attributes or {}
         self._owners: dict[str, int] = {}
         self._noted: list[npt.NDArray[np.int64]] | None = None
@@ -87,8 +88,8 @@ class CatalogueWriter:
         """Intern the next predicates already stored in the columns, in order."""
         first = len(self.predicates)
         self.predicates += predicates
-        for number in range(first, len(self.predicates)):
-            self._literals[self.predicates[number]] = 2 * number
+        for number, predicate in enumerate(self.predicates[first:], first):
+            self._literals[hash(predicate) % LITERAL_SHARDS][predicate] = 2 * number
 
     def owner_number(self, name: str) -> int | None:
         """Return the number of an owner; None: no subscription has had it."""
@@ -290,8 +291,8 @@ class CatalogueWriter:
 
     def take_dictionaries(self) -> list[Any]:
         """Detach and return the interning dictionaries; no appends may follow."""
-        taken: list[Any] = [self._owners, self._literals, self.predicates]
-        self._owners, self._literals, self.predicates = {}, {}, []
+        taken: list[Any] = [self._owners, *self._literals, self.predicates]
+        self._owners, self._literals, self.predicates = {}, [], []
         return taken
 
     def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
