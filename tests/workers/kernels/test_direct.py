@@ -169,6 +169,22 @@ def test_guards_hide_no_match_of_substrings_and_equalities() -> None:
         assert checked.part_sizes == []
 
 
+@pytest.mark.parametrize(
+    ("condition", "text"),
+    [
+        ('LIKE "ab?def"', "abcdef"),
+        ('LIKE "ab*def"', "abccdef"),
+        ('LIKE "ab\\\\cdef"', "abcdef"),
+        ('CONTAINS "cafe noir" IGNORE ACCENTS', "café noir"),
+        ('CONTAINS "CAFÉ noir" IGNORE CASE', "café NOIR"),
+        ('CONTAINS WORDS "cafe, noir"', "cafe noir"),
+        ('MATCHES "ab.def"', "abcdef"),
+    ],
+)
+def test_guards_require_only_literal_parts_of_a_pattern(condition: str, text: str) -> None:
+    assert Checked(*[f"t {condition}"] * GUARDED_ROWS_MIN).match({"t": text})[0]
+
+
 def test_only_k_and_s_are_the_folding_of_a_sign_beyond_ascii() -> None:
     """Guards rely on it."""
     folded = fold("".join(map(chr, range(0x80, FOLDED_MAX))))
