@@ -70,12 +70,13 @@ def warm_up_words() -> None:
 
 
 def _spaced(rows: TextRows) -> TextRows:
-    out = np.empty(2 * int((rows.stop - rows.start + 1).sum()), np.uint8)
-    offsets = np.empty(len(rows.start) + 1, np.int64)
-    left_count = _space_texts(rows.data, rows.start, rows.stop, character_classes(), out, offsets)
-    spaced = rows._replace(
-        start=frozen(offsets[:-1]), stop=frozen(offsets[1:]), data=frozen(out[: offsets[-1]])
-    )
+    # For one event, NumPy's sum would take longer than the kernel.
+    size_bytes = sum(rows.stop.tolist()) - sum(rows.start.tolist()) + len(rows.start)
+    out, offsets = np.empty(2 * size_bytes, np.uint8), np.empty(len(rows.start) + 1, np.int64)
+    left_count = _space_texts.call(rows.data, rows.start, rows.stop, character_classes(), out, offsets)
+    out.setflags(write=False)
+    offsets.setflags(write=False)
+    spaced = TextRows(rows.event, rows.group, offsets[:-1], offsets[1:], out[: offsets.item(-1)])
     return _completed(spaced, left_count, rows, spaced_words)
 
 
