@@ -14,6 +14,7 @@ from pubsub_cluster.base.errors import ExpressionError, ProtocolError, StartErro
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.config import ENGINE_SUBSCRIPTIONS_MAX, LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.language.compiler.denormalise import expression_of
+from pubsub_cluster.language.compiler.vocabulary import ConjunctionCompiler
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
@@ -21,7 +22,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
     from pubsub_cluster.registry.registry import Registry
 
@@ -40,14 +41,11 @@ class SupportedReader(ExpressionReader):
     def __init__(self, schema: Schema, limits: Limits, engine: str) -> None:
         super().__init__(schema, limits)
         self._engine, self._matcher = engine, engine_plugin().make_matcher(engine)
+        self.known = ConjunctionCompiler(schema, limits)  # stays empty, so that every expression is checked
 
     def conjunction(self, expression: bytes) -> None:
         """Return None, disabling the fast path so that every expression is checked."""
         return None
-
-    def known_texts(self, expressions: Sequence[bytes]) -> list[None]:
-        """Return None for each, as `conjunction` does."""
-        return [None] * len(expressions)
 
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of a supported expression.

@@ -295,7 +295,10 @@ class SubscriptionTable:
         self._room_rows *= ROOM_FACTOR
 
     def _mark(self) -> _Mark:
-        return _Mark(self.registry.catalogue.counts(), self.registry.version, self.registry.next_handle)
+        registry = self.registry
+        return tuple.__new__(
+            _Mark, (registry.catalogue.counts(), registry.version, registry.staging.next_handle)
+        )
 
     def _new_registry(self, catalogue: CatalogueWriter, limits: Limits) -> Registry:
         registry, table = Registry(catalogue, self.schema, limits), weakref.proxy(self)

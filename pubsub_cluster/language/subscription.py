@@ -6,7 +6,6 @@ The coordinator and offline catalogue builds share these checks.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -34,23 +33,25 @@ _AND_OF_TWO = -4  # in `NormalForm.program`
 
 
 class ExpressionReader:
-    """Compiles text and JSON expressions by the fastest applicable path. Not thread-safe."""
+    """Compiles text and JSON expressions by the fastest applicable path. Not thread-safe.
+
+    Attributes
+    ----------
+    known : ConjunctionCompiler
+        For looking up texts of known predicates, which needs no budget.
+    """
 
     def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
         self._schema = schema
         self._limits = limits
         self._compiler = JsonCompiler(schema, limits)
         self._text = TextCompiler(schema, limits)
-        self._conjunctions = ConjunctionCompiler(schema, limits)
+        self._conjunctions = self.known = ConjunctionCompiler(schema, limits)
         self._patterns = PatternCompiler(schema, limits)
 
     def conjunction(self, expression: bytes) -> Form | None:
         """Compile a simple expression of one clause; return None if the general compiler is needed."""
         return self._conjunctions.read(expression) or self._patterns.read(expression)
-
-    def known_texts(self, expressions: Sequence[bytes]) -> Sequence[Form | None]:
-        """Do what `conjunction` does where it compiles nothing new; None for the other expressions."""
-        return self._conjunctions.known_texts(expressions)
 
     def form_of(self, expression: bytes) -> Form:
         """Compile a stored expression: the text or JSON form, encoded as JSON.

@@ -360,7 +360,7 @@ class Staging:
             for item in typed
         ]
         expressions = [bytes(item.expr) for item in typed]
-        forms = list(self.expressions.known_texts(expressions))
+        forms: list[Form | None] = [*self.expressions.known.texts(expressions)]
         fields = [_DEFAULT_FIELDS] * len(typed)
         for number, item in enumerate(typed):
             is_default = (
@@ -499,7 +499,7 @@ class Staging:
             what, remedy = "live subscriptions", "Unsubscribe some."
             check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
         body = body_of(item, _SUBSCRIBE_KEYS)
-        owner = check_name(body.get("owner", DEFAULT_OWNER), what="owner", limits=limits)
+        owner = check_name(body["owner"], what="owner", limits=limits) if "owner" in body else DEFAULT_OWNER
         name = self._new_id(body.get("id"), handle, owner)
         valid_from = valid_until = metadata = None
         if "valid_from" in body or "valid_until" in body:
@@ -626,6 +626,8 @@ class Staging:
         except (TypeError, ValueError, RecursionError):
             Budget(self.limits).run(self.expressions.normalised, given)  # raises a more specific error
             raise
+        if type(given) is str and (known := self.expressions.known.text(given, len(expression))):
+            return _new_compiled((known, expression))
         if len(expression) <= QUICK_SIZE_BYTES_MAX:
             try:
                 self._budget.renew()

@@ -87,7 +87,7 @@ def test_a_change_applies_fully_or_not_at_all(
         request.getfixturevalue("interpreted")
     CHANGES[kind](changed := small_engine())
     expected, seen = [outcome(small_engine()), outcome(changed)], set()
-    for line in itertools.count(0, 23 if kernels else 5):
+    for line in itertools.count(0, 11 if kernels else 5):
         engine = small_engine()
         assert engine.match({"a": 1}) == ["x", "y"]
         if not is_interrupted(partial(CHANGES[kind], engine), line):

@@ -34,7 +34,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 SPELLINGS_MAX = 65_536
 SPELLING_SIZE_BYTES_MAX = 256
-KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of one call for many texts
+KNOWN_SIZE_BYTES_MAX = 1_024  # bounds the time of look-ups, which no budget counts
 UNCUT_PIECES_MAX = 32
 UNNUMBERED: Final = -1
 # Compact JSON, and the spacing of `json.dumps`.
@@ -107,6 +107,7 @@ class ConjunctionCompiler:
         self._text = TextCompiler(schema, limits)
         # Each node or list member takes at least a byte, so this also bounds the node count.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
+        self._known_size_bytes_max = min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
 
     def read(self, data: bytes) -> Conjunction | None:
         """Compile a simple conjunction; return None if the general compiler is needed.
@@ -135,9 +136,15 @@ class ConjunctionCompiler:
             pieces = [data[1:-1]]
         return self._conjunction(self._known(pieces) or self._learnt(pieces))
 
-    def known_texts(self, expressions: Sequence[bytes]) -> list[Conjunction | None]:
-        """Do what `read` does for the texts whose predicates are all known; None for other expressions."""
-        vocabulary, size_bytes_max = self._vocabulary, min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
+    def text(self, text: str, size_bytes: int) -> Conjunction | None:
+        """Do what `read` does for a text of known predicates, given its size as JSON; otherwise None."""
+        if size_bytes > self._known_size_bytes_max:
+            return None
+        return self._conjunction(self._known(text.split(" AND ")))
+
+    def texts(self, expressions: Sequence[bytes]) -> list[Conjunction | None]:
+        """Do what `text` does for many expressions, as `read` takes them."""
+        vocabulary, size_bytes_max = self._vocabulary, self._known_size_bytes_max
         number_of = vocabulary.by_spelling.get
         try:
             found: list[list[Any]] = [
