@@ -174,9 +174,11 @@ def test_growth_keeps_the_index(monkeypatch):
     monkeypatch.setattr(table, "ROOM_ROWS_FIRST", 256)
     engine = indexed_engine()
     reader = engine._table.reader
-    engine.subscribe(f'a = 7 OR b = "{"x" * 40_000}"', id="long")
-    assert engine.match({"a": 7}) == ["r7", "long"]
-    assert engine._table.reader is not reader and engine.generation == 1
+    while engine._table.reader is reader:
+        engine.subscribe(f'b = "{len(engine)}{"x" * 60_000}"')
+    engine.subscribe("a = 7", id="later")
+    assert engine.match({"a": 7}) == ["r7", "later"]
+    assert engine.generation == 1
 
 
 @JOBS

@@ -96,9 +96,9 @@ class PayloadSample:
                 _Piece("columns", raw, count, sum(map(len, buffers)) * count // total, tenants.tolist())
             )
         else:
-            offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
+            offsets, data = np.frombuffer(buffers[0], "<i8"), buffers[1]
             bounds = zip(offsets[picked].tolist(), offsets[picked + 1].tolist(), strict=True)
-            documents = [data[start:stop].tobytes() for start, stop in bounds]
+            documents = [bytes(data[start:stop]) for start, stop in bounds]
             self._keep(_Piece(header["format"], documents, count, sum(map(len, documents)), tenants.tolist()))
         return count
 

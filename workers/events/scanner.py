@@ -52,6 +52,7 @@ class Scanner:
         self._one, self._many = _Buffers(), _Buffers()
         self.one_offsets = np.zeros(2, np.int64)
         self._attribute_count = self._predicate_count = 0
+        self._entries_per_byte = 0.0  # in the last batch
 
     def follow(self, catalogue: CatalogueReader, counts: CatalogueCounts) -> None:
         """Want the attributes that a catalogue has gained since the last call; always the same catalogue."""
@@ -89,12 +90,14 @@ class Scanner:
             row_count, left = self._scan(self._one, documents, self.one_offsets, batch_format)
             return self._one.view(1, row_count) if left else self._one.first_event, left
         row_count, left = self._scan(self._many, documents, np.array(offsets, np.int64), batch_format)
+        self._entries_per_byte = row_count / max(len(documents), 1)
         return self._many.view(len(offsets) - 1, row_count), left
 
     def _scan(self, buffers: _Buffers, documents: Buffer, offsets: I8, batch_format: str) -> tuple[int, int]:
         size = len(documents)
         if size > buffers.size_max or len(offsets) > buffers.events_max + 1:
-            buffers.grow(size, len(offsets) - 1, 0)
+            # Entries grow in proportion, or the scan would fail part way and start again.
+            buffers.grow(size, len(offsets) - 1, int(1.25 * size * self._entries_per_byte))
         self.names.trim()
         rules = self._rules[batch_format][self.wants_all]
         while True:

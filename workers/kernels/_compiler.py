@@ -9,10 +9,8 @@ With Numba's own pipeline, the first start of a cluster takes 1.9 times as long.
 
 from __future__ import annotations
 
-import contextlib
-import gc
 import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
@@ -20,6 +18,7 @@ import numba
 from numba.core import codegen, compiler, registry, typed_passes, types, untyped_passes
 from numba.core.compiler_lock import global_compiler_lock
 
+from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.kernels._passes import LeanLowering, MemoizedTyping
@@ -143,19 +142,7 @@ class Kernel(registry.CPUDispatcher):
             if not _MAY_COMPILE.get():
                 raise _NotCachedError
             _PROGRESS.missing()
-            with _cache.STORE.lock(name), _collection_paused():
+            with _cache.STORE.lock(name), collection_paused():
                 if _cache.STORE.read(name) is None:
                     _PROGRESS.compiling(self.py_func.__name__)
                 return super().compile(sig)
-
-
-@contextlib.contextmanager
-def _collection_paused() -> Iterator[None]:
-    """Pause the garbage collector, which would scan the compiler's many live objects again and again."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
