@@ -24,12 +24,10 @@ from pubsub_cluster.workers.swap import SLICE_ROWS
 
 BUILD_S_PER_ROW = 2e-6
 """The assumed cost of a layout that was loaded, not built."""
-
-log = logging.getLogger("pubsub_cluster.engine")
-
-
 ATTACHED = 1
 """Each layout has a `VisibleEngine` of its own, in which this is its generation."""
+
+log = logging.getLogger("pubsub_cluster.engine")
 
 
 class _Built(NamedTuple):
@@ -205,10 +203,13 @@ class _Build:
         self._layout = build_layout(reader, counts, version, events, ATTACHED, self._partition_count)
         self._matcher = _attached(table, reader, self._layout)
         self._matcher.names(counts, reader)  # which the first match would otherwise register
-        self._build_s = time.thread_time() - started_s
+        self._row_count, self._build_s = counts.rows, time.thread_time() - started_s
 
     def catch_up(self, counts: CatalogueCounts, version: int) -> bool:
-        return self._matcher.prepare(ATTACHED, counts, 0, 1, version, SLICE_ROWS)
+        # Keyed rows only: single events need no bitmaps, and building them has no bound.
+        self._row_count = min(self._row_count + SLICE_ROWS, counts.rows)
+        self._matcher.catch_up(ATTACHED, self._row_count, (0, 1), version)
+        return self._row_count == counts.rows
 
     def install(self) -> list[Any]:
         index = self._index
