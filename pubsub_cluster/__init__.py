@@ -8,6 +8,8 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
+importlib.import_module("pubsub_cluster.base.installation")  # it notes the time, before any other module
+
 if TYPE_CHECKING:
     from pubsub_cluster.api.plans import Plan
     from pubsub_cluster.base.errors import (

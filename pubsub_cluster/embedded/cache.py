@@ -6,17 +6,22 @@ to migrate, and a corrected compiler takes effect at the next load.
 
 from __future__ import annotations
 
+import importlib
 import logging
+import re
 import sys
 import unicodedata
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import orjson
 
 from pubsub_cluster.base.errors import PubSubError, StoreError
+from pubsub_cluster.base.installation import are_unchanged
 from pubsub_cluster.embedded.sources import Sources
 from pubsub_cluster.embedded.table import SubscriptionTable
+from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import live_rows
@@ -26,14 +31,27 @@ from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.shm.index.layout import LayoutView, freeze_layout
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
-from pubsub_cluster.workers.kernels._sources import source_digest
+from pubsub_cluster.workers.kernels._sources import imported_sources, source_digest
 
 log = logging.getLogger("pubsub_cluster.engine")
 
+# The builder would import this without the engine's lock, and a child forked then could never import it.
+importlib.import_module("numpy.ma")
+
+_NAMED_ZONE = re.compile(rb'"zone":"(?!UTC"|[+-])')
+
+
+def can_be_cached(schema: Schema) -> bool:
+    """Return False if constants depend on the rules of a time zone, which the system may update."""
+    return not _NAMED_ZONE.search(orjson.dumps(schema.to_json()))
+
 
 def compiler_key() -> list[str]:
-    """Return what compiled subscriptions depend on. This module imports the compiler and the builder."""
-    return [source_digest(Path(__file__)), unicodedata.unidata_version, sys.byteorder]
+    """Return what compiled subscriptions depend on; raises `StoreError` or `OSError`."""
+    source = Path(__file__)  # this module imports the compiler and the builder
+    if not are_unchanged(imported_sources(source)):
+        raise StoreError("the package has changed since this process started", remedy="Restart the process.")
+    return [source_digest(source), unicodedata.unidata_version, sys.byteorder]
 
 
 class CacheWriter:

@@ -75,12 +75,12 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
 
 
 def cache_of(table: SubscriptionTable, sample: PayloadSample) -> CacheWriter | None:
-    """Return a writer of the table's present state, compiled; None if compiling it again is quick."""
+    """Return a writer of the table's present state, compiled; None if the file gets no cache."""
     if table.registry.live_count <= SUBSCRIPTIONS_MAX:
         return None
-    from pubsub_cluster.embedded.cache import CacheWriter  # loads the builder
+    from pubsub_cluster.embedded.cache import CacheWriter, can_be_cached  # loads the builder
 
-    return CacheWriter(table, sample)
+    return CacheWriter(table, sample) if can_be_cached(table.schema) else None
 
 
 def write(path: Path, snapshot: Snapshot, cache: CacheWriter | None = None) -> None:

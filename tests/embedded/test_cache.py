@@ -7,7 +7,8 @@ from unittest import mock
 
 import pytest
 
-from pubsub_cluster import Cluster, Engine
+from pubsub_cluster import Attribute, Cluster, Engine, Schema
+from pubsub_cluster.base import installation
 from pubsub_cluster.base.errors import LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.embedded import cache, index, table
@@ -111,6 +112,22 @@ def test_the_cache_of_other_code_is_ignored(engine, path, monkeypatch):
     monkeypatch.setattr(cache, "source_digest", lambda _: "other")
     made, was_compiled = loaded(path)
     assert outcome(made) == outcome(engine) and was_compiled
+
+
+@pytest.mark.parametrize("changed", ["_IMPORTED_NS", "_IMPORTED_IDENTITY"])
+def test_a_process_that_outlives_an_upgrade_neither_reads_nor_writes_a_cache(engine, path, changed):
+    with mock.patch.object(installation, changed, 0):
+        assert loaded(path)[1]
+        engine.save(path)
+    assert loaded(path)[1]
+
+
+@pytest.mark.parametrize(("zone", "is_cached"), [("Europe/Berlin", False), ("UTC", True), ("+01:00", True)])
+def test_constants_in_a_named_time_zone_are_not_cached(zone, is_cached, tmp_path):
+    made = Engine(Schema([Attribute("t", "timestamp", zone=zone)]))
+    made.subscribe_many([{"expr": 't = "2027-01-01T10:00:00"'}] * 1_001)
+    made.save(tmp_path / "rules")
+    assert loaded(tmp_path / "rules")[1] != is_cached
 
 
 def test_the_key_covers_the_compiler_and_the_builder():
