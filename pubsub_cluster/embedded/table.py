@@ -28,7 +28,7 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import GONE, copy_live_rows
-from pubsub_cluster.shm.catalogue.cutover import free_some
+from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, free_some
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, packed_ids
 from pubsub_cluster.shm.catalogue.rows import live_rows, window_of
 from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, rows_for
@@ -261,22 +261,17 @@ class SubscriptionTable:
             index.prepare(copy.reader, copy.counts, copy.version)
         yield
         registry = self.registry
+        replaced: list[Any] = []
         old, old_ids, cutover = registry.catalogue, self.ids, copy.begin(registry)
         try:
             while not copy.catch_up(self.ids, self.sources) or (
                 index is not None and not index.catch_up(copy.counts, registry.version)
             ):
                 yield
-            registry.finish_move(cutover)
+            yield from self._swap(copy, cutover, index, replaced)
         finally:
             cutover.give_up()
-        self.reader, self.ids, self.sources = copy.reader, copy.ids, copy.sources
-        self._row_count, self.epoch = copy.counts.rows, self.epoch + 1
-        replaced = [] if index is None else index.install()
-        yield
         # Freeing everything at once would be the longest pause of all.
-        while registry.settle(SETTLED_BUCKETS):
-            yield
         for first in range(0, len(old_ids), IDS_AT_ONCE):
             old_ids[first : first + IDS_AT_ONCE] = None
             yield
@@ -285,13 +280,38 @@ class SubscriptionTable:
             free_some(pools)
             yield
 
+    def _swap(
+        self, copy: TableCopy, cutover: CatalogueCutover, index: NextIndex | None, replaced: list[Any]
+    ) -> Job:
+        """Switch to a copy that has caught up, then renumber the ids in steps."""
+        registry, old, epoch = self.registry, self.registry.catalogue, self.epoch
+        try:
+            registry.finish_move(cutover)
+            # No call from here to the epoch, so no signal handler can run in between.
+            self.reader, self.ids, self.sources = copy.reader, copy.ids, copy.sources
+            self._row_count, self.epoch = copy.counts.rows, epoch + 1
+            if index is not None:
+                replaced += index.install()
+            yield
+            while registry.settle(SETTLED_BUCKETS):
+                yield
+        except GeneratorExit:
+            raise
+        except BaseException:  # only Ctrl-C is deferred; a time limit, for example, is not
+            if self.epoch == epoch:
+                registry.catalogue = old
+            self._go_back(self._mark())
+            raise
+
     @interrupt_deferred()
     def _grow(self) -> None:
         """Move to a larger catalogue."""
         store = self._new_store(self._room_rows * ROOM_FACTOR)
         self.upkeep.drop()
-        self.registry.switch_to(self.registry.catalogue.moved_to(store))
-        self.reader = CatalogueReader.of(self.registry.catalogue)
+        moved = self.registry.catalogue.moved_to(store)
+        reader = CatalogueReader.of(moved)
+        self.registry.switch_to(moved)
+        self.reader = reader
         self._room_rows *= ROOM_FACTOR
 
     def _mark(self) -> _Mark:
@@ -330,6 +350,7 @@ class SubscriptionTable:
 
         Deferring Ctrl-C instead would add two system calls to every change.
         """
+        self.upkeep.drop()
         self._go_back(mark)
         for change in changes:  # one by one, because a replay skips superseded changes
             self.restore([change])
@@ -337,7 +358,6 @@ class SubscriptionTable:
     @interrupt_deferred()
     def _go_back(self, mark: _Mark) -> None:
         """Put the table as it was at `mark` in a new catalogue and registry."""
-        self.upkeep.drop()
         counts, version, next_handle = mark
         old, rows = self.registry, live_rows(self.reader.columns, counts.rows, version)
         ids, sources = self.ids[rows], Sources(self.sources.each(rows))

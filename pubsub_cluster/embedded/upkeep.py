@@ -7,12 +7,14 @@ callers could keep the thread out for ever, and a forked child has no such threa
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 import time
 from collections.abc import Generator
 from typing import TypeAlias
 
+from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.shm.catalogue import CatalogueCounts
@@ -68,10 +70,11 @@ class Upkeep:
         thread = threading.Thread(target=self._work, args=(job,), name="pubsub-cluster upkeep", daemon=False)
         self._locks.building.acquire()
         self.job = job
-        try:
-            thread.start()
-        except RuntimeError:  # at exit, or at the limit of threads
-            self._prepare(job)
+        if not _is_exiting():
+            with contextlib.suppress(RuntimeError):  # at the limit of threads
+                thread.start()
+                return
+        self._prepare(job)
 
     def advance(self, time_s: float = STEPS_S) -> None:
         """Do steps of a job that waits for the lock, for about so long."""
@@ -100,8 +103,8 @@ class Upkeep:
     def _prepare(self, job: Job) -> None:
         try:
             _step(job)
-            self._prepared = job
         finally:
+            self._prepared = job  # if it failed, the next step finds it ended
             self._locks.building.release()
 
     def _work(self, job: Job) -> None:
@@ -121,13 +124,19 @@ class Upkeep:
             return False
 
 
+def _is_exiting() -> bool:
+    """Return whether only daemons or exit handlers may be left, whose threads would hold the exit up."""
+    main, current = threading.main_thread(), threading.current_thread()
+    return not main.is_alive() and (current.daemon or current is main)
+
+
 def _step(job: Job) -> bool:
     """Do one step; return False if the job has ended."""
     try:
         next(job)
     except StopIteration:
         return False
-    except Exception as error:
+    except (PubSubError, MemoryError) as error:  # others may come from a caller's signal handler
         log.warning("the engine was not indexed or compacted, so matching may be slow: %r", error)
         return False
     return True

@@ -252,10 +252,9 @@ class Registry:
 
     def switch_to(self, catalogue: CatalogueWriter) -> None:
         """Go on with a copy of the catalogue."""
-        self.catalogue = catalogue
-        self._reader = CatalogueReader.of(catalogue)
-        self._tenants = RowTenants(self._reader)
-        self._live.id_of = self._reader.id_bytes
+        reader = CatalogueReader.of(catalogue)
+        self.catalogue, self._reader, self._tenants = catalogue, reader, RowTenants(reader)
+        self._live.id_of = reader.id_bytes
 
     def settle(self, bucket_count: int) -> bool:
         """Renumber a slice of the row indexes after a cutover; return False when done."""

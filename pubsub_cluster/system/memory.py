@@ -11,6 +11,7 @@ import ctypes
 import functools
 import gc
 import mmap
+import resource
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -66,9 +67,17 @@ def release_thread_memory() -> None:
 
     The free top of its arena is never trimmed, but a gap is. So fill the top, and free all but the end.
     """
-    blocks = [np.empty(_HEAP_BLOCK_BYTES, np.uint8) for _ in range(_ARENA_BLOCKS)]
+    blocks = []
+    if not _is_limited():  # the address space would stay taken
+        with contextlib.suppress(MemoryError):
+            blocks = [np.empty(_HEAP_BLOCK_BYTES, np.uint8) for _ in range(_ARENA_BLOCKS)]
     del blocks[:-1]
     release_memory()
+
+
+def _is_limited() -> bool:
+    kinds = resource.RLIMIT_DATA, resource.RLIMIT_AS
+    return any(resource.getrlimit(kind)[0] != resource.RLIM_INFINITY for kind in kinds)
 
 
 def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:

@@ -20,6 +20,7 @@ from pubsub_cluster.embedded import compaction, index, locks, policy, table, upk
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import cutover
+from pubsub_cluster.shm.catalogue.id_index import IdIndex
 from tests.embedded.conftest import join_upkeep
 from tests.embedded.test_object import answer_of_child
 
@@ -150,6 +151,56 @@ def test_a_failed_job_costs_only_speed(start, caplog):
     engine.update("r7", "b = 8")
     assert engine.match({"b": 8}) == ["r7", "r8"] and not engine._table.upkeep.is_busy
     assert caplog.text.count("matching may be slow") == 1 and engine.generation == 1
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [(table.Registry, "switch_to"), (IdIndex, "renumber"), (IdIndex, "_renumber"), (index.Index, "_use")],
+)
+def test_a_time_limit_during_the_swap_reaches_the_caller_and_loses_nothing(owner, name, monkeypatch):
+    def interrupted(*arguments):
+        setattr(owner, name, function)
+        function(*arguments)
+        raise TimeoutError
+
+    monkeypatch.setattr(threading.Thread, "start", mock.Mock(side_effect=RuntimeError))
+    engine, function = indexed_engine(), getattr(owner, name)
+    start_compaction(engine)
+    monkeypatch.setattr(owner, name, interrupted)
+    with pytest.raises(TimeoutError):
+        for _ in range(20):
+            engine.publish([{}])
+    engine.update("r8", "b = 7")
+    assert engine.match({"b": 7, "a": 40}) == ["r7", "r8", "r40"]
+    assert [engine.describe(f"r{n}")["handle"] for n in range(50)] == list(range(1, 51))
+
+
+@pytest.mark.parametrize("is_daemon", [False, True])
+def test_a_daemon_starts_no_thread_once_the_main_one_has_ended(is_daemon, monkeypatch):
+    engine, builders, build = indexed_engine(), [], index.build_layout
+    caller = threading.Thread(target=start_build, args=(engine,), daemon=is_daemon)
+    monkeypatch.setattr(threading.main_thread(), "is_alive", lambda: False)
+    monkeypatch.setattr(
+        index, "build_layout", lambda *all: builders.append(threading.current_thread()) or build(*all)
+    )
+    caller.start()
+    caller.join()
+    join_upkeep()
+    assert (builders == [caller]) == is_daemon
+
+
+def test_jobs_take_little_address_space_under_a_limit():
+    script = """
+import resource, threading, psutil
+from pubsub_cluster.system.memory import release_thread_memory
+resource.setrlimit(resource.RLIMIT_DATA, (8 << 30, 8 << 30))
+before = psutil.Process().memory_info().data
+thread = threading.Thread(target=release_thread_memory)
+thread.start()
+thread.join()
+print((psutil.Process().memory_info().data - before) >> 20)
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", script], timeout=600)) < 32
 
 
 def test_removed_rows_do_not_count_towards_the_match_limit_during_a_job(monkeypatch):
