@@ -14,11 +14,12 @@ from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.throttle import REST_S_MAX, Throttle
 from pubsub_cluster.coordinator.tuning import catalogue_compaction
-from pubsub_cluster.coordinator.tuning.catalogue_compaction import LEFTOVERS, CatalogueCompactor
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueWriter
+from pubsub_cluster.shm.catalogue.cutover import SLICE_FREED
 
 
 def always(_now_s: float) -> bool:
@@ -149,18 +150,18 @@ def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) ->
         registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0]
     )
     assert component.wait_s(100.0) == float("inf")
-    pool = Pool(range(4 * LEFTOVERS))
+    pool = Pool(range(4 * SLICE_FREED))
     component._leftovers = [pool]
     component.work()
-    assert len(pool) == 3 * LEFTOVERS and component.wait_s(clock.now_s) == pytest.approx(0.009)
+    assert len(pool) == 3 * SLICE_FREED and component.wait_s(clock.now_s) == pytest.approx(0.009)
     component.work()
-    assert len(pool) == 3 * LEFTOVERS, "it is pausing"
+    assert len(pool) == 3 * SLICE_FREED, "it is pausing"
     clock.now_s += 0.01
     component.work()
-    assert len(pool) == 2 * LEFTOVERS
+    assert len(pool) == 2 * SLICE_FREED
     is_in_use[0] = False
     component.work()
-    assert len(pool) == LEFTOVERS, "an idle loop needs no pause"
+    assert len(pool) == SLICE_FREED, "an idle loop needs no pause"
     assert not given_back
     while component.busy:
         component.work()
