@@ -17,6 +17,7 @@ from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
+from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
@@ -172,7 +173,7 @@ class Index:
 
     def _build_soon(self) -> None:
         if is_large(self._table.registry.catalogue.counts()) and not self._is_mostly_new():
-            self._table.upkeep.start(self._job(self._sample.copy()))
+            self._table.upkeep.start(self._job(self._sample.copy()), self._built)
         else:
             self._try_to_rebuild()
 
@@ -199,7 +200,8 @@ class _Build:
 
     def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
         started_s, table = time.thread_time(), self._index._table
-        events = self._sample.decoded(reader, counts)
+        with collection_paused():  # its short-lived objects could set off a full one, which stops callers
+            events = self._sample.decoded(reader, counts)
         self._layout = build_layout(reader, counts, version, events, ATTACHED, self._partition_count)
         self._matcher = _attached(table, reader, self._layout)
         self._matcher.names(counts, reader)  # which the first match would otherwise register

@@ -250,7 +250,7 @@ class SubscriptionTable:
             self.compact()
         elif self.registry.version >= self._compact_from:
             self._compact_from = self.registry.version + dead // 4
-            upkeep.start(self._compaction(self._copy(), self.next_index()))
+            upkeep.start(self._compaction(self._copy(), self.next_index()), self.reader)
 
     def _copy(self) -> TableCopy:
         return TableCopy(self.registry, self.ids, self.sources, self._new_store(self._room_rows))

@@ -64,10 +64,15 @@ class Upkeep:
                 pass
 
     @interrupt_deferred()
-    def start(self, job: Job) -> None:
-        """Do a job in a thread; only while not `is_busy`. A failure is logged."""
+    def start(self, job: Job, replaced: object) -> None:
+        """Do a job in a thread; only while not `is_busy`. A failure is logged.
+
+        The thread holds what the job will have `replaced`, so that its memory is freed outside the lock.
+        """
         # Not a daemon: the interpreter would end that within NumPy's or LLVM's code, which can abort.
-        thread = threading.Thread(target=self._work, args=(job,), name="pubsub-cluster upkeep", daemon=False)
+        thread = threading.Thread(
+            target=self._work, args=(job, [replaced]), name="pubsub-cluster upkeep", daemon=False
+        )
         self._locks.building.acquire()
         self.job = job
         if not _is_exiting():
@@ -107,10 +112,11 @@ class Upkeep:
             self._prepared = job  # if it failed, the next step finds it ended
             self._locks.building.release()
 
-    def _work(self, job: Job) -> None:
+    def _work(self, job: Job, replaced: list[object]) -> None:
         self._prepare(job)
         while self._takes_turn(job):
             time.sleep(REST_S)
+        replaced.clear()
         release_thread_memory()
 
     def _takes_turn(self, job: Job) -> bool:
