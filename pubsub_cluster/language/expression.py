@@ -13,7 +13,7 @@ import enum
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
 from operator import attrgetter
-from typing import TypeAlias, TypedDict, cast
+from typing import Any, TypeAlias, TypedDict, cast
 
 Constant: TypeAlias = bool | int | float | str
 
@@ -118,6 +118,7 @@ class Atom:
 
 
 _test_of = attrgetter(*[field.name for field in fields(Atom)][1:])
+_options_of = attrgetter(*[field.name for field in fields(Atom)][5:])
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,6 +228,11 @@ Expression: TypeAlias = Atom | Connective | Computed
 def renamed(atom: Atom, attribute: str | None) -> Atom:
     """Return an atom on another attribute, in a third of the time of `dataclasses.replace`."""
     return Atom(attribute, *_test_of(atom))
+
+
+def with_constants(atom: Atom, value: Any, lo: Any, hi: Any) -> Atom:
+    """Return the same test with other constants."""
+    return Atom(atom.attribute, atom.operator, value, lo, hi, *_options_of(atom))
 
 
 def at_path(path: Path, atom: Atom) -> Expression:

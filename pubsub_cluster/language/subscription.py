@@ -46,11 +46,14 @@ class ExpressionReader:
         self._limits = limits
         self._compiler = JsonCompiler(schema, limits)
         self._text = TextCompiler(schema, limits)
-        self._conjunctions = self.known = ConjunctionCompiler(schema, limits)
+        self._conjunctions = self.known = ConjunctionCompiler(schema, limits, self._text)
+        self._templates = self._compiler.templates
         self._patterns = PatternCompiler(schema, limits)
 
     def conjunction(self, expression: bytes) -> Form | None:
-        """Compile a simple expression of one clause; return None if the general compiler is needed."""
+        """Compile a simple conjunction, or a further rule with a check; return None to use `normalised`."""
+        if self._templates.is_likely and (form := self._templates.normal_form(decoded(expression))):
+            return form
         return self._conjunctions.read(expression) or self._patterns.read(expression)
 
     def form_of(self, expression: bytes) -> Form:
@@ -66,8 +69,10 @@ class ExpressionReader:
     def normalised(self, given: Any) -> NormalForm:
         """Return the normal form of an expression as it was given: text or JSON."""
         if isinstance(given, str):
-            return self._text.normal_form(given) or normalise(
-                parse_text(given, self._schema, self._limits), self._schema, self._limits
+            return (
+                self._text.normal_form(given)
+                or self._templates.normal_form(given)
+                or normalise(parse_text(given, self._schema, self._limits), self._schema, self._limits)
             )
         return self._compiler.normal_form(given)
 

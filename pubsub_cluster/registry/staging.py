@@ -30,6 +30,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
+from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import findings_to_json
@@ -52,6 +53,7 @@ from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
 from pubsub_cluster.protocol.messages import CHANGEABLE_FIELDS
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
+from pubsub_cluster.shm.catalogue.draft import forms_capacity
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
 _SUBSCRIBE_KEYS = CHANGEABLE_FIELDS | {"id", "owner"}
@@ -59,6 +61,9 @@ _UPDATE_KEYS = CHANGEABLE_FIELDS | {"id", "if_revision"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
+# Many owners often have the same rule. One with a check is in no vocabulary, so its whole form is kept,
+# unless it has a `$seq` or `$str`, which may stand for much more.
+KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 
 Answer: TypeAlias = dict[str, Any]
 _Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
@@ -100,7 +105,7 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
     if isinstance(form, Conjunction):
         clauses = 1
         literals = predicates = len(form.numbers)
-    elif form.clauses is None or b"$" in expression or change.owner.startswith(MARK):
+    elif form.clauses is None or b"$" in expression or change.owner.startswith(MARK) or has_check(form):
         return capacity_needed(new_row(change, form))
     else:
         clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
@@ -243,6 +248,7 @@ class Staging:
         self._quickly = self._budget.context().run
         self._make_reader = make_reader
         self.expressions = make_reader(schema, limits)
+        self._with_check: dict[bytes, NormalForm] = {}
         self._find_row = find_row
         self._find_rows = find_rows
         self._named = named
@@ -260,6 +266,7 @@ class Staging:
         """Switch to an extended schema."""
         self.schema = schema
         self.expressions = self._make_reader(schema, self.limits)
+        self._with_check.clear()
         self.linter = Linter(schema, self.linter.real_clock)
 
     def answer_of(self, change: Change, form: Form) -> Answer:
@@ -375,7 +382,7 @@ class Staging:
                     if not is_default:
                         fields[number] = self._plain_fields(item)
                     self._budget.renew()
-                    forms[number] = form or self.expressions.conjunction(expressions[number])
+                    forms[number] = form or self._quick_form(item.expr, expressions[number])
                 except (NotQuick, PubSubError):
                     pass
             if time.monotonic() > until_s:
@@ -402,21 +409,21 @@ class Staging:
         if self._count_live() + self._staged_live + len(plain.forms) > self.limits.subscriptions_max:
             return None
         forms = list(filter(None, plain.forms))
-        predicates = sum(
-            [len(one.numbers if isinstance(one, Conjunction) else one.predicates) for one in forms]
-        )
-        text = b"".join(compress(plain.expressions, plain.forms))
+        general = [one for one in forms if not isinstance(one, Conjunction)]
+        spelled = sum([len(one.numbers) for one in forms if isinstance(one, Conjunction)])
+        needed = forms_capacity(general)
+        text = b"".join(compress(plain.expressions, [type(one) is Conjunction for one in plain.forms]))
         owners = set(map(itemgetter(0), plain.fields))
         reserved = CatalogueCounts(
             len(forms),
             len(forms),
             sum(map(len, compress(plain.ids, plain.forms))),
-            len(forms),
-            predicates,
-            predicates,
-            2 * predicates + text.count(b","),
-            2 * len(text) + sum(map(len, owners)),
-            2 * predicates,
+            len(forms) + needed.clauses,
+            spelled + needed.literals,
+            spelled + needed.predicates,
+            2 * spelled + text.count(b",") + needed.constants,
+            2 * len(text) + sum(map(len, owners)) + needed.heap,
+            2 * spelled + needed.attributes,
             len(owners),
         )
         try:
@@ -453,7 +460,7 @@ class Staging:
         return [*zip(changes, answers, strict=True), *refusals]
 
     def _answers_of(self, changes: list[Change], forms: list[Form], is_default: bool) -> list[Answer]:
-        """Do what `answer_of` does for forms of one clause; with `is_default`, no change has a window."""
+        """Do what `answer_of` does for many forms; with `is_default`, no change has a window."""
         answers = [
             {"ok": True, "id": one.subscription_id, "handle": one.handle, "clauses": 1, "never": False}
             for one in changes
@@ -639,9 +646,20 @@ class Staging:
 
     def _quick_form(self, given: Any, expression: bytes) -> Form:
         reader = self.expressions
-        if type(given) is msgspec.Raw:
-            return reader.conjunction(expression) or reader.normalised(decoded(expression))
-        return (reader.conjunction(expression) if type(given) is str else None) or reader.normalised(given)
+        if type(given) is not msgspec.Raw and type(given) is not str:
+            return reader.normalised(given)
+        if (kept := self._with_check.get(expression)) is not None:
+            return kept
+        form = reader.conjunction(expression) or reader.normalised(
+            given if type(given) is str else decoded(expression)
+        )
+        if isinstance(form, Conjunction):
+            return form
+        if has_check(form) and len(expression) <= KEPT_SIZE_BYTES_MAX and b"$s" not in expression:
+            if len(self._with_check) >= KEPT_FORMS_MAX:
+                self._with_check.clear()
+            self._with_check[expression] = form
+        return form
 
     def _reserve(self, needed: CatalogueCounts) -> None:
         """Reserve catalogue space before the commit, so that applying the changes cannot fail."""

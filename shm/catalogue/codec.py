@@ -52,6 +52,7 @@ PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.star
 CONSTANT_COLUMNS = ("constant_kind", "constant_whole", "constant_part", "constant_size")
 _OPERATOR_NUMBER = {name: number for number, name in enumerate(TEXT_OPERATOR_NAMES)}
 _NO_END = (0, 0.0)
+_NUMBER, _TEXT = int(ValueKind.NUMBER), int(ValueKind.TEXT)
 # Calling an enumeration takes ten times as long.
 _PREDICATE_KINDS = {int(kind): kind for kind in PredicateKind}
 _VALUE_KINDS = {int(kind): kind for kind in ValueKind}
@@ -144,8 +145,13 @@ def encode_predicates(
                 len(members),
             )
         )
-        for member in members:
-            add_constant(*member)
+        for member_kind, member in members:  # lists can be long, so the usual members need no call
+            if type(member) is int:
+                constants.append((_NUMBER, member, 0.0, 0))
+            elif type(member) is bytes:
+                constants.append((_TEXT, heap.add(member), 0.0, len(member)))
+            else:
+                add_constant(member_kind, member)
     return records, constants
 
 

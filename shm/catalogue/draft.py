@@ -86,29 +86,28 @@ def capacity_needed(new_row: NewRow) -> CatalogueCounts:
     form = new_row.form
     if isinstance(form, Conjunction):
         form = form.normal_form()
-    constants = attributes = 0
-    heap = len((new_row.owner or "").encode())
-    for predicate in form.predicates:
-        values = [value for _, value in predicate.constants]
-        values += [value for value in (predicate.lo, predicate.hi) if value is not None]
-        constants += len(values)
-        heap += sum(len(value) for value in values if isinstance(value, bytes))
-        for name in (predicate.attribute, predicate.other):
-            if name is not None:
-                attributes += 1
-                heap += len(name.encode())
-    clauses = (form.program,) if form.clauses is None else form.clauses
+    needed = forms_capacity([form])
+    return needed._replace(
+        rows=1,
+        windows=int(new_row.valid_from is not None or new_row.valid_until is not None),
+        id_bytes=len(new_row.subscription_id.encode()),
+        heap=needed.heap + len((new_row.owner or "").encode()),
+        owners=1,
+    )
+
+
+def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
+    """Return the most space that the clauses and predicates of some forms can need."""
+    predicates = [predicate for form in forms for predicate in form.predicates]
+    values = [value for predicate in predicates for _, value in predicate.constants]
+    values += [end for predicate in predicates for end in (predicate.lo, predicate.hi) if end is not None]
+    values += [predicate.stemmed.encode() for predicate in predicates if predicate.stemmed is not None]
+    names = [name for one in predicates for name in (one.attribute, one.other) if name is not None]
+    heap = sum([len(value) for value in values if type(value) is bytes]) + len("".join(names).encode())
+    clauses = [one for form in forms for one in ((form.program,) if form.clauses is None else form.clauses)]
+    literal_count = sum(map(len, clauses))
     return CatalogueCounts(
-        1,
-        int(new_row.valid_from is not None or new_row.valid_until is not None),
-        len(new_row.subscription_id.encode()),
-        len(clauses),
-        sum(map(len, clauses)),
-        len(form.predicates),
-        constants,
-        heap,
-        attributes,
-        1,
+        0, 0, 0, len(clauses), literal_count, len(predicates), len(values), heap, len(names), 0
     )
 
 
@@ -299,9 +298,8 @@ class Draft:
                 literals.extend([code if code < 0 else positive[code >> 1] + (code & 1) for code in codes])
                 continue
             clause_counts.append(len(clauses))
-            for clause in clauses:
-                literal_counts.append(len(clause))
-                literals.extend([positive[code >> 1] + (code & 1) for code in clause])
+            literal_counts += map(len, clauses)
+            literals += [positive[code >> 1] + (code & 1) for clause in clauses for code in clause]
         return clause_counts, literal_counts, literals, program_rows
 
     def _number_spelled(self, vocabulary: Vocabulary, numbers: list[int]) -> list[int]:

@@ -53,24 +53,44 @@ _ANY_ATTRIBUTE = Predicate(
     constants=((ValueKind.TEXT, b"nothing after the end$."),),
     text_operator="matches",
 )
+_RANGE, _BOOLEAN, _NUMBER, _TEXT = PredicateKind.RANGE, ValueKind.BOOLEAN, ValueKind.NUMBER, ValueKind.TEXT
 _SPLIT_PHRASE = re.compile(rb',"contains words",true,')
 
 
 def with_check(form: NormalForm, check: Expression) -> NormalForm:
     """Return `form`, which must be satisfiable, with the carriers of a schema-free check."""
+    return with_carriers(form, *shape_and_constants(check), names_read(check))
+
+
+def shape_and_constants(check: Expression) -> tuple[bytes, list[Any]]:
+    """Return a check as it is stored."""
     constants: list[Any] = []
-    shape = msgspec.json.encode(_shape(check, constants))
+    return msgspec.json.encode(_shape(check, constants)), constants
+
+
+def names_read(check: Expression) -> list[str | None]:
+    """Return the distinct attributes of a check, in order; None stands for any attribute."""
     names: dict[str | None, None] = {}
     for predicate, scope in predicates_of(check):
         names.update((full_name(path, scope), None) for path in paths_of(predicate))
         if isinstance(predicate, Atom) and predicate.attribute is None:
             names[None] = None
+    return list(names)
+
+
+def with_carriers(
+    form: NormalForm, shape: bytes, constants: Sequence[Any], names: Sequence[str | None]
+) -> NormalForm:
+    """Do what `with_check` does, given the results of `shape_and_constants` and `names_read`."""
     named = {predicate.attribute for predicate in form.predicates}
-    first = min(filter(None, names), key=lambda name: name not in named, default=ELEMENT)
-    carriers = [_carrier(SHAPE, first, [shape.decode()]), _carrier(CONSTANTS, first, constants)]
+    first = next(filter(None, [*filter(named.__contains__, names), *names]), ELEMENT)
+    carriers = [
+        _carrier(SHAPE, first, ((_TEXT, shape),)),
+        _carrier(CONSTANTS, first, tuple(map(_typed, constants))),
+    ]
     for name in names:
         if name not in named and name != first:
-            carriers.append(_ANY_ATTRIBUTE if name is None else _carrier(ATTRIBUTE, name, []))
+            carriers.append(_ANY_ATTRIBUTE if name is None else _carrier(ATTRIBUTE, name, ()))
     predicates = (*form.predicates, *carriers)
     literals = range(2 * len(form.predicates) + 1, 2 * len(predicates), 2)
     if form.clauses is None:
@@ -78,15 +98,22 @@ def with_check(form: NormalForm, check: Expression) -> NormalForm:
     return NormalForm(predicates, ((*form.clauses[0], *literals), *form.clauses[1:]))
 
 
+def has_check(form: NormalForm) -> bool:
+    """Return whether a normal form carries a check."""
+    return SHAPE in [predicate.text_operator for predicate in form.predicates]
+
+
 def check_of(form: NormalForm) -> Expression | None:
     """Return the check that a normal form carries, if any."""
     carried = {each.text_operator: each for each in form.predicates if each.text_operator in CARRIERS}
     if not carried:
         return None
-    constants = [
-        value.decode() if isinstance(value, bytes) else value for _, value in carried[CONSTANTS].constants
-    ]
-    return expression_of_shape(carried[SHAPE], iter(constants).__next__)
+    return expression_of_shape(carried[SHAPE], iter(constants_of(carried[CONSTANTS])).__next__)
+
+
+def constants_of(carrier: Predicate) -> list[Any]:
+    """Return the constants of a check, given their carrier."""
+    return [value.decode() if isinstance(value, bytes) else value for _, value in carrier.constants]
 
 
 def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) -> Expression:
@@ -102,15 +129,14 @@ def has_split_phrase(shape: bytes) -> bool:
     return _SPLIT_PHRASE.search(shape) is not None
 
 
-def _carrier(role: str, name: str, constants: Sequence[Any]) -> Predicate:
-    typed = tuple(map(_typed, constants))
-    return Predicate(PredicateKind.RANGE, name, ValueKind.BOOLEAN, True, None, True, False, typed, role)
+def _carrier(role: str, name: str, constants: tuple[tuple[ValueKind, CanonicalConstant], ...]) -> Predicate:
+    return Predicate(_RANGE, name, _BOOLEAN, True, None, True, False, constants, role)
 
 
 def _typed(constant: Any) -> tuple[ValueKind, CanonicalConstant]:
     if isinstance(constant, str):
-        return ValueKind.TEXT, constant.encode()
-    return ValueKind.BOOLEAN if isinstance(constant, bool) else ValueKind.NUMBER, constant
+        return _TEXT, constant.encode()
+    return _BOOLEAN if isinstance(constant, bool) else _NUMBER, constant
 
 
 def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from functools import lru_cache
+from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 from pubsub_cluster.base.errors import DomainError, ExpressionError
@@ -21,7 +22,7 @@ from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
-from pubsub_cluster.language.syntax.wellformed import WITH_ORDER, checked_constant
+from pubsub_cluster.language.syntax.wellformed import WITH_ORDER, checked_constant, common_type
 
 NUMBER: Final = ValueKind.NUMBER
 TEXT: Final = ValueKind.TEXT
@@ -124,6 +125,9 @@ def _typed_set(atom: Atom, attribute: Attribute | None) -> tuple[TypedConstant, 
     members = atom.value
     if not isinstance(members, tuple):
         raise AssertionError(f"not a well-formed list: {members!r}")
+    if attribute is None and (kind := common_type(members, SHARED_TEXT_SIZE_MAX)):
+        distinct: list[Any] = sorted(set(members))
+        return tuple(map(_shared_text, distinct) if kind is str else zip(repeat(NUMBER), distinct))
     typed = {
         _shared_text(member)
         if attribute is None and type(member) is str and len(member) <= SHARED_TEXT_SIZE_MAX

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
+from pubsub_cluster.language.compiler.from_template import TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import (
     FALSE_NODE,
     TRUE_NODE,
@@ -22,13 +23,14 @@ from pubsub_cluster.language.compiler.normalise import (
     joined,
     normalise,
 )
-from pubsub_cluster.language.expression import Atom
+from pubsub_cluster.language.expression import Atom, Presence
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 LITERALS_KEPT_MAX = 65_536
 PLAIN_CONSTANTS: Final = frozenset({str, int, float, bool})
+_PRESENCES: Final = ("is null", *Presence)
 
 # The type is part of the key: 1, 1.0 and True are equal in Python and differ here.
 _Key: TypeAlias = tuple[str, str, type, Any]
@@ -46,6 +48,7 @@ class JsonCompiler:
         self._limits = limits
         self._literals: dict[_Key, Literal | None] = {}
         self._nodes_left = 0
+        self.templates = TemplateCompiler(schema, limits)
 
     def normal_form(self, obj: Any) -> NormalForm:
         """Return ``normalise(expression_from_json(obj))``, with its errors.
@@ -62,7 +65,8 @@ class JsonCompiler:
             if self._nodes_left <= 0:
                 raise _Fallback
         except (_Fallback, PubSubError):
-            return normalise(expression_from_json(obj, self._limits), self._schema, self._limits)
+            form = self.templates.normal_form(obj) if type(obj) is dict else None
+            return form or normalise(expression_from_json(obj, self._limits), self._schema, self._limits)
         return predicates.normal_form(root)
 
     def _node(self, obj: Any, negated: bool, depth_left: int, predicates: Predicates) -> Node:
@@ -98,9 +102,9 @@ class JsonCompiler:
                 self._literals.clear()
             self._literals[key] = literal
             return literal
-        if "where" in obj or "left" in obj or "meters" in obj:
+        if "where" in obj or "left" in obj or "meters" in obj or (value is None and operator in _PRESENCES):
             raise _Fallback
-        if type(value) is dict:
+        if type(value) is dict and "$attr" not in value:
             raise _Fallback  # a tag may stand for any number of members
         if type(value) is list:
             self._nodes_left -= len(value)

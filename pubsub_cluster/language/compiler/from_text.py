@@ -7,7 +7,7 @@ One regular expression cuts a text into predicates and the connectives between t
 
 The connectives alone are the text's *shape*. The parser reads each shape and each attribute name once, so
 precedence, nesting limits and the rules for names are defined only there. This module raises no error: for a
-wrong text or a rare construct (intervals, ANY ATTRIBUTE, comparisons of two attributes) it returns None, and
+wrong text or a rare construct (intervals, ANY ATTRIBUTE) or a computed predicate it returns None, and
 the caller uses `pubsub_cluster.language.syntax.text_form.parse_text`.
 
 Without this module, loading text rules with an OR takes 3.4 times the CPU time.
@@ -15,15 +15,19 @@ Without this module, loading text rules with an OR takes 3.4 times the CPU time.
 
 from __future__ import annotations
 
+import contextlib
+import json
+import math
 import re
+from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Final, NamedTuple, cast
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.compiler.normalise import Node, Predicates, joined
-from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Not, Operator, Or
+from pubsub_cluster.language.compiler.normalise import Predicates, node_of_codes
+from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Operator
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -35,6 +39,8 @@ NAMES_MAX = 4_096
 LITERALS_MAX = 16_384
 KEY_SIZE_MAX = 256
 """Characters of a shape, name or predicate that is cached."""
+LONG_LIST_SIZE = 32
+"""Characters of a list from which the JSON decoder reads it faster."""
 
 
 def _keyword(*words: str) -> str:
@@ -56,6 +62,7 @@ _PREDICATE: Final = rf"""
   | (?P<name>{_NAME})\s*(?:
         (?: (?P<test><=|>=|!=|<>|[=<>]|{_keyword(*sorted(WITH_TEXT))})\s*(?P<value>{_VALUE})
           | (?P<member>{_IN})\s*\(\s*(?P<values>{_VALUE}(?:\s*,\s*{_VALUE})*)\s*\)
+          | (?P<comparison><=|>=|!=|<>|[=<>])\s*(?P<other>{_NAME})
         )(?P<modifiers>(?:\s*(?:{_MODIFIER})){{0,3}})
       | {_keyword("between")}\s*(?P<lo>{_VALUE})\s*{_keyword("and")}\s*(?P<hi>{_VALUE})
       | (?P<trailing>{_EXISTS})
@@ -92,21 +99,8 @@ class TextCompiler:
         self._shape = lru_cache(SHAPES_MAX)(partial(_shape, limits))
         self._name = lru_cache(NAMES_MAX)(partial(_name, schema, limits))
         self._literals: dict[str, Literal] = {}
-
-    def cut(self, text: str) -> tuple[Shape, tuple[str, ...]] | None:
-        """Return the shape of a text and the spellings of its predicates; None: use the parser."""
-        # Every node takes a character at least, so a text of this size cannot have too many.
-        if not 0 < len(text) <= self._limits.nodes_per_subscription_max:
-            return None
-        connectives, spellings, rests = zip(*_pieces(text), strict=True)
-        rest = rests[-1]
-        if rest:
-            if rest.replace(")", "").strip():
-                return None
-            connectives, spellings = connectives[:-1], spellings[:-1]
-        template = "{}".join((*connectives, rest))
-        shape = self._shape(template) if len(template) <= KEY_SIZE_MAX else None
-        return None if shape is None else (shape, spellings)
+        # `vocabulary` often tries a text just before `normal_form` gets it.
+        self.cut = lru_cache(1)(partial(_cut, limits, self._shape))
 
     def literal(self, spelling: str) -> Literal | None:
         """Return the meaning of one predicate; None if it is wrong, unusual or can never hold."""
@@ -132,7 +126,7 @@ class TextCompiler:
             if literal is None:
                 return None
             codes.append(2 * numbers.setdefault(literal.predicate, len(numbers)) + literal.negated)
-        return predicates.normal_form(_node(shape.tree, codes, False))
+        return predicates.normal_form(node_of_codes(shape.tree, codes, False))
 
     def _new_literal(self, spelling: str) -> Literal | None:
         literal = self.literal(spelling)
@@ -146,24 +140,41 @@ class TextCompiler:
         parts = _parts(spelling)
         if parts is None:
             return None
-        leading, existing, name, test, value, member, values, modifiers, lo, hi, trailing = parts.groups()
+        leading, existing, name, test, value, member, values, sign, other, modifiers, lo, hi, trailing = (
+            parts.groups()
+        )
         name = name or existing
-        if len(name) > KEY_SIZE_MAX or len(modifiers or "") > KEY_SIZE_MAX:
+        if len(name) > KEY_SIZE_MAX or len(modifiers or "") + len(other or "") > KEY_SIZE_MAX:
             return None
         attribute = self._name(name)
+        if other:
+            folding = _modifiers(modifiers) if modifiers else Modifiers()
+            return Atom(attribute, _OPERATORS[sign], other=self._name(other), **folding)
         if lo:
             return Atom(attribute, Operator.BETWEEN, lo=_constant(lo), hi=_constant(hi))
         operator = _OPERATORS[" ".join((test or member or leading or trailing).lower().split())]
-        constants = (
-            tuple(map(_constant, _values(values)))
-            if operator in WITH_LIST
-            else _constant(value)
-            if value
-            else None
-        )
+        constants = _members(values) if operator in WITH_LIST else _constant(value) if value else None
         if modifiers:
             return Atom(attribute, operator, constants, **_modifiers(modifiers))
         return Atom(attribute, operator, constants)
+
+
+def _cut(
+    limits: Limits, shape_of: Callable[[str], Shape | None], text: str
+) -> tuple[Shape, tuple[str, ...]] | None:
+    """Return the shape of a text and the spellings of its predicates; None: use the parser."""
+    # Every node takes a character at least, so a text of this size cannot have too many.
+    if not 0 < len(text) <= limits.nodes_per_subscription_max:
+        return None
+    connectives, spellings, rests = zip(*_pieces(text), strict=True)
+    rest = rests[-1]
+    if rest:
+        if rest.replace(")", "").strip():
+            return None
+        connectives, spellings = connectives[:-1], spellings[:-1]
+    template = "{}".join((*connectives, rest))
+    shape = shape_of(template) if len(template) <= KEY_SIZE_MAX else None
+    return None if shape is None else (shape, spellings)
 
 
 def _shape(limits: Limits, template: str) -> Shape | None:
@@ -189,18 +200,17 @@ def _modifiers(text: str) -> Modifiers:
     return Modifiers(ignore_case=atom.ignore_case, ignore_accents=atom.ignore_accents, stemmed=atom.stemmed)
 
 
+def _members(text: str) -> tuple[Constant, ...]:
+    if len(text) >= LONG_LIST_SIZE and "\\" not in text:
+        with contextlib.suppress(ValueError):  # a list that is also JSON means the same, unless it overflows
+            members = json.loads(f"[{text}]")
+            if math.inf not in members and -math.inf not in members:
+                return tuple(members)
+    return tuple(map(_constant, _values(text)))
+
+
 def _constant(lexeme: str) -> Constant:
     first = lexeme[0]
     if first in "\"'":
         return unquoted(lexeme, lexeme, 0)
     return first in "tT" if first.isalpha() else number_of(lexeme, lexeme, 0)
-
-
-def _node(tree: Expression, codes: list[int], negated: bool) -> Node:
-    if isinstance(tree, Atom):
-        return codes[cast(int, tree.value)] ^ negated
-    if isinstance(tree, Not):
-        return _node(tree.child, codes, not negated)
-    assert isinstance(tree, And | Or)
-    children = [_node(child, codes, negated) for child in tree.children]
-    return joined(isinstance(tree, And) is not negated, children)

@@ -16,9 +16,10 @@ With computed predicates, the clauses are a necessary condition and carry a chec
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import pairwise
-from typing import Final, NamedTuple, TypeAlias
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from itertools import chain, pairwise
+from typing import Final, NamedTuple, TypeAlias, cast
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
@@ -28,6 +29,9 @@ from pubsub_cluster.language.compiler.split import ADDED_LEVELS, split
 from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+
+EXPANSIONS_MAX, KEPT_PREDICATES_MAX = 512, 24
+"""Expansions to DNF that are cached, and the predicates in one."""
 
 
 class _NeedsCheck(Exception):
@@ -124,12 +128,12 @@ class Predicates:
         """Return the normal form of an expression whose walk gave `root`."""
         if isinstance(root, int) or (root.is_and and all(type(operand) is int for operand in root.operands)):
             clauses = _clauses(root)
-        elif _fits_clauses(root, self.limits):
-            clauses = tuple(
-                dict.fromkeys(clause for clause in _clauses(root) if not _is_contradiction(clause))
-            )
         else:
-            return _compact(self.found, None, tuple(_postfix(root)))
+            expand = _kept_expansion if len(self.found) <= KEPT_PREDICATES_MAX else _expansion
+            expanded = expand(root, self.limits.clauses_max, self.limits.nodes_per_subscription_max)
+            if expanded is None:
+                return _compact(self.found, None, tuple(_postfix(root)))
+            clauses = expanded
         if self.schema.has_unique:
             clauses = self.narrowed(clauses)
         return _compact(self.found, clauses, ())
@@ -184,10 +188,27 @@ def joined(is_and: bool, children: Iterable[Node]) -> Node:
     return next(iter(operands), neutral)
 
 
-def _fits_clauses(root: Node, limits: Limits) -> bool:
-    """Return whether the DNF fits the limits on clauses and nodes."""
-    clause_count, literal_count = _product_size(root, limits.clauses_max)
-    return clause_count <= limits.clauses_max and literal_count <= limits.nodes_per_subscription_max
+def node_of_codes(tree: Expression, codes: Sequence[int], negated: bool) -> Node:
+    """Return what `Predicates.node` does, for a tree in which each atom's value is an index into `codes`."""
+    if isinstance(tree, Atom):
+        return codes[cast(int, tree.value)] ^ negated  # this also exchanges TRUE_NODE and FALSE_NODE
+    if isinstance(tree, Not):
+        return node_of_codes(tree.child, codes, not negated)
+    assert isinstance(tree, And | Or)
+    children = [node_of_codes(child, codes, negated) for child in tree.children]
+    return joined(isinstance(tree, And) is not negated, children)
+
+
+def _expansion(root: Node, clauses_max: int, literals_max: int) -> _Clauses | None:
+    """Return the distinct, satisfiable clauses; None if the DNF would exceed a limit."""
+    clause_count, literal_count = _product_size(root, clauses_max)
+    if clause_count > clauses_max or literal_count > literals_max:
+        return None
+    return tuple(dict.fromkeys(clause for clause in _clauses(root) if not _is_contradiction(clause)))
+
+
+# Predicates are numbered in order of use, so rules with the same connectives have the same root.
+_kept_expansion = lru_cache(EXPANSIONS_MAX)(_expansion)
 
 
 def _product_size(node: Node, clauses_max: int) -> tuple[int, int]:
@@ -218,7 +239,8 @@ def _clauses(node: Node) -> _Clauses:
     product = [common]
     for operand in node.operands:
         if not isinstance(operand, int):
-            product = [left.union(right) for left in product for right in _clauses(operand)]
+            choices = _clauses(operand)
+            product = [left.union(right) for left in product for right in choices]
     return tuple(tuple(sorted(clause)) for clause in product)
 
 
@@ -237,7 +259,7 @@ def _postfix(node: Node) -> list[int]:
 
 def _compact(found: dict[Predicate, int], clauses: _Clauses | None, program: tuple[int, ...]) -> NormalForm:
     """Number the predicates that are still in use, in order of first use in the expression."""
-    used = {literal >> 1 for clause in clauses or () for literal in clause}
+    used = {literal >> 1 for literal in set(chain.from_iterable(clauses or ()))}
     used.update(step >> 1 for step in program if step >= 0)
     if len(used) == len(found):
         return NormalForm(tuple(found), clauses, program)

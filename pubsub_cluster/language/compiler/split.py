@@ -7,11 +7,11 @@ expression. Negations are pushed down first: the negation of a necessary conditi
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from pubsub_cluster.language.checks.domains import check_domains
-from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import (
     ELEMENT,
@@ -38,6 +38,7 @@ from pubsub_cluster.language.values import fold
 ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
 
+_OfAtom = Callable[[Atom, str | None], Expression]
 _TRUE, _FALSE = And(()), Or(())
 _AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}", Operator.CONTAINS: "*{}*"}
 _WILDCARD = re.compile(r"[*?\\]")
@@ -45,9 +46,23 @@ _WILDCARD = re.compile(r"[*?\\]")
 
 def split(expression: Expression, schema: Schema) -> tuple[Expression, Expression]:
     """Return the necessary condition, and the check over canonical values. Raises as `normalise`."""
-    undecided = [_canonical(each, schema, None) for each in _conjuncts(expression) if has_computed(each)]
-    check = undecided[0] if len(undecided) == 1 else And(tuple(undecided))
-    return _necessary(expression, False, schema, None), check
+
+    def of_atom(atom: Atom, scope: str | None) -> Expression:
+        return checked_atom(atom, canonical_literal(with_full_names(atom, scope), schema))
+
+    check = undecided(expression, schema, of_atom)
+    return necessary_condition(expression, schema), check
+
+
+def necessary_condition(expression: Expression, schema: Schema) -> Expression:
+    """Return the first result of `split`."""
+    return _necessary(expression, False, schema, None)
+
+
+def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:
+    """Return the conjuncts that need a check, with ``of_atom(atom, scope)`` in place of each atom."""
+    parts = [_canonical(each, schema, None, of_atom) for each in _conjuncts(expression) if has_computed(each)]
+    return parts[0] if len(parts) == 1 else And(tuple(parts))
 
 
 def _conjuncts(expression: Expression) -> Iterator[Expression]:
@@ -91,24 +106,22 @@ def _boxes(node: Within, schema: Schema, scope: str | None) -> Iterator[Expressi
             yield And((band, Atom(longitude, Operator.BETWEEN, lo=west, hi=east)))
 
 
-def _canonical(node: Expression, schema: Schema, scope: str | None) -> Expression:
-    """Return an equivalent expression that needs no schema, with the few operators that the kernel has."""
+def _canonical(node: Expression, schema: Schema, scope: str | None, of_atom: _OfAtom) -> Expression:
     if isinstance(node, Not):
-        return Not(_canonical(node.child, schema, scope))
+        return Not(_canonical(node.child, schema, scope, of_atom))
     if isinstance(node, And | Or):
-        return type(node)(tuple([_canonical(child, schema, scope) for child in node.children]))
+        return type(node)(tuple([_canonical(child, schema, scope, of_atom) for child in node.children]))
     if isinstance(node, Atom):
-        return _canonical_atom(node, schema, scope)
+        return of_atom(node, scope)
     check_domains(node, schema, scope)
     if isinstance(node, Quantified):
-        return Quantified(
-            node.path, _canonical(node.condition, schema, full_name(node.path, scope)), node.every
-        )
+        condition = _canonical(node.condition, schema, full_name(node.path, scope), of_atom)
+        return Quantified(node.path, condition, node.every)
     return node
 
 
-def _canonical_atom(atom: Atom, schema: Schema, scope: str | None) -> Expression:
-    literal = canonical_literal(with_full_names(atom, scope), schema)
+def checked_atom(atom: Atom, literal: Literal | None) -> Expression:
+    """Return an atom, given its meaning, in a form that needs no schema and only the kernel's operators."""
     if literal is None:
         return _FALSE
     if atom.other is not None or (atom.ignore_accents and atom.value != ()):

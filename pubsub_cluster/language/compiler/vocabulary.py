@@ -18,6 +18,7 @@ Without this module, loading W0, SERVICE or NESTED rules takes 2.2 to 6 times th
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -40,6 +41,7 @@ UNNUMBERED: Final = -1
 # Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
 _END: Final = b"}]}"
+_COMPUTED: Final = re.compile(rb'"(?:where|left|meters)":|"op": ?"is ')  # not worth parsing here
 _decode_json: Final = msgspec.json.Decoder().decode
 
 
@@ -100,11 +102,13 @@ class Conjunction(msgspec.Struct, frozen=True, gc=False):
 class ConjunctionCompiler:
     """Compiles simple conjunctions for one schema and set of limits. Not thread-safe."""
 
-    def __init__(self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> None:
+    def __init__(
+        self, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS, text: TextCompiler | None = None
+    ) -> None:
         self._schema = schema
         self._limits = limits
         self._vocabulary = Vocabulary()
-        self._text = TextCompiler(schema, limits)
+        self._text = text or TextCompiler(schema, limits)
         # Each node or list member takes at least a byte, so this also bounds the node count.
         self._size_bytes_max = limits.nodes_per_subscription_max if limits.nesting_depth_max >= 1 else 0
         self._known_size_bytes_max = min(self._size_bytes_max, KNOWN_SIZE_BYTES_MAX)
@@ -134,7 +138,9 @@ class ConjunctionCompiler:
             if not data.startswith(b'{"attr"') or not data.endswith(b"}"):
                 return None
             pieces = [data[1:-1]]
-        return self._conjunction(self._known(pieces) or self._learnt(pieces))
+        return self._conjunction(
+            self._known(pieces) or (None if _COMPUTED.search(data) else self._learnt(pieces))
+        )
 
     def text(self, text: str, size_bytes: int) -> Conjunction | None:
         """Do what `read` does for a text of known predicates, given its size as JSON; otherwise None."""
@@ -223,7 +229,7 @@ class ConjunctionCompiler:
 
     def _json_literal(self, piece: bytes) -> Literal | None:
         # A tag may stand for any number of members, and only some tags are constants.
-        if b"$" in piece:
+        if piece.count(b"$") > piece.count(b'"$attr"'):
             return None
         try:
             obj = _decode_json(b"{%b}" % piece)

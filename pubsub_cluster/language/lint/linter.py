@@ -5,13 +5,19 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import islice
+from itertools import count, islice
 from typing import Any, cast
 
 import msgspec
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.checks.storage import CONSTANTS, SHAPE, check_of
+from pubsub_cluster.language.checks.storage import (
+    CONSTANTS,
+    SHAPE,
+    check_of,
+    constants_of,
+    expression_of_shape,
+)
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
@@ -20,8 +26,8 @@ from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
     And,
     Atom,
-    Expression,
     predicates_of,
+    with_constants,
     with_full_names,
 )
 from pubsub_cluster.language.lint import rules
@@ -39,6 +45,7 @@ PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
 SPANS_MAX = 4_096  # cached; a span is larger than its predicate
 CLEAN_MAX, CLEAN_CHECKS_MAX = 16_384, 4_096
 CLEAN_SIZE_BYTES_MAX = 1_024
+OUTLINES_MAX = 256
 
 
 class Linter:
@@ -61,6 +68,7 @@ class Linter:
         self._findings: dict[int, Finding] = {}
         self._clean: set[Predicate] = set()
         self._clean_checks: set[tuple[Predicate, ...]] = set()  # by their carriers
+        self._outline = lru_cache(OUTLINES_MAX)(_outline)
 
     def check(
         self, form: Form, expression: bytes, valid_from: int | None = None, valid_until: int | None = None
@@ -171,17 +179,17 @@ class Linter:
         yield finding
 
     def _of_check(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
-        carriers = tuple([one for one in form.predicates if one.text_operator in (SHAPE, CONSTANTS)])
-        is_text = _is_text(expression)
-        if not is_text and carriers in self._clean_checks:
-            return
-        check = check_of(form) or And(())
-        if suspects := list(filter(self._is_suspect, _element_predicates(check))):
-            yield from self._of_predicates(suspects, expression)
-        elif not is_text and len(self._clean_checks) < CLEAN_CHECKS_MAX and _is_small(expression):
-            self._clean_checks.add(carriers)
-        if is_text:
-            yield from rules.scope_findings(check, decoded(expression))
+        carriers = {one.text_operator: one for one in form.predicates}
+        atoms, may_repeat_scope = self._outline(carriers[SHAPE])
+        key = carriers[SHAPE], carriers[CONSTANTS]
+        if key not in self._clean_checks:
+            constants = constants_of(carriers[CONSTANTS])
+            if suspects := list(filter(self._is_suspect, _element_predicates(atoms, constants))):
+                yield from self._of_predicates(suspects, expression)
+            elif len(self._clean_checks) < CLEAN_CHECKS_MAX and _is_small(expression):
+                self._clean_checks.add(key)
+        if may_repeat_scope and _is_text(expression):
+            yield from rules.scope_findings(check_of(form) or And(()), decoded(expression))
 
     def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
         yield from (rules.constant_finding(one, self.schema) for one in suspects)
@@ -202,17 +210,30 @@ def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_L
     return Linter(schema).check(form, msgspec.json.encode(written))
 
 
-def _element_predicates(check: Expression) -> Iterator[Predicate]:
-    """Yield the predicates inside ANY and ALL; a normal form lists only those that can be indexed."""
-    for node, scope in islice(predicates_of(check), PREDICATES_MAX):
+def _outline(shape: Predicate) -> tuple[list[Atom], bool]:
+    """Return the atoms inside ANY and ALL, with positions for constants, and whether a scope is repeated."""
+    check = expression_of_shape(shape, count().__next__)
+    atoms = [
+        with_full_names(node, scope)
+        for node, scope in islice(predicates_of(check), PREDICATES_MAX)
         # A check stores case-insensitive equalities as patterns, which are not the author's.
-        if scope is None or not isinstance(node, Atom) or node.ignore_case:
-            continue
-        atom = with_full_names(node, scope)
+        if scope is not None and isinstance(node, Atom) and not node.ignore_case
+    ]
+    return atoms, any(rules.scope_findings(check, ""))
+
+
+def _element_predicates(outline: list[Atom], constants: list[Any]) -> Iterator[Predicate]:
+    """Yield the predicates inside ANY and ALL; a normal form lists only those that can be indexed."""
+
+    def constant(at: Any) -> Any:
+        return None if at is None else tuple(map(constant, at)) if type(at) is tuple else constants[at]
+
+    for one in outline:
+        atom = with_constants(one, constant(one.value), constant(one.lo), constant(one.hi))
         if atom.operator in TEXT_OPERATORS:  # `canonical_literal` would compile the pattern again
-            constants = ((ValueKind.TEXT, str(atom.value).encode()),)
+            pattern = ((ValueKind.TEXT, str(atom.value).encode()),)
             yield Predicate(
-                PredicateKind.TEXT, atom.attribute, constants=constants, text_operator=atom.operator
+                PredicateKind.TEXT, atom.attribute, constants=pattern, text_operator=atom.operator
             )
         elif literal := canonical_literal(atom, EMPTY_SCHEMA):
             yield literal.predicate

@@ -79,6 +79,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     check_path,
     check_tree,
     checked_constant,
+    common_type,
     list_node_count,
 )
 
@@ -309,6 +310,8 @@ class _Reader:
         elif type(value) is not list:
             raise ExpressionError(f"`{operator}` takes a list", seen=value)
         self.count(list_node_count(len(value)) - 1)
+        if common_type(value, self.string_size_max):
+            return tuple(value)
         return tuple([self.constant(member) for member in value])
 
     def sequence(self, body: Any) -> list[int]:

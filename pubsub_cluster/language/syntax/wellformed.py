@@ -7,6 +7,7 @@ operand types, 64-bit integers, NaN, Unicode, names and size limits. The compile
 from __future__ import annotations
 
 import difflib
+from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final
 
@@ -105,6 +106,19 @@ def checked_constant(value: Any, limits: Limits = DEFAULT_LIMITS) -> Constant:
     )
 
 
+def common_type(members: Sequence[Any], size_max: int) -> type | None:
+    """Return `int` for a list of 64-bit integers, `str` for one of ASCII texts up to `size_max`; else None.
+
+    Most lists are like that, and this is much faster than `checked_constant` on each member.
+    """
+    kinds = set(map(type, members))
+    if kinds == {int}:
+        return int if min(members) >= INT64_MIN and max(members) <= INT64_MAX else None
+    if kinds == {str} and max(map(len, members)) <= size_max and all(map(str.isascii, members)):
+        return str
+    return None
+
+
 def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
     """Check one predicate.
 
@@ -133,7 +147,8 @@ def check_atom(atom: Atom, limits: Limits = DEFAULT_LIMITS) -> None:
         _check_comparison_of_attributes(atom, limits)
         return
     constants = _constants(atom)
-    for constant in constants:
+    is_checked = operator in WITH_LIST and common_type(constants, limits.string_size_bytes_max)
+    for constant in () if is_checked else constants:
         checked_constant(constant, limits)
         if operator in WITH_TEXT and type(constant) is not str:
             raise ExpressionError(f"`{operator}` takes a string", seen=constant)
@@ -174,7 +189,7 @@ def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int =
             raise ExpressionError(f"`{node.operator}` cannot compare two terms", limit=sorted(COMPARISONS))
         node_count = _check_term(node.left, limits, depth) + _check_term(node.right, limits, depth)
     elif isinstance(node, Within):
-        _check_circle(node)
+        check_circle(node)
     elif isinstance(node, Is) and type(node.presence) is not Presence:
         raise ExpressionError("not a `Presence`", seen=node.presence)
     for path in paths_of(node):
@@ -213,7 +228,8 @@ def _check_term(term: Any, limits: Limits, depth: int) -> int:
     return 1
 
 
-def _check_circle(node: Within) -> None:
+def check_circle(node: Within) -> None:
+    """Raise `ExpressionError` unless point, centre and radius are possible."""
     if type(node.point) is not tuple or len(node.point) not in (1, 2):
         raise ExpressionError(
             "a point is one GeoJSON attribute, or a latitude and a longitude", seen=node.point

@@ -49,6 +49,8 @@ def random_tokens(rng: random.Random, depth: int) -> list[str]:
             [name, rng.choice(["PREFIX", "SUFFIX", "CONTAINS", "LIKE"]), rng.choice(STRINGS), *folded],
             [name, *negation, "IN", "(", one, ",", two, ")", *folded],
             [name, "BETWEEN", one, "AND", two],
+            [name, rng.choice(["=", "<>", "<", ">="]), rng.choice(NAMES), *folded],
+            [name, "IN", "(", *[each for _ in range(9) for each in (rng.choice([one, two]), ",")], two, ")"],
             rng.choice([[name, *negation, "EXISTS"], [*negation, "EXISTS", name]]),
         ]
     )
@@ -117,6 +119,7 @@ def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) 
         (r'`a b` LIKE "*\\x*" IGNORE CASE AND ok = TRUE', True),
         ('ip IN_NETWORK "10.0.0.0/8" AND path MATCHES "a+"', True),
         ("a = 1 OR b = 2 AND NOT (c < 3 OR NOT NOT EXISTS d)", False),
+        ("symbol = 'x' AND high > `low` AND a = b IGNORE CASE", True),
         (f"a IN {tuple(range(500))}", False),
     ],
     ids=lambda value: str(value)[:20],

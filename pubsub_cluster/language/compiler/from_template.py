@@ -1,0 +1,220 @@
+"""The fast path for rules with a check: cuts out their constants and looks up a `Template` for the rest.
+
+    POINT(lat, lon) WITHIN 500 m OF (48.1, 11.5) AND kind IN ("cafe", "bar")
+                           ---       ----  ----              ---------------      four constants
+
+What is left is the rule's *skeleton*. When a skeleton has come several times, the parser reads it once more
+with stand-ins for the constants, so the grammar is defined only there. A wrong cut is harmless: a stand-in
+that does not come out of the parser as a constant prevents the template. All errors are left to the general
+compiler.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Any, Final
+
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
+from pubsub_cluster.language.expression import ARITHMETIC_OPERATORS, Expression, has_computed
+from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.language.syntax.text_lexer import NUMBER, number_of, unquoted
+from pubsub_cluster.language.values import utf8_size_bytes
+
+SKELETONS_MAX = 1_024
+SIGHTINGS = 3
+"""A template costs as much as compiling two rules, so a skeleton must come this often to get one."""
+SIZE_MAX = 4_096
+"""Characters of a text; keys, values and list members of the JSON form."""
+
+Skeleton = tuple[Any, ...]
+_Probe = Callable[[Skeleton, list[Any]], Expression]
+
+_STRING: Final = "|".join(rf"{q}[^{q}\\]*(?:(?:\\.|{q}{q})[^{q}\\]*)*{q}" for q in "\"'")
+# A number before a slash stays in the skeleton, because the parser refuses what looks like a date.
+_SCALAR: Final = (
+    rf"""{_STRING}|r"[^"]*"|r'[^']*'|{NUMBER}(?!/)|[0-9]+(?:\.[0-9]+)?(?=(?:km|mi|m)\s+(?i:of)\b)"""
+)
+_MEMBER: Final = rf"{_STRING}|{NUMBER}"
+_LIST: Final = rf"(?:(?<=[Ii][Nn] )|(?<=[Ii][Nn]))\(\s*(?:{_MEMBER})(?:\s*,\s*(?:{_MEMBER}))*\s*\)"
+_KEPT: Final = rf"(?i:stemmed)\s*(?:{_STRING})|/?[\w.$@:][\w.$@:-]*|`[^`]*`|\[[0-9]+\]|[\s),=<>*+]+|."
+# A list is one constant, whatever its length. After arithmetic, each member becomes a comparison instead.
+_CUTS: Final = [
+    re.compile(rf"((?:{_KEPT})*?)({constant}|\Z)", re.DOTALL).findall
+    for constant in (f"{_LIST}|{_SCALAR}", _SCALAR)
+]
+_members: Final = re.compile(_MEMBER, re.DOTALL).findall
+_before_regex: Final = re.compile(r"(?<![\w.$@:-])(?ai:matches)\s*\Z").search
+# By a constant's first character. The sign matters, because `a -1` is a sum and `a 1` is an error.
+_KINDS: Final = {"": "", "(": "list", "-": "negative", **dict.fromkeys("\"'r", "text")}
+
+_CONSTANT_KEYS: Final = frozenset(
+    {"value", "lo", "hi", "lat", "lon", "meters", "left", "right", *ARITHMETIC_OPERATORS}
+)
+_EXPANDING_KEYS: Final = frozenset({"$seq", "$str", "dialect"})  # the budget must see what they cost
+_JSON_KINDS: Final = {str: "text", int: "number", float: "number"}
+_PLAIN: Final = frozenset({str, int, float, bool})
+
+
+class TemplateCompiler:
+    """Compiles rules with a check under one schema and its limits. Not thread-safe.
+
+    Attributes
+    ----------
+    is_likely : bool
+        The last rule had a template. Rules come in runs of one kind, so the next one probably has one too.
+    """
+
+    def __init__(self, schema: Schema, limits: Limits) -> None:
+        self._schema, self._limits = schema, limits
+        # A probe's lists have one member, so it must leave room for those of a real rule.
+        self._size_max = min(SIZE_MAX, limits.nodes_per_subscription_max // 2)
+        nodes_max = limits.nodes_per_subscription_max - self._size_max
+        self._probe_limits = replace(limits, nodes_per_subscription_max=nodes_max)
+        self._templates: dict[Skeleton, Template | int | None] = {}  # or how often the skeleton has come
+        self._meanings: Meanings = {}
+        self.is_likely = False
+
+    def normal_form(self, given: Any) -> NormalForm | None:
+        """Return the normal form of an expression in text or JSON form; None: use the general compiler."""
+        form = self._of_text(given) if isinstance(given, str) else self._of_json(given)
+        self.is_likely = form is not None
+        return form
+
+    def _of_text(self, text: str) -> NormalForm | None:
+        if len(text) > self._size_max or utf8_size_bytes(text) < 0:
+            return None
+        for cut in _CUTS:
+            pieces, lexemes = zip(*cut(text), strict=True)
+            kinds = tuple([_KINDS.get(lexeme[:1], "number") for lexeme in lexemes])
+            template = self._template((pieces, kinds), self._text_probe)
+            if template is not None or "list" not in kinds:
+                break
+        if not isinstance(template, Template):
+            return None
+        try:
+            given = [
+                _constant(lexeme, piece) for piece, lexeme in zip(pieces, lexemes, strict=True) if lexeme
+            ]
+            return template.normal_form(given)
+        except (Unsuited, PubSubError):
+            return None
+
+    def _of_json(self, obj: Any) -> NormalForm | None:
+        skeleton: list[Any] = []
+        given: list[Any] = []
+        try:
+            if _cut_json(obj, False, skeleton, given, self._size_max) < 0:
+                return None
+            template = self._template(tuple(skeleton), self._json_probe)
+            return template.normal_form(given) if isinstance(template, Template) else None
+        except (Unsuited, PubSubError, RecursionError):
+            return None
+
+    def _template(self, skeleton: Skeleton, probe_of: _Probe) -> Template | int | None:
+        """Return a skeleton's template; a number if it has none yet, and None if it cannot have one."""
+        known = self._templates.get(skeleton, 0)
+        if not isinstance(known, int):
+            return known
+        if not known and len(self._templates) >= SKELETONS_MAX:
+            self._meanings.clear()
+            self._templates.clear()
+        known = self._templates[skeleton] = (
+            known + 1 if known + 1 < SIGHTINGS else self._made(skeleton, probe_of)
+        )
+        return known
+
+    def _made(self, skeleton: Skeleton, probe_of: _Probe) -> Template | None:
+        stand_ins: list[Any] = []
+        try:
+            probe = probe_of(skeleton, stand_ins)
+            if has_computed(probe):
+                return Template(probe, stand_ins, self._schema, self._limits, self._meanings)
+        except (Unsuited, PubSubError):
+            pass
+        return None
+
+    def _text_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
+        text = ""
+        for piece, kind in zip(*skeleton, strict=True):
+            text += piece
+            if kind:
+                constant = _stand_in(kind, stand_ins)
+                text += f"({constant[0]!r})" if kind == "list" else repr(constant)
+        return parse_text(text, self._schema, self._probe_limits)
+
+    def _json_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
+        return expression_from_json(_joined_json(iter(skeleton), stand_ins), self._probe_limits)
+
+
+def _stand_in(kind: str, stand_ins: list[Any]) -> Any:
+    """Add and return a constant that no rule has. A number is valid as degrees and as a distance."""
+    number = 20.0123456789 + len(stand_ins) / 997
+    text = f"stand-in {number}"
+    stand_ins.append({"number": number, "negative": -number, "text": text, "list": (text,)}[kind])
+    return stand_ins[-1]
+
+
+def _constant(lexeme: str, before: str = "") -> Any:
+    first = lexeme[0]
+    if first in "\"'":
+        return unquoted(lexeme, lexeme, 0, "\\" in lexeme and _before_regex(before) is not None)
+    if first == "(":
+        return tuple(map(_constant, _members(lexeme)))
+    return lexeme[2:-1] if first == "r" else number_of(lexeme, lexeme, 0)
+
+
+def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any], room: int) -> int:
+    """Append a value to `skeleton` in prefix order, and its constants to `given`; return the room left."""
+    kind = type(obj)
+    if room < 0:
+        raise Unsuited
+    if kind is dict:
+        skeleton += dict, len(obj)
+        for key, value in obj.items():
+            if type(key) is not str or key in _EXPANDING_KEYS:
+                raise Unsuited
+            if type(value) is str and key not in _CONSTANT_KEYS:  # the usual case, without a call
+                skeleton += key, str, value
+                room -= 1 + len(value)
+            elif key == "value" and type(value) is list and len(value) <= room:
+                if not _PLAIN.issuperset(map(type, value)):
+                    raise Unsuited
+                skeleton += key, None, "list"
+                given.append(tuple(value))
+                room -= 1 + len(value)
+            else:
+                skeleton.append(key)
+                room = _cut_json(value, key in _CONSTANT_KEYS, skeleton, given, room - len(key))
+    elif kind is list:
+        skeleton += list, len(obj)
+        for value in obj:
+            room = _cut_json(value, is_constant, skeleton, given, room)
+    elif is_constant and kind in _JSON_KINDS:
+        skeleton += None, _JSON_KINDS[kind]
+        given.append(obj)
+    elif kind in _PLAIN:
+        skeleton += kind, obj
+        room -= len(obj) if kind is str else 0
+    else:
+        raise Unsuited
+    return room - 1
+
+
+def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any]) -> Any:
+    """Undo `_cut_json`, with stand-ins for the constants."""
+    kind, detail = next(skeleton), next(skeleton)
+    if kind is dict:
+        return {next(skeleton): _joined_json(skeleton, stand_ins) for _ in range(detail)}
+    if kind is list:
+        return [_joined_json(skeleton, stand_ins) for _ in range(detail)]
+    if kind is not None:
+        return detail
+    constant = _stand_in(detail, stand_ins)
+    return list(constant) if detail == "list" else constant
