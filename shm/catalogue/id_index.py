@@ -206,8 +206,9 @@ class IdIndex:
         id_of : callable
             Gives the UTF-8 of a new row's text id.
         """
-        while self.settle(self._bucket_count):
-            pass
+        # Buckets are not merged here: that reads ids, and `self.id_of` may already be for the new rows.
+        while self._has_old:
+            self.settle(self._bucket_count)
         self.id_of = id_of
         self._new_row = new_row
         self._full, self._old_full = {}, self._full

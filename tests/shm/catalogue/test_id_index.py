@@ -130,3 +130,18 @@ def test_many_ids_take_few_bytes() -> None:
     while index.settle(64):
         pass
     assert index.size_bytes < 1 << 19
+
+
+def test_renumbering_after_many_removals_loses_no_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(id_index, "SLOTS", 4)  # so that merged buckets overflow
+    names = [f"id{row}" for row in range(30_000)]
+    index = IdIndex(lambda row: names[row].encode())
+    index.fill(names)
+    for name in names[3_000:]:
+        index.remove(name)
+    kept = names[:3_000][::-1]
+    index.id_of = lambda row: kept[row].encode()  # as the registry does when it switches catalogues
+    index.renumber(np.arange(2_999, -1, -1, dtype=np.int32), index.id_of)
+    while index.settle(100):
+        pass
+    assert [index.find(name) for name in kept] == list(range(3_000))
