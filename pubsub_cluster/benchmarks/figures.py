@@ -97,6 +97,21 @@ BLOCKS: dict[str, Callable[[], str]] = {
         run_per_row=True,
         is_part=True,
     ),
+    "regex": Table(
+        "peers",
+        "make peers PEERS_FLAGS='--keep AGENTS'",
+        {
+            "re2-filter, batch": "`re2.Filter`, µs per event",
+            "engine / re2-filter, batch": "`Engine` batched / `re2.Filter`",
+            "engine / re2-filter, single": "`Engine` single / `re2.Filter`",
+            "re2-filter, load": "`re2.Filter`, patterns loaded/s",
+            "hyperscan, rules loaded": "patterns that Hyperscan accepts",
+            "hyperscan, batch": "Hyperscan on those, µs per event",
+            "engine / hyperscan, batch": "`Engine` batched, on all patterns / Hyperscan",
+            "hyperscan, load": "Hyperscan, patterns loaded/s",
+        },
+        is_part=True,
+    ),
     "nats": _nats,
     "engine-churn": Table(
         "peers",

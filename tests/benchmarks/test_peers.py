@@ -7,6 +7,7 @@ import hashlib
 import itertools
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 from random import Random
 
@@ -17,7 +18,7 @@ from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks import figures, record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers import __main__ as command
-from pubsub_cluster.benchmarks.peers import churn, nats_server, report, rules, services, workloads
+from pubsub_cluster.benchmarks.peers import churn, fetch, nats_server, report, rules, services, workloads
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Samples, Settings, check
 from pubsub_cluster.benchmarks.peers.contender import Contender
 from pubsub_cluster.benchmarks.peers.driver import batches_of
@@ -27,8 +28,10 @@ from pubsub_cluster.benchmarks.peers.sides import NATS, ClusterSide, Message, On
 from pubsub_cluster.benchmarks.peers.systems import (
     CLUSTER,
     ENGINE,
+    HYPERSCAN,
     LUCENE,
     QUAMINA,
+    RE2_FILTER,
     RULER,
     System,
     can_run,
@@ -150,6 +153,44 @@ def test_oracle_and_engine_agree_on_word_alerts() -> None:
     assert found == [sorted(map(int, engine.match(event))) for event in events]
     assert all(found[::2])
     assert not all(found[1::2])  # a phrase in reverse order
+
+
+@pytest.mark.parametrize("name", ["ADS", "LOGS"])
+def test_oracle_and_engine_agree_on_campaigns_and_log_alerts(name: str) -> None:
+    draw = workloads.WORKLOADS[name].draw(Random(1), 60)
+    oracle, engine = Oracle(draw.rules), Engine()
+    for number, rule in enumerate(draw.rules):
+        engine.subscribe(rules.expression(rule).decode(), id=str(number))
+    events = [orjson.dumps(draw.event(number)) for number in range(100)]
+    found = list(map(oracle.match, events))
+    assert found == [sorted(map(int, engine.match(event))) for event in events]
+    assert any(found)
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
+def test_regex_libraries_are_measured_on_the_patterns_they_accept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = {"patterns": [r"(?i)fox/(\d+)", "^Bot ", "x*"], "texts": ["Firefox/1", "Bot FOX/2", "a Bot "]}
+    monkeypatch.setattr(fetch, "USER_AGENTS", tmp_path / "agents.zip")
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    with zipfile.ZipFile(fetch.USER_AGENTS, "w") as archive:
+        archive.writestr("patterns.json", orjson.dumps(data))
+    workload = workloads.WORKLOADS["AGENTS"]._replace(events=30, singles=3)
+    systems = [configure(name, "AGENTS") for name in (ENGINE, RE2_FILTER, HYPERSCAN)]
+    samples = Comparison(workload, 3, Settings(rounds=1, warm_up_s=0)).run(systems)
+    assert [samples[one.name, "matches"] for one in systems] == [[2], [2], [1]]
+    record.write(report.CSV, report.results_of("AGENTS", workload.rules, samples).figures())
+    assert "| patterns that Hyperscan accepts | 2 |" in figures.BLOCKS["regex"]()
+    assert "| AGENTS, 1,257 rules (Engine / `re2.Filter`) |" in figures.BLOCKS["peers-headline"]()
+
+
+def test_user_agents_are_skipped_without_their_data(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(command.gc, "disable", lambda: None)
+    monkeypatch.setattr(fetch, "USER_AGENTS", tmp_path / "absent.zip")
+    assert command.main(["AGENTS"]) == 0
+    assert f"AGENTS is skipped: {fetch.USER_AGENTS} is not there" in capsys.readouterr().err
 
 
 def test_only_lucene_gets_word_alerts() -> None:

@@ -43,7 +43,7 @@ CONFINED = {
     "matplotlib": ("cli/", "benchmarks/"),
     "duckdb": ("benchmarks/", "algorithms/topss/"),
     "networkx": ("benchmarks/reproductions/",),
-    "re2": ("language/",),
+    "re2": ("language/", "benchmarks/peers/"),
     "sigma": ("sigma_rules/", "benchmarks/"),
     "yaml": ("sigma_rules/", "readers/rules/yaml_text.py"),
     "pickle": ("workers/kernels/_cache.py",),  # Numba's format for machine code, from trusted files only

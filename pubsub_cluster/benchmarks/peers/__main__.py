@@ -1,4 +1,4 @@
-"""Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor and nats-server.
+"""Compare Engine and a cluster with event-ruler, quamina, Lucene Monitor, RE2, Hyperscan and nats-server.
 
 A run is a workload, NATS (a cluster beside nats-server) or CHURN (an Engine's longest call under changes, and
 loading it from a file). docs/performance.md describes the method.
@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.peers import churn, services
 from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
+from pubsub_cluster.benchmarks.peers.fetch import MissingData
 from pubsub_cluster.benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.peers.report import CSV, results_of
 from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, SYSTEMS, VARIANTS, can_run, configure
@@ -103,6 +104,8 @@ def main(options: Options) -> Iterator[Results]:
         note(f"{time.strftime('%X')} {name}, {size:,} rules")
         try:
             yield _compare(name, size, options)
+        except MissingData as reason:
+            note(f"{name} is skipped: {reason}")
         except (DriverError, PubSubError, WrongAnswer) as error:
             failures.append(f"{name}:{size} failed: {error}")
             note(failures[-1])

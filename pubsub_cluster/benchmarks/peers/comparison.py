@@ -24,7 +24,7 @@ from pubsub_cluster.benchmarks.runner import (
 SEED = 1
 CHANGES = 100
 CHECKED = 30
-SINGLES, CLUSTER_SINGLES = 2_000, 200
+CLUSTER_SINGLES = 200
 FIRST_EVENTS = 1_000
 JVM_WARM_UP_FACTOR = 4  # its compiler is still running when the other systems are warm
 ORJSON = "orjson.loads"
@@ -58,7 +58,7 @@ class Comparison:
         self._oracle = Oracle(draw.rules[:size])
         self._new_rules = itertools.chain(draw.rules[size:], map(draw.rule, itertools.count(size + CHANGES)))
         self._events = (orjson.dumps(draw.event(number)) for number in itertools.count())
-        self._round_size = {"batch": workload.events, "single": SINGLES, "change": CHANGES}
+        self._round_size = {"batch": workload.events, "single": workload.singles, "change": CHANGES}
         self._samples: Samples = defaultdict(list)
 
     def run(self, systems: Sequence[System]) -> Samples:
@@ -120,6 +120,8 @@ class Comparison:
         values = {(ORJSON, command): _parse_us(events)} if command == "batch" else {}
         for one in contenders:
             name = one.system.name
+            if new_rules and not one.system.can_change:
+                continue
             if new_rules:
                 cost, answers = one.change(first, new_rules, events)
             else:

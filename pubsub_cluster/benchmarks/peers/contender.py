@@ -26,7 +26,8 @@ class Contender:
 
     def load(self, rules: list[Rule], events: list[bytes], budget_s: float) -> Cost:
         """Time loading the rules, after a rehearsal on a throwaway matcher that gets the code compiled."""
-        if not self.system.is_cluster:  # a cluster warms itself up before it is ready
+        # A cluster warms itself up before it is ready, and the regex libraries have no code to compile.
+        if self.system.can_change and not self.system.is_cluster:
             self._rehearse(rules, events)
         self.process.call("new")
         self._put_rules(enumerate(rules))

@@ -1,11 +1,16 @@
-"""Fetch and build the peers and the webhook examples with Maven, Go and npm, into ``build/peers``."""
+"""Fetch and build the peers and the webhook examples with Maven, Go and npm, into ``build/peers``.
+
+The user-agent patterns are read in place from the folder of external data.
+"""
 
 from __future__ import annotations
 
 import functools
+import os
 import shutil
 import subprocess
 import tarfile
+import zipfile
 from pathlib import Path
 from typing import Any
 
@@ -17,12 +22,18 @@ from pubsub_cluster.benchmarks.record import ROOT
 SOURCES = Path(__file__).resolve().parent
 BUILD = ROOT / "build" / "peers"
 WEBHOOKS_VERSION = "7.6.1"
+SHARED = Path(os.environ.get("PUBSUB_CLUSTER_SHARED") or ROOT.parent / "shared")
+USER_AGENTS = SHARED / "data" / "patterns" / "user-agents.zip"
 COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
 JVM_FLAGS = ("-XX:+UseSerialGC", "-Xmn128m")  # concurrent collector threads would cost CPU time
 HEAP_FLAGS = {
     "ruler": "-Xms4g",  # no full collections just to grow the heap
     "lucene": "-XX:-ShrinkHeapInSteps",  # loading leaves gigabytes of garbage, which would count as memory
 }
+
+
+class MissingData(Exception):
+    """A workload needs a file that is not part of the repository, and is skipped."""
 
 
 def _run(tool: str, *arguments: str | Path) -> None:
@@ -63,3 +74,12 @@ def webhook_payloads() -> list[dict[str, Any]]:
         index = archive.extractfile("package/api.github.com/index.json")
         assert index is not None
         return [payload for kind in orjson.loads(index.read()) for payload in kind["examples"]]
+
+
+def user_agents() -> tuple[list[str], list[str]]:
+    """Return the regular expressions of uap-core, and the user agents of its tests."""
+    if not USER_AGENTS.exists():
+        raise MissingData(f"{USER_AGENTS} is not there; see 'External test data' in CONTRIBUTING.md")
+    with zipfile.ZipFile(USER_AGENTS) as archive:
+        data = orjson.loads(archive.read("patterns.json"))
+    return data["patterns"], data["texts"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fnmatch
+import functools
 import itertools
 import re
 from collections import defaultdict
@@ -23,8 +24,18 @@ HOLDS: dict[str, Callable[[Any, Any], bool]] = {
     "suffix": str.endswith,
     "contains": lambda value, text: text in value,
     "like": fnmatch.fnmatchcase,
+    "matches": lambda value, pattern: _is_found(pattern, value),
     "words": lambda value, phrase: f" {phrase} " in f" {' '.join(_words(value))} ",
 }
+
+
+@functools.cache
+def _regex(pattern: str) -> re.Pattern[str]:
+    return re.compile(pattern, re.ASCII)  # RE2's classes and word boundaries are ASCII
+
+
+def _is_found(pattern: str, text: str) -> bool:
+    return _regex(pattern).search(text) is not None
 
 
 def _words(text: str) -> list[str]:
@@ -53,7 +64,7 @@ def _elements(document: dict[str, Any], prefix: str = "") -> Iterator[tuple[str,
 
 
 class Oracle:
-    """Rules numbered from 0, grouped by leading equalities or words so that a million can be checked."""
+    """Rules numbered from 0, grouped by leading equalities, words or list members, to check a million."""
 
     def __init__(self, rules: Iterable[Rule]) -> None:
         self.rules: list[Rule] = []
@@ -63,12 +74,15 @@ class Oracle:
     def add(self, rules: Iterable[Rule]) -> None:
         """Append rules."""
         for rule in rules:
-            key = {
-                (path, operator): constant if operator == "=" else _words(constant)[0]
+            choices = {
+                (path, operator): [constant] if operator == "=" else _words(constant)[:1]
                 for path, operator, constant in rule[:2]
                 if operator in ("=", "words")
             }
-            self._groups[tuple(key)].setdefault(tuple(key.values()), []).append(len(self.rules))
+            if not choices and rule[0][1] == "in":
+                choices = {(rule[0][0], "="): rule[0][2]}
+            for key in itertools.product(*choices.values()):
+                self._groups[tuple(choices)].setdefault(key, []).append(len(self.rules))
             self.rules.append(rule)
 
     def match(self, event: bytes) -> list[int]:
@@ -77,13 +91,13 @@ class Oracle:
         document = orjson.loads(event)
         for path, value in (*leaves(document), *_elements(document)):
             values[path].add(value)
-        return sorted(
+        candidates = {
             number
             for tests, groups in self._groups.items()
             for key in itertools.product(*(_keys(values[path], operator) for path, operator in tests))
             for number in groups.get(key, ())
-            if _satisfies(values, self.rules[number])
-        )
+        }
+        return sorted(number for number in candidates if _satisfies(values, self.rules[number]))
 
 
 def _keys(values: set[Any], operator: str) -> set[Any]:
@@ -92,9 +106,9 @@ def _keys(values: set[Any], operator: str) -> set[Any]:
 
 def _satisfies(values: dict[str, set[Any]], rule: Rule) -> bool:
     for path, operator, constant in rule:
-        for value in values[path]:
-            if HOLDS[operator](value, constant):
-                break
-        else:
+        if operator == "none of":
+            if not values[path].isdisjoint(constant):
+                return False
+        elif not any(HOLDS[operator](value, constant) for value in values[path]):
             return False
     return True

@@ -9,10 +9,12 @@ from pubsub_cluster.benchmarks.peers.systems import (
     BASELINES,
     CLUSTER,
     ENGINE,
+    HYPERSCAN,
     LUCENE,
     QUAMINA,
+    RE2_FILTER,
     RULER,
-    can_run,
+    peers_of,
 )
 from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import rounded
@@ -46,10 +48,13 @@ RATIOS = [
     *((peer, ENGINE, "batch") for peer in (RULER, LUCENE)),
     (CLUSTER, ENGINE, "batch"),
     *((ENGINE, peer, quantity) for peer in (RULER, LUCENE) for quantity in ("single", "load", "change")),
+    *((ENGINE, peer, quantity) for peer in (RE2_FILTER, HYPERSCAN) for quantity in ("batch", "single")),
     *((*pair, quantity) for pair in BASELINES.items() for quantity in COLUMNS),
 ]
 SINGLE_RATIO = f"{ENGINE}, single / batch"
-TARGETS = {SINGLE_RATIO: "<= 4"}
+TARGETS = {SINGLE_RATIO: "<= 4", f"{ENGINE} / {RE2_FILTER}, batch": "<= 1.5"}
+OTHER_PEERS = {LUCENE: "Lucene Monitor", RE2_FILTER: "`re2.Filter`"}
+"""Their names in the headline table, where they take the place of event-ruler."""
 SERVICE_ROWS = {
     "one request": (CLUSTER, services.REQUEST),
     "live delivery, single events": (CLUSTER, services.LIVE),
@@ -87,12 +92,13 @@ def headline(lines: list[Line]) -> str:
     heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired), *alone]
     rows = [
         [
-            f"{workload}, {size:,} rules" + " (Engine / Lucene Monitor)" * can_run(LUCENE, workload),
-            *(_pair(run, LUCENE if can_run(LUCENE, workload) else RULER, quantity) for quantity in paired),
+            f"{workload}, {size:,} rules" + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
+            *(_pair(run, peer, quantity) for quantity in paired),
             *(_median(run, system, quantity) for system, quantity in alone.values()),
         ]
         for workload, size, run in _runs(lines)
         if size == WORKLOADS[workload].rules
+        for peer in peers_of(workload)[:1] or (RULER,)
     ]
     notes = [
         f"{workload}: {system} {note}."

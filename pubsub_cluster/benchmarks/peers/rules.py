@@ -40,6 +40,8 @@ def _comparison(path: str, operator: str, constant: Any) -> str:
         return f"ANY {path} ({expression([(name, '=', value) for name, value in constant.items()]).decode()})"
     if operator == "words":
         return f"{path} CONTAINS WORDS {orjson.dumps(constant).decode()} IGNORE CASE"
+    if operator == "none of":
+        return f"NOT {_comparison(path, 'in', constant)}"
     if operator == "range":
         return f"{path} BETWEEN {constant[0]} AND {constant[1]}"
     if isinstance(constant, list):
@@ -51,6 +53,12 @@ def phrase(rule: Rule) -> bytes | None:
     """Return the phrase of a rule that only looks for words in ``text``; otherwise None."""
     (path, operator, constant), *others = rule
     return constant.encode() if (path, operator, others) == ("text", "words", []) else None
+
+
+def regex(accepts: Callable[[str], bool], rule: Rule) -> bytes | None:
+    """Return the pattern of a rule that is one regular expression, if the peer accepts it; otherwise None."""
+    (_, operator, constant), *others = rule
+    return constant.encode() if operator == "matches" and not others and accepts(constant) else None
 
 
 def pattern(operators: Operators, rule: Rule) -> bytes | None:

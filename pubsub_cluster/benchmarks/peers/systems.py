@@ -8,10 +8,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.peers import fetch, rules
+from pubsub_cluster.benchmarks.peers import fetch, regex_driver, rules
 
-SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor")
-ENGINE, CLUSTER, RULER, QUAMINA, LUCENE = SYSTEMS
+SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")
+ENGINE, CLUSTER, RULER, QUAMINA, LUCENE, RE2_FILTER, HYPERSCAN = SYSTEMS
+PEERS = {"WORDS": (LUCENE,), "AGENTS": (RE2_FILTER, HYPERSCAN), "LOGS": (), "ADS": ()}
+"""The peers that have a workload's operators, where these are not event-ruler and quamina."""
 RULER_VARIANTS = tuple(
     f"{RULER}:{options}"
     for options in ("default", "reuse", "unstructured", "reuse+unstructured", "flat", "reuse+flat")
@@ -45,6 +47,11 @@ class System(NamedTuple):
         """Whether it runs on the JVM."""
         return self.command[0] == "java"
 
+    @property
+    def can_change(self) -> bool:
+        """Whether it can add a rule without compiling all others again."""
+        return self.name not in (RE2_FILTER, HYPERSCAN)
+
     def of_checkout(self, checkout: Path) -> System:
         """Return `ENGINE` or `CLUSTER` as another checkout of this project has it."""
         command = ("env", f"PYTHONPATH={checkout.resolve()}", *self.command)
@@ -56,9 +63,14 @@ class System(NamedTuple):
         return document.replace(b'"%s":' % key, b'"_%s":' % key) if key else document
 
 
+def peers_of(workload: str) -> tuple[str, ...]:
+    """Return the peers that can express a workload's rules."""
+    return PEERS.get(workload, (RULER, QUAMINA))
+
+
 def can_run(name: str, workload: str) -> bool:
-    """Return whether a system has the operators of a workload: of the peers, only Lucene knows words."""
-    return name in (ENGINE, CLUSTER) or name.startswith(LUCENE) == (workload == "WORDS")
+    """Return whether a system has the operators of a workload."""
+    return name.partition(":")[0] in (ENGINE, CLUSTER, *peers_of(workload))
 
 
 def configure(name: str, workload: str) -> System:
@@ -68,6 +80,11 @@ def configure(name: str, workload: str) -> System:
         if workload == "EVENTBRIDGE":
             return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
         return System(name, driver)
+    if name in (RE2_FILTER, HYPERSCAN):
+        accepts = regex_driver.hyperscan_accepts if name == HYPERSCAN else bool
+        # As a script, so that its memory does not include this package.
+        driver = (sys.executable, "-P", regex_driver.__file__, name)
+        return System(name, driver, functools.partial(rules.regex, accepts))
     if name.startswith(LUCENE):
         options = name.partition(":")[2] or LUCENE_BEST
         return System(name, (*fetch.java_command("lucene"), *options.split("+")), rules.phrase)

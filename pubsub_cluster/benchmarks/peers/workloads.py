@@ -12,8 +12,9 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
-from pubsub_cluster.benchmarks.peers.fetch import webhook_payloads
+from pubsub_cluster.benchmarks.peers.fetch import user_agents, webhook_payloads
 from pubsub_cluster.benchmarks.peers.oracle import leaves
+from pubsub_cluster.benchmarks.peers.regex_driver import ATTRIBUTE
 from pubsub_cluster.benchmarks.peers.rules import Rule
 
 Event = dict[str, Any]
@@ -38,11 +39,12 @@ class Draw(NamedTuple):
 
 
 class Workload(NamedTuple):
-    """A generator with its usual number of rules and the events in a round of batches."""
+    """A generator with its usual number of rules and the events in a round of batches and of single calls."""
 
     draw: Callable[[Random, int], Draw]
     rules: int = 100_000
     events: int = 16_000
+    singles: int = 2_000
 
 
 def words_of(rng: Random, count: int) -> list[str]:
@@ -262,6 +264,97 @@ def webhooks(fields: re.Pattern[str], rng: Random, count: int) -> Draw:
     return Draw([rule(number) for number in range(count)], rule, lambda _: rng.choice(payloads))
 
 
+def _skewed(rng: Random, size: int) -> int:
+    """Return a rank below `size`; the first is a hundred times as likely as the last."""
+    return int(size / 100 * (101 ** rng.random() - 1))
+
+
+def ads(rng: Random, count: int) -> Draw:
+    """Campaigns with 3 to 100 audience segments, countries, devices, a bid and sites or segments to avoid.
+
+    A bid request has 100 segments. There are 100 segments per campaign, so the matches do not grow with them.
+    """
+    countries, devices = [f"C{i:02d}" for i in range(20)], ["phone", "tablet", "desktop", "tv"]
+    sites = [f"{word}.example" for word in words_of(rng, 5_000)]
+
+    def segments(length: int) -> list[str]:
+        return [f"s{rank}" for rank in sorted({_skewed(rng, 100 * count) for _ in range(length)})]
+
+    def rule(number: int) -> Rule:
+        blocked = sorted({sites[_skewed(rng, len(sites))] for _ in range(10)})
+        return [
+            ("audience", "in", segments(3 + _skewed(rng, 98))),
+            ("country", "in", sorted({countries[_skewed(rng, 20)] for _ in range(3)})),
+            ("device", "in", rng.sample(devices, 2)),
+            ("floor", "range", (0, rng.randrange(2, 20) / 4)),
+            ("site", "not in", blocked) if number % 2 else ("audience", "none of", segments(5)),
+        ]
+
+    rules = [rule(number) for number in range(count)]
+
+    def event(_: int) -> Event:
+        return {
+            "id": f"{rng.getrandbits(64):016x}",
+            "country": countries[_skewed(rng, 20)],
+            "device": rng.choice(devices),
+            "floor": round(rng.lognormvariate(0, 0.7), 2),
+            "site": sites[_skewed(rng, len(sites))],
+            "audience": segments(100),
+        }
+
+    return Draw(rules, rule, event)
+
+
+def log_alerts(rng: Random, count: int) -> Draw:
+    """A service, three of five levels and a regular expression; five rules per service, unique messages."""
+    words, services = words_of(rng, 1_000), max(count // 5, 1)
+
+    def word() -> str:
+        return words[_skewed(rng, len(words))]
+
+    def rule(number: int) -> Rule:
+        one, two = word(), word()
+        patterns = (
+            rf"{one}.*{two}",
+            rf"\b({one}|{two})\b",
+            rf"status=5\d\d .*{one}",
+            rf"(?i){one} .*took \d{{4,}} ms",
+        )
+        return [
+            ("service", "=", f"svc-{_skewed(rng, services)}"),
+            ("level", "in", rng.sample(LEVELS, 3)),
+            ("message", "matches", patterns[number % 4]),
+        ]
+
+    rules = [rule(number) for number in range(count)]
+
+    def event(_: int) -> Event:
+        status, prose = rng.choice((200, 200, 200, 404, 503)), " ".join(word() for _ in range(14))
+        return {
+            "service": f"svc-{_skewed(rng, services)}",
+            "level": rng.choice(LEVELS),
+            "host": f"node-{rng.randrange(500)}",
+            "message": f"status={status} {prose} took {_skewed(rng, 20_000)} ms",
+        }
+
+    return Draw(rules, rule, event)
+
+
+def agents(rng: Random, count: int) -> Draw:
+    """The real patterns of uap-core, one per rule, on its user agents. Further rules name invented clients.
+
+    A run of five rounds times no user agent twice, because an `Engine` caches what it finds in a string.
+    """
+    patterns, texts = user_agents()
+    rng.shuffle(texts)
+
+    def rule(number: int) -> Rule:
+        pattern = patterns[number] if number < len(patterns) else rf"(Client{number})/(\d+)\.(\d+)"
+        return [(ATTRIBUTE, "matches", pattern)]
+
+    return Draw(list(map(rule, range(count))), rule, lambda number: {ATTRIBUTE: texts[number % len(texts)]})
+
+
 WORKLOADS = {
     "W0": Workload(w0),
     "SERVICE": Workload(service),
@@ -271,4 +364,7 @@ WORKLOADS = {
     "WORDS": Workload(word_alerts, rules=50_000),
     "WEBHOOKS": Workload(functools.partial(webhooks, ROUTING_FIELDS), events=4_000),
     "WEBHOOKS-WIDE": Workload(functools.partial(webhooks, ALL_FIELDS), events=4_000),
+    "ADS": Workload(ads, rules=10_000, events=2_000, singles=500),
+    "LOGS": Workload(log_alerts, rules=10_000, events=4_000, singles=1_000),
+    "AGENTS": Workload(agents, rules=1_257, events=1_500, singles=500),
 }
