@@ -35,6 +35,7 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
+from pubsub_cluster.language.lint.findings import COST_CODE
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -55,7 +56,7 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|xlsx|parquet|gz|zst|
 @click.option("--examples", type=click.IntRange(0), default=3, show_default=True, help="Matches to show.")
 @click.option("--time-limit", "time_limit_s", type=click.FloatRange(0), default=30.0, show_default=True,
               metavar="SECONDS", help="Stop testing events after this long.")  # fmt: skip
-@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning.")
+@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning, except one about speed.")
 @dialect_option
 @schema_option
 @event_options
@@ -75,8 +76,9 @@ def check(
 ) -> None:
     """Try subscriptions without subscribing.
 
-    Reports the match rate, examples, the expected cost and likely mistakes, such as a misspelt attribute or
-    a string compared with numbers. Give one expression, or any files that `load` reads.
+    Reports the match rate, examples and likely mistakes, such as a misspelt attribute or a string compared
+    with numbers. It also warns of a subscription that is tested on every event. Give one expression,
+    or any files that `load` reads.
 
     A running cluster supplies the schema and a sample of its recent events; --schema and --events replace
     them. No cluster is needed. The exit code is 1 if a subscription is invalid or an event is unreadable.
@@ -133,7 +135,7 @@ def check(
         invalid_count
         or reader.bad_count
         or (events and previews[0].refused_count)
-        or (strict and warned_count)
+        or (strict and any(one.code != COST_CODE for each in previews for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
 

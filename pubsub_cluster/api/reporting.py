@@ -8,6 +8,7 @@ from pubsub_cluster.api.changes import Subscription
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.user_warnings import RefusedEventWarning, SubscriptionWarning, warn
+from pubsub_cluster.language.lint.findings import COST_CODE
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
@@ -30,5 +31,9 @@ def report_findings(results: Iterable[Subscription | PubSubError], reported: set
         if isinstance(result, Subscription) and result.warnings:
             for finding in result.warnings:
                 if finding.code not in reported:
-                    warn(f"subscription {result.id!r}: {finding}", SubscriptionWarning)
+                    warn(
+                        f"subscription {result.id!r}: {finding}",
+                        SubscriptionWarning,
+                        finding.code != COST_CODE,
+                    )
             reported.update(finding.code for finding in result.warnings)

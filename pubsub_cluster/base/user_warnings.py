@@ -16,7 +16,7 @@ class PubSubWarning(UserWarning):
 
 
 class SubscriptionWarning(PubSubWarning):
-    """A subscription was accepted, but probably does not mean what was intended."""
+    """A subscription was accepted, but probably does not mean what was intended, or is slow to match."""
 
 
 class RefusedEventWarning(PubSubWarning):
@@ -27,12 +27,21 @@ class EventValueWarning(PubSubWarning):
     """Events were accepted, but a value was probably not read as intended."""
 
 
-def warn(message: str, category: type[PubSubWarning]) -> None:
-    """Issue a warning that points at the first caller outside this package."""
+def warn(message: str, category: type[PubSubWarning], may_raise: bool = True) -> None:
+    """Issue a warning that points at the first caller outside this package.
+
+    Without `may_raise`, a filter that turns warnings into errors only has it printed.
+    """
     frame = sys._getframe()
     while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("pubsub_cluster."):
         frame = frame.f_back
     if len(_shown) > _SHOWN_MAX:
         _shown.clear()
     module = frame.f_globals.get("__name__", "<string>")
-    warnings.warn_explicit(message, category, frame.f_code.co_filename, frame.f_lineno, module, _shown)
+    place = frame.f_code.co_filename, frame.f_lineno
+    try:
+        warnings.warn_explicit(message, category, *place, module, _shown)
+    except category as warning:
+        if may_raise:
+            raise
+        warnings.showwarning(warning, category, *place)

@@ -1,4 +1,4 @@
-"""Write recorded benchmark results into the manual.
+"""Write recorded benchmark results, and the table of unindexed conditions, into the manual.
 
     python -m pubsub_cluster.benchmarks.figures [--check]
 
@@ -16,7 +16,8 @@ from pathlib import Path
 from pubsub_cluster.benchmarks import paper_figures
 from pubsub_cluster.benchmarks.peers import churn, report, services
 from pubsub_cluster.benchmarks.record import ROOT, read
-from pubsub_cluster.benchmarks.tables import NOT_MEASURED, Table, provenance
+from pubsub_cluster.benchmarks.tables import NOT_MEASURED, Table, markdown_table, provenance
+from pubsub_cluster.language.lint.unindexed import UNINDEXED
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
@@ -46,6 +47,11 @@ def _nats() -> str:
         if lines
         else NOT_MEASURED
     )
+
+
+def _unindexed() -> str:
+    rows = [(one.name, f"`` {one.example} ``", one.reason, one.remedy) for one in UNINDEXED]
+    return markdown_table(("Condition", "Example", "Reason", "Remedy"), rows)
 
 
 def _as_named(*figures: str) -> dict[str, str]:
@@ -351,6 +357,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
     ),
     "systems": _systems,
+    "unindexed": _unindexed,
     **paper_figures.BLOCKS,
 }
 

@@ -34,7 +34,8 @@ class Preview:
     clauses : int
         As in `Subscription`.
     cost_ns : float
-        The tuner's estimate of the matching time per event, without string scans and computed predicates.
+        The tuner's modelled time for finding it in the index. This is not its matching time: patterns,
+        comparisons of two attributes and checks are left out, and can take a thousand times as long.
     """
 
     event_count: int
@@ -70,7 +71,6 @@ class Preview:
         if not self.complete:
             lines.append("The time limit left events untested.")
         lines += [f"Example: {json.dumps(event, ensure_ascii=False)}" for event in self.examples]
-        lines.append(f"Expected cost: {self.cost_ns:,.1f} ns per event.")
         return [
             line if len(line) <= LINE_LENGTH_MAX else f"{line[: LINE_LENGTH_MAX - 3]}..." for line in lines
         ]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import Attribute, Engine, Schema, SubscriptionWarning, attr
+from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.language.lint.linter import lint
 
 GUIDE = (Path(__file__).parents[2] / "docs/guides/checking.md").read_text()
@@ -46,12 +47,19 @@ def test_each_mistake_gets_its_finding(code: str | None, text: str) -> None:
     engine = Engine(SCHEMA)
     results = engine.subscribe_many([{"id": id, "expr": text} for id in "ab"])
     results += [engine.subscribe(text), engine.update("a", text)]
-    for findings in (lint(text, SCHEMA), *(result.warnings for result in results)):
-        assert [finding.code for finding in findings] == ([code] if code else [])
+    assert code == COST_CODE or [one.code for one in lint(text, SCHEMA)] == ([code] if code else [])
+    for findings in (result.warnings for result in results):
+        codes = [finding.code for finding in findings if finding.code != COST_CODE or code == COST_CODE]
+        assert codes == ([code] if code else [])
 
 
 def test_a_bulk_call_warns_once_per_kind_at_the_caller() -> None:
-    conditions = [attr("a").like("x%"), attr("a").like("y%"), attr("a") > "1", attr("a") == attr("b")]
+    conditions = [
+        attr("a").like("x%"),
+        attr("a").like("y%"),
+        attr("a") > "1",
+        (attr("a") == attr("b")) & (attr("c") == 1),
+    ]
     with pytest.warns(SubscriptionWarning) as caught:
         Engine().subscribe_many({"expr": each} for each in conditions)
     assert [each.filename for each in caught] == [__file__] * 2

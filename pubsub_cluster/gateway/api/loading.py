@@ -23,7 +23,7 @@ from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.documents import subscriptions_of
 from pubsub_cluster.gateway.http.preconditions import Preconditions
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
-from pubsub_cluster.language.lint.findings import findings_to_json
+from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.protocol.batch.payload import json_bytes
 
 ATTEMPTS_MAX = 10
@@ -81,6 +81,10 @@ async def store(
     return [results[at] for at in range(len(items))]
 
 
+COST_WARNINGS_MAX = 100
+"""Warnings about speed stop once a reply has so many of any kind, which leaves room for mistakes."""
+
+
 @dataclass
 class LoadReport:
     """The response to a bulk load."""
@@ -110,8 +114,9 @@ class LoadReport:
         self.replaced += existed
         if not had_id and len(self.assigned) < REPORTED_MAX:
             self.assigned.append({"index": index, "id": result.id})
-        for warning in findings_to_json(result.warnings[: REPORTED_MAX - len(self.warnings)]):
-            self.warnings.append({**warning, "index": index, "id": result.id})
+        for code, message in result.warnings:
+            if len(self.warnings) < (COST_WARNINGS_MAX if code == COST_CODE else REPORTED_MAX):
+                self.warnings.append({"code": code, "message": message, "index": index, "id": result.id})
 
 
 async def load_body(

@@ -88,7 +88,7 @@ class Preview(BaseModel):
     )
     warnings: list[Finding]
     clauses: int
-    cost_ns: float = Field(description="The estimated matching time per event.")
+    cost_ns: float = Field(description="The modelled time of the index look-up alone; not the matching time.")
 
 
 class ExplanationNode(BaseModel):

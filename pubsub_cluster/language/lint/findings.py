@@ -8,6 +8,8 @@ from typing import NamedTuple
 from pubsub_cluster.language.syntax.text_lexer import quoted
 
 QUOTED_LENGTH_MAX = 60
+COST_CODE = "unindexed"
+"""The one finding that is about speed and not about a mistake. It never makes a call or a command fail."""
 
 
 class Finding(NamedTuple):

@@ -30,8 +30,8 @@ from pubsub_cluster.language.expression import (
     with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.lint import rules
-from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.lint import rules, unindexed
+from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -66,6 +66,7 @@ class Linter:
         self._attributes: list[str | None] = []  # None for a suspect or unchecked predicate
         self._span: Callable[[int], rules.Span | None]
         self._findings: dict[int, Finding] = {}
+        self._weak: set[int] = set()  # those that may give the index nothing
         self._clean: set[Predicate] = set()
         self._clean_checks: set[tuple[Predicate, ...]] = set()  # by their carriers
         self._outline = lru_cache(OUTLINES_MAX)(_outline)
@@ -88,8 +89,10 @@ class Linter:
             elif len(names) < len(form.numbers):
                 finding = rules.contradiction(map(self._span, form.numbers))
                 found = [finding] if finding else ()
+            if form.numbers[0] in self._weak and self._weak.issuperset(form.numbers):
+                found = _with_cost(found, form.normal_form(), expression)
         else:
-            found = _first(self._of_normal_form(form, expression))
+            found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
         if (valid_from is not None or valid_until is not None) and self.real_clock:
             return [*found, *rules.window_findings(valid_from, valid_until, time.time_ns() // 1_000)]
         return found
@@ -99,7 +102,7 @@ class Linter:
         vocabulary = next((form.vocabulary for form in forms if isinstance(form, Conjunction)), None)
         if vocabulary is not None:
             self._follow(vocabulary)
-        attribute_of = self._attributes.__getitem__
+        attribute_of, weak = self._attributes.__getitem__, self._weak
         return [
             position
             for position, form in enumerate(forms)
@@ -107,11 +110,13 @@ class Linter:
             or form.vocabulary is not vocabulary
             or len(names := set(map(attribute_of, form.numbers))) < len(form.numbers)
             or None in names
+            or (form.numbers[0] in weak and weak.issuperset(form.numbers))
         ]
 
     def _follow(self, vocabulary: Vocabulary) -> None:
         if vocabulary is not self._vocabulary:
             self._vocabulary, self._attributes, self._findings = vocabulary, [], {}
+            self._weak = set()
             predicates, schema = vocabulary.predicates, self.schema
             self._span = lru_cache(SPANS_MAX)(lambda number: rules.span_of(predicates[number], schema))
         self._attributes += [None] * (len(vocabulary.predicates) - len(self._attributes))
@@ -122,6 +127,8 @@ class Linter:
         for number in form.numbers:
             if attributes[number] is None and number not in self._findings:
                 predicate = form.vocabulary.predicates[number]
+                if not unindexed.is_key(predicate):
+                    self._weak.add(number)
                 if finding := rules.constant_finding(predicate, self.schema):
                     self._findings[number] = finding
                 elif not rules.has_doubtful_name(predicate):
@@ -205,9 +212,21 @@ class Linter:
 
 
 def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:
-    """Check one expression in text or JSON form; raises `CallerError` if it is invalid."""
+    """Return the likely mistakes of a text or JSON expression; raises `CallerError` if it is invalid."""
     form = normalise(expression_from_any(written, limits), schema, limits)
-    return Linter(schema).check(form, msgspec.json.encode(written))
+    return [one for one in Linter(schema).check(form, msgspec.json.encode(written)) if one.code != COST_CODE]
+
+
+def _with_cost(found: Sequence[Finding], form: NormalForm, expression: bytes) -> Sequence[Finding]:
+    """Add the warning for a subscription that is tested on every event."""
+    if (
+        len(found) >= FINDINGS_MAX
+        or len(form.predicates) > PREDICATES_MAX
+        or len(expression) > TEXT_BYTES_MAX
+    ):
+        return found
+    cause = unindexed.unindexed_by(form)
+    return found if cause is None else [*found, cause.finding()]
 
 
 def _outline(shape: Predicate) -> tuple[list[Atom], bool]:

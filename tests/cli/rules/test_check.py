@@ -97,3 +97,10 @@ def test_check_and_preview_use_a_running_cluster(tmp_data_dir: Path) -> None:
         with pytest.raises(LimitError) as caught:
             client.publish(iter([{"n": 1}, {"s": "x" * limits.batch_size_bytes_max}]))
         assert caught.value.fields["published_count"] == 1
+
+
+@pytest.mark.usefixtures("files")
+def test_the_warning_about_speed_does_not_fail_a_strict_check() -> None:
+    result = run("check", "status != 'ok'", "--strict")
+    assert (result.exit_code, "[unindexed]" in result.stderr) == (0, True)
+    assert run("check", "status NOT LIKE 'ok%'", "--strict").exit_code == 1

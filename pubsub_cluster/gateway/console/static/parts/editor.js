@@ -15,7 +15,7 @@ import {
   select,
   slot,
 } from "../dom.js";
-import { counted, indented, integer, nanoseconds, rounded } from "../format.js";
+import { counted, indented, integer, rounded } from "../format.js";
 
 const TYPING_PAUSE_MS = 300;
 const DIALECTS = {
@@ -155,7 +155,6 @@ function report(preview) {
     preview.conditions.map((one) =>
       element("div", element("code.clamp", one.text), share(one.match_count, "neutral")),
     ),
-    element("small", `Expected cost: ${nanoseconds(preview.cost_ns)} per event`),
     preview.examples.map((json) =>
       element("details", element("summary", "A matching event"), element("pre", indented(json))),
     ),
