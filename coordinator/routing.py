@@ -100,7 +100,7 @@ class RequestRouter:
                 scope, limit = who.narrowed(header.get("owner")), header.get("limit")
                 return Reply(list_page(parts.registry, parts.store, header.get("after"), scope, limit))
             case Op.SETS:
-                return Reply({"result": sets(parts.registry.details, header.get("name"), who.scope.tenant)})
+                return Reply({"result": sets(parts.registry.sets, header.get("name"), who.scope.tenant)})
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
                 return Reply(greeting(parts.resources, parts.registry.schema))

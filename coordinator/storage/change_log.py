@@ -98,6 +98,14 @@ class LogEnd(NamedTuple):
     handle: int
 
 
+def encoded_rows(changes: list[Change], origin: Origin = NO_ORIGIN) -> list[Row]:
+    """Return changes as rows of the log."""
+    # Reading one change reads its row, so rows are kept small. An origin describes exactly one.
+    step = GROUP_CHANGES if origin.request is None else len(changes)
+    parts = (changes[first : first + step] for first in range(0, len(changes), step))
+    return [Row(part[0].version, part[-1].version, encode_changes(part), *origin) for part in parts]
+
+
 def check_change_log(data_dir: Path, durability: str) -> SqliteFile:
     """Return the log's file, unchanged; raise `StoreError` if it has another format or has lost commits."""
     file = SqliteFile(data_dir / STORE_FILE, durability, "change log", DAMAGE_REMEDY)
@@ -271,11 +279,11 @@ class ChangeLog:
         StoreError
             The commit queue is full.
         """
+        return self.commit_rows(encoded_rows(changes, origin))
+
+    def commit_rows(self, rows: list[Row]) -> int:
+        """Do what `commit` does, for changes that `encoded_rows` has encoded."""
         group_id = self._next_group_id
-        # Reading one change reads its row, so rows are kept small. An origin describes exactly one.
-        step = GROUP_CHANGES if origin.request is None else len(changes)
-        parts = (changes[first : first + step] for first in range(0, len(changes), step))
-        rows = [Row(part[0].version, part[-1].version, encode_changes(part), *origin) for part in parts]
         self._thread.put(_Group(group_id, rows))
         self._next_group_id += 1
         return group_id

@@ -6,6 +6,7 @@ follows the last group. An invalid item fails alone. A refusal that depends on a
 duplicate id, say) is reported only if that change commits.
 
 An `apply` request is one group. While it is staged, other requests wait and no other group is in flight.
+A large one is applied in steps that become visible together, and other requests wait for that as well.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX
+from pubsub_cluster.registry.held import STEP_CHANGES_MAX
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Pace
 from pubsub_cluster.shm.files.change_groups import Change
@@ -144,6 +146,7 @@ class ChangeQueue:
         self._failed = False
         self._current: ChangeRequest | None = None  # while it is staged
         self._exclusive: bytes | None = None  # the connection whose set change is being staged
+        self._is_set_in_flight = False  # a large one, which is the only group until it is applied
         self._set_size_bytes = 0  # of the queued set changes
         # Per operation, since insertions are several times slower than removals.
         self._slice_items = dict.fromkeys(Op, SLICE_ITEMS_LEAST)
@@ -257,7 +260,7 @@ class ChangeQueue:
     def busy(self) -> bool:
         """There is something to stage now."""
         is_full = len(self._groups) >= GROUPS_OUTSTANDING_MAX or self._change_count >= CHANGES_OUTSTANDING_MAX
-        if not self._queues or self._failed or is_full:
+        if not self._queues or self._failed or is_full or self._is_set_in_flight:
             return False
         if self._exclusive is not None:
             return not self._groups
@@ -269,6 +272,9 @@ class ChangeQueue:
 
     def _rest_s(self, now_s: float, others_wait: bool) -> float:
         held_s = self.backpressure.rest_s(now_s)
+        is_in_the_way = self._is_set_in_flight or (self._exclusive is not None and len(self._queues) > 1)
+        if is_in_the_way:  # slowing this set down would hold up every other change
+            held_s = 0.0
         if held_s and any(now_s - queue[0].received_s > HELD_S_MAX for queue in self._queues.values()):
             held_s = 0.0
         return max(self._throttle.rest_s(now_s, others_wait), held_s)
@@ -309,22 +315,38 @@ class ChangeQueue:
     def _work_on_set(self, identity: bytes, request: ChangeRequest, change: SetChange) -> None:
         """Compile or stage for one slice; after the last, commit or roll back everything."""
         is_staging, until_s = self._exclusive is not None, time.monotonic() + SET_SLICE_S
+        if not change.is_discarding:
+            if not self._advance_set(request, change, is_staging, until_s):
+                return
+            if not is_staging and request.error is None:
+                self._exclusive = identity
+                return
+        while is_staging and not request.outstanding:
+            change.discard_next()
+            if not change.changes:
+                break
+            if time.monotonic() > until_s:
+                return
+        self._dequeue(identity)
+
+    def _advance_set(
+        self, request: ChangeRequest, change: SetChange, is_staging: bool, until_s: float
+    ) -> bool:
+        """Go on with a pass, and commit after the second; return whether it has ended, well or not."""
         step, self._current = change.stage_next if is_staging else change.compile_next, request
         try:
             while not (change.is_staged if is_staging else change.is_compiled):
-                if time.monotonic() > until_s:
-                    return
                 step()
-            if not is_staging:
-                self._exclusive = identity
-                return
-            if change.may_commit():
+                if time.monotonic() > until_s:
+                    return False
+            if is_staging and change.may_commit():
                 group = _Group(request, 0, 0, len(change.changes))
-                self._groups[self._store.commit(change.changes)] = group
+                self._groups[self._store.commit_rows(change.take_log_rows())] = group
                 self._change_count += group.change_count
+                self._is_set_in_flight = group.change_count > STEP_CHANGES_MAX
                 request.outstanding += 1
         except NotQuick:
-            return
+            return False
         except PubSubError as error:
             request.error = error.detached()
         except Exception as error:
@@ -332,9 +354,7 @@ class ChangeQueue:
             request.error = defect("the change failed", error).error
         finally:
             self._current = None
-        if is_staging and not request.outstanding:
-            change.discard()
-        self._dequeue(identity)
+        return True
 
     def _recall_slice(self, request: ChangeRequest) -> bool:
         """Reuse the results of a slice committed before the restart; return whether there was one."""
@@ -413,7 +433,7 @@ class ChangeQueue:
         return bool(self._reports)
 
     def committed(self, most: float = APPLIED_MAX) -> bool:
-        """Apply up to `most` committed changes, or one group; return whether the catalogue changed."""
+        """Apply up to `most` committed changes, one group or a step of a set; return whether that shows."""
         self._throttle.begin()
         is_changed = self._committed(most)
         self.backpressure.worked(self._throttle.end(), time.monotonic())
@@ -421,9 +441,14 @@ class ChangeQueue:
 
     def _committed(self, most: float) -> bool:
         self.hear()
+        is_applied = self._is_set_in_flight and bool(self._reports) and self._reports[0].error is None
+        while is_applied and not self._registry.apply_step(self._change_count):
+            if most < math.inf:
+                return False
         reports = self._next_reports(most)
+        self._is_set_in_flight &= not reports
         durable = [self._groups[report.group_id].change_count for report in reports if report.error is None]
-        if durable:  # one call amortises the fixed cost
+        if durable and not is_applied:  # one call amortises the fixed cost
             self._registry.apply(sum(durable))
         for report in reports:
             group = self._groups.pop(report.group_id)

@@ -1,14 +1,17 @@
 """One `apply` request: all the changes that make a named set equal to its definition, or none.
 
-It runs in two passes, both in short steps. The first compiles and lints, beside other requests. The
-second stages the changes, and needs the registry to itself, because one refusal discards everything staged.
+It runs in two passes, both in short steps. The first compiles, lints and validates, beside other requests.
+The second stages the changes, and needs the registry to itself, because one refusal discards everything
+staged. Other clients' changes wait for the second pass, so as much as possible is done in the first.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Sequence
-from typing import Any
+from itertools import islice, takewhile
+from operator import attrgetter
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -21,16 +24,29 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
-from pubsub_cluster.language.subscription import DEFAULT_OWNER, window_given
+from pubsub_cluster.coordinator.storage.change_log import encoded_rows
+from pubsub_cluster.coordinator.storage.change_log_format import Row
+from pubsub_cluster.language.subscription import DEFAULT_OWNER, Form, window_given
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart
-from pubsub_cluster.registry.staging import Compiled, LiveSubscription
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
+from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
+from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
 
+BATCH_RULES = 256
+"""New rules that are staged, or changes that are discarded, in one step."""
+
+_prepared_of = attrgetter("prepared")
 _CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
+
+
+class _Rule(NamedTuple):
+    digest: int
+    body: dict[str, Any]
+    compiled: Compiled
+    prepared: Prepared | None
 
 
 class SetChange:
@@ -56,7 +72,11 @@ class SetChange:
         self._buffers = deque(buffers)
         self._decoded: deque[tuple[int, ChangeItem]] = deque()
         self._removals: deque[str] = deque()
-        self._compiled: deque[tuple[int, dict[str, Any], Compiled]] = deque()
+        self._compiled: deque[_Rule] = deque()
+        self._unbatched = 0  # leading rules that are staged one by one, since their batch was not taken
+        self._log_rows: list[Row] = []
+        self._logged = 0  # changes in these rows
+        self._discarded_forms: list[Form | None] | None = None
         self._size_change = self._checksum_change = 0
         self._errors: list[dict[str, Any]] = []
         self._error_count = 0
@@ -100,26 +120,60 @@ class SetChange:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})
-            self._compiled.append((digest, body, compiled))
+            self._compiled.append(_Rule(digest, body, compiled, self._prepared(digest, body, compiled)))
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
 
+    def _prepared(self, digest: int, body: dict[str, Any], compiled: Compiled) -> Prepared | None:
+        """Return a rule that is ready for bulk staging; None if its id exists or `_put` may refuse it."""
+        try:
+            names = {
+                "id": qualified(self._tenant, body["id"]),
+                "owner": qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
+            }
+            return self._registry.staging.prepare(body | names, compiled, (self._fields.name, digest))
+        except PubSubError:
+            return None
+
     def stage_next(self) -> None:
-        """Stage the changes for one id. Removals come first, to make room within limits and quotas."""
+        """Stage one id or a batch of new ones. Removals come first, to make room within limits and quotas."""
         staging = self._registry.staging
         staging.guard, name = self._scoped.admit, None
         try:
             if self._removals:
                 self._remove(name := self._removals.popleft())
-            else:
-                digest, body, compiled = self._compiled.popleft()
+            elif self._unbatched or not self._stage_batch():
+                self._unbatched = max(0, self._unbatched - 1)
+                digest, body, compiled, _ = self._compiled.popleft()
                 name = body["id"]
                 self._put(digest, body, compiled)
         except PubSubError as error:
             self._refuse(name, error)
         finally:
             staging.guard = None
+        if len(self.changes) - self._logged >= GROUP_CHANGES and not self._fields.dry_run:
+            self._encode(GROUP_CHANGES)
+
+    def _stage_batch(self) -> bool:
+        """Stage the next rules as far as they are prepared; return whether any was staged."""
+        batch = list(filter(None, takewhile(bool, map(_prepared_of, islice(self._compiled, BATCH_RULES)))))
+        changes = self._registry.staging.subscribe_prepared(batch) if batch else []
+        self._unbatched = len(batch) - len(changes)
+        for change in changes:
+            self._compiled.popleft()
+            self._add(change, None)
+        return bool(changes)
+
+    def _encode(self, count: int) -> None:
+        self._log_rows += encoded_rows(self.changes[self._logged : self._logged + count])
+        self._logged += count
+
+    def take_log_rows(self) -> list[Row]:
+        """Return all staged changes as rows of the change log."""
+        self._encode(len(self.changes) - self._logged)
+        rows, self._log_rows = self._log_rows, []
+        return rows
 
     def _remove(self, name: str) -> None:
         stored = qualified(self._tenant, name)
@@ -187,7 +241,7 @@ class SetChange:
         if self._error_count:
             return False
         fields = self._fields
-        before = self._registry.details.sets.get(qualified(self._tenant, fields.name), Members())
+        before = self._registry.sets.get(qualified(self._tenant, fields.name), Members())
         after = len(before.digests) + self._size_change, before.checksum ^ self._checksum_change
         if after != (fields.size, fields.checksum):
             raise PreconditionError(
@@ -195,13 +249,22 @@ class SetChange:
             )
         return bool(self.changes) and not fields.dry_run
 
-    def discard(self) -> None:
-        """Undo the staging. No client has seen the new handles, so they are free again."""
+    @property
+    def is_discarding(self) -> bool:
+        """Whether `discard_next` has been called."""
+        return self._discarded_forms is not None
+
+    def discard_next(self) -> None:
+        """Undo the staging of some changes; none is left when `changes` is empty."""
         staging = self._registry.staging
-        staging.forget(self._registry.version)
-        staging.next_handle -= sum(change.operation == SUBSCRIBE for change in self.changes)
-        self._scoped.quotas.refund(self._tenant, self.changes)
-        self.changes = []
+        if self._discarded_forms is None:
+            self._discarded_forms = staging.take(len(self.changes))[1]  # to free them in steps
+            staging.forget(self._registry.version)
+        last = self.changes[-BATCH_RULES:]
+        del self.changes[-BATCH_RULES:], self._discarded_forms[-BATCH_RULES:]
+        # No client has seen the new handles, so they are free again.
+        staging.next_handle -= sum(change.operation == SUBSCRIBE for change in last)
+        self._scoped.quotas.refund(self._tenant, last)
 
     def report(self) -> dict[str, Any]:
         """Return the fields of the reply."""

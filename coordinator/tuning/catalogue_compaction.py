@@ -137,7 +137,8 @@ class CatalogueCompactor:
                     return []
             self._registry.ready_move(self._move)
             self._is_level = True
-            return self._finish(self._move) if self._scheduler.is_mapped else []
+            is_ready = self._scheduler.is_mapped and not self._registry.is_holding
+            return self._finish(self._move) if is_ready else []
         except Exception as error:
             return self._give_up(error)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import operator
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -23,6 +23,7 @@ from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form,
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.handle_order import HandleOrder
+from pubsub_cluster.registry.held import HeldChanges
 from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
@@ -34,7 +35,7 @@ from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
-from pubsub_cluster.shm.files.details import Details
+from pubsub_cluster.shm.files.details import Details, Members
 from pubsub_cluster.system.fault_points import fault_point
 
 REPLAY_GROUP = 10_000
@@ -87,6 +88,7 @@ class Registry:
         self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
         self.details = Details()
+        self._held: HeldChanges | None = None
         self.row_versions = RowVersions()
         self.staging = Staging(
             schema,
@@ -152,7 +154,7 @@ class Registry:
 
     def staged_changes(self) -> list[Change]:
         """Return the changes that are not applied yet, in version order."""
-        return self.staging.changes()
+        return (self._held.changes if self._held else []) + self.staging.changes()
 
     @property
     def linter(self) -> Linter:
@@ -180,10 +182,17 @@ class Registry:
             There is none with this id.
         """
         name = check_name(subscription_id, what="subscription id", limits=self.limits)
+        if self._held is not None and (before := self._held.before.get(name)) is not None:
+            return name, before[0], self._described(*before)
         row = self._live.find(name)
-        if row < 0:
+        if not 0 <= row < self.catalogue.counts().rows:
             raise UnknownIdError("no subscription has this id", seen=name, remedy="Subscribe it first.")
         return name, row, self._live_row(row, name)
+
+    @property
+    def sets(self) -> dict[str, Members]:
+        """The named sets, as batches see them now."""
+        return self.details.sets if self._held is None else self._held.sets
 
     def is_all_in(self, scope: Scope) -> bool:
         """Return whether a scope is known to contain every row."""
@@ -277,14 +286,17 @@ class Registry:
         return handles, [known.get(number, "") for number in numbers]
 
     def _live_row(self, row: int, name: str) -> LiveSubscription:
+        return self._described(row, self.details.of(name))
+
+    def _described(
+        self, row: int, details: tuple[bytes | None, bool, tuple[str, int] | None]
+    ) -> LiveSubscription:
         columns = self.catalogue.columns
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
         window = window_of(columns, windows, row) if windows else None
         valid_from, valid_until = given_window(window)
-        return LiveSubscription(
-            int(columns.handle[row]), owner, valid_from, valid_until, *self.details.of(name)
-        )
+        return LiveSubscription(int(columns.handle[row]), owner, valid_from, valid_until, *details)
 
     @fault_point("catalogue.apply")
     def apply(self, change_count: int) -> None:
@@ -296,6 +308,33 @@ class Registry:
             self._apply(changes, forms)
         if self.on_change is not None:
             self.on_change()
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether `apply_step` has begun and not finished. Nothing may be staged or moved meanwhile."""
+        return self._held is not None
+
+    @fault_point("catalogue.apply")
+    def apply_step(self, change_count: int) -> bool:
+        """Do a short part of `apply`; return True after the last one, which makes all the changes visible."""
+        if self._held is None:
+            self._held = HeldChanges(
+                *self.staging.take(change_count), self.catalogue.counts().rows, self.details
+            )
+            self.catalogue.hold()
+        held = self._held
+        if not held.is_done:
+            changes, forms = held.next_step()
+            held.remember(changes, self.rows_of([change.subscription_id for change in changes]))
+            for _ in self._written_runs(changes, forms):
+                pass
+            return False
+        self.catalogue.release()
+        self._held = None
+        self._show(held.changes)
+        if self.on_change is not None:
+            self.on_change()
+        return True
 
     def _apply_single(self, change: Change, form: Form | None) -> None:
         """Array operations cost several times as much for a single change."""
@@ -309,6 +348,11 @@ class Registry:
         self.live_count = len(self._live)
 
     def _apply(self, changes: list[Change], forms: Sequence[Form | None]) -> None:
+        for run in self._written_runs(changes, forms):
+            self._show(run)
+
+    def _written_runs(self, changes: list[Change], forms: Sequence[Form | None]) -> Iterator[list[Change]]:
+        """Write each run of additions or of removals to the catalogue, the ids and the details; yield it."""
         stop = 0
         for adds, alike in itertools.groupby(map(bool, forms)):
             first, stop = stop, stop + len(list(alike))
@@ -317,9 +361,12 @@ class Registry:
                 self._append(run, list(filter(None, forms[first:stop])))
             else:
                 self._remove_many(run)
-            self.version = run[-1].version
-            self.staging.settle(run)
-            self.live_count = len(self._live)
+            yield run
+
+    def _show(self, written: list[Change]) -> None:
+        self.version = written[-1].version
+        self.staging.settle(written)
+        self.live_count = len(self._live)
 
     def _append(self, changes: list[Change], forms: Sequence[Form]) -> None:
         versions, operations, handles, names, owners, _, valid_from, valid_until, *details = zip(

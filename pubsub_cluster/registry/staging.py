@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import compress, count, groupby, repeat
-from operator import add, itemgetter, sub
+from operator import add, attrgetter, itemgetter, sub
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -70,6 +70,7 @@ _Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
 """Owner, window, metadata and whether it is enabled."""
 
 _DEFAULT_FIELDS: _Fields = DEFAULT_OWNER, None, None, None, True
+_id_of = attrgetter("subscription_id")
 _UNUSUAL = ChangeItem(msgspec.Raw())
 # These skip the constructors of the named tuples, which are Python functions.
 _new_change = partial(tuple.__new__, Change)
@@ -181,6 +182,14 @@ class Compiled(NamedTuple):
 
 
 _new_compiled = partial(tuple.__new__, Compiled)
+
+
+class Prepared(NamedTuple):
+    """A valid new subscription, whose version and handle are not final, and the space that it needs."""
+
+    change: Change
+    form: Form
+    capacity: CatalogueCounts
 
 
 class _Plain(NamedTuple):
@@ -448,16 +457,19 @@ class Staging:
         except Exception:
             return []  # one by one, an internal error fails only its item
         refusals = self._drop_refused(changes)
-        del ids[len(changes) :], forms[len(changes) :], answers[len(changes) :]
+        del forms[len(changes) :], answers[len(changes) :]
         if not is_default:
             forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
+        self._stage_new(changes, forms)
+        return [*zip(changes, answers, strict=True), *refusals]
+
+    def _stage_new(self, changes: list[Change], forms: list[Form]) -> None:
         self.next_version += len(changes)
         self.next_handle += len(changes)
         self._staged_live += len(changes)
-        self._overlay.update(zip(ids, changes, strict=True))
+        self._overlay.update(zip(map(_id_of, changes), changes, strict=True))
         self._changes += changes
         self._forms += forms
-        return [*zip(changes, answers, strict=True), *refusals]
 
     def _answers_of(self, changes: list[Change], forms: list[Form], is_default: bool) -> list[Answer]:
         """Do what `answer_of` does for many forms; with `is_default`, no change has a window."""
@@ -520,6 +532,40 @@ class Staging:
              enabled, member)
         )  # fmt: skip
         return change, form
+
+    def prepare(self, item: Any, compiled: Compiled, member: tuple[str, int]) -> Prepared:
+        """Do the part of `subscribe` that other changes cannot affect; raises as it does."""
+        change, form = self.new_subscription(item, compiled, member)
+        stored = owned_form(form, change.owner)
+        stored = stored if change.enabled else PAUSED
+        return Prepared(change, stored, capacity_bound(change, stored))
+
+    def subscribe_prepared(self, prepared: Sequence[Prepared]) -> list[Change]:
+        """Stage new subscriptions in bulk; return the changes of the first ones, which may be none.
+
+        The next one then needs `subscribe`, for example because its id has been taken since.
+        """
+        ids = [one.change.subscription_id for one in prepared]
+        if (
+            self._count_live() + self._staged_live + len(ids) > self.limits.subscriptions_max
+            or len(set(ids)) < len(ids)
+            or not self._overlay.keys().isdisjoint(ids)
+            or max(self._find_rows(ids)) >= 0
+        ):
+            return []
+        reserved = _new_counts(map(sum, zip(*[one.capacity for one in prepared], strict=True)))
+        try:
+            self._reserve(reserved)
+        except (LimitError, SegmentError):
+            return []
+        changes: list[Change] = [
+            _new_change((self.next_version + number, SUBSCRIBE, self.next_handle + number, *one.change[3:]))
+            for number, one in enumerate(prepared)
+        ]
+        self._drop_refused(changes)
+        self._reservations.append((self.next_version + len(changes) - 1, reserved))
+        self._stage_new(changes, [one.form for one in prepared[: len(changes)]])
+        return changes
 
     def update(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None

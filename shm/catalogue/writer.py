@@ -9,6 +9,7 @@ Equal predicates, attributes and owners are stored once. An append that fails ch
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterable, Sequence
 from operator import add, gt
 from typing import Any
@@ -73,6 +74,8 @@ class CatalogueWriter:
         self._attributes: dict[str, int] = attributes or {}
         self._owners: dict[str, int] = {}
         self._noted: list[npt.NDArray[np.int64]] | None = None
+        self._held_counts: CatalogueCounts | None = None
+        self._held_removals = array("q"), array("q")  # rows and versions
 
     @classmethod
     def create(cls, owner: Owner, limits: Limits = DEFAULT_LIMITS, generation: int = 1) -> CatalogueWriter:
@@ -116,8 +119,19 @@ class CatalogueWriter:
         return self._store.capacity
 
     def counts(self) -> CatalogueCounts:
-        """Return what has been appended so far."""
-        return self._counts
+        """Return what has been appended so far, apart from what `hold` keeps back."""
+        return self._held_counts or self._counts
+
+    def hold(self) -> None:
+        """Keep further appends out of `counts`, and removals out of the columns, until `release`."""
+        self._held_counts = self._counts
+
+    def release(self) -> None:
+        """Show everything since `hold` at once."""
+        (rows, versions), self._held_removals = self._held_removals, (array("q"), array("q"))
+        self._held_counts = None
+        if rows:
+            self.remove_many(rows, versions)
 
     def ensure_capacity(self, needed: CatalogueCounts) -> None:
         """Reserve space for `needed` more items, so that a later append cannot fail.
@@ -262,6 +276,10 @@ class CatalogueWriter:
         """Mark `row` as removed from `version` on; a row can be removed only once."""
         if not 0 <= row < self._counts.rows or version <= 0 or self.columns.removed_version[row]:
             raise ValueError(f"row {row} of {self._counts.rows} cannot be removed at version {version}")
+        if self._held_counts is not None:
+            self._held_removals[0].append(row)
+            self._held_removals[1].append(version)
+            return
         self.columns.removed_version[row] = version
         if self._noted is not None:
             self._noted.append(np.array([row], np.int64))
@@ -276,6 +294,10 @@ class CatalogueWriter:
             raise ValueError(
                 f"row {rows[first]} of {self._counts.rows} cannot be removed at version {versions[first]}"
             )
+        if self._held_counts is not None:
+            self._held_removals[0].extend(of.tolist())
+            self._held_removals[1].extend(versions)
+            return
         self.columns.removed_version[of] = versions
         if self._noted is not None:
             self._noted.append(of)

@@ -1,0 +1,82 @@
+"""A group of changes that is applied in steps but must appear at once.
+
+Rows and removals are kept back by `CatalogueWriter.hold`. The id index and the details have no versions, so
+they change step by step, and this remembers what they said before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pubsub_cluster.base.tenants import qualified, tenant_of
+from pubsub_cluster.language.subscription import Form
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.details import Details, Members
+
+STEP_CHANGES_MAX, STEP_SIZE_BYTES_MAX = 256, 16_384
+"""Changes in one step, and the size of their expressions: a few milliseconds."""
+
+RowAndDetails = tuple[int, tuple[bytes | None, bool, tuple[str, int] | None]]
+
+
+class HeldChanges:
+    """The progress of such a group, and the subscriptions as they were before it.
+
+    Parameters
+    ----------
+    changes : list of Change
+    forms : list of Form or None
+        Of each change; the list is emptied on the way.
+    row_count : int
+        Of the catalogue before the first change.
+    details : Details
+        The ones that the changes will be applied to.
+
+    Attributes
+    ----------
+    before : dict
+        By id: the row and the details of a subscription that a step has changed.
+    sets : dict of str to Members
+        `Details.sets` as it was.
+    """
+
+    def __init__(
+        self, changes: list[Change], forms: list[Form | None], row_count: int, details: Details
+    ) -> None:
+        self.changes, self.row_count = changes, row_count
+        self.before: dict[str, RowAndDetails] = {}
+        self.sets = details.sets.copy()
+        self._details, self._done = details, 0
+        self._forms = forms
+        self._forms.reverse()  # taken from the end, so that they are freed step by step
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every step was taken."""
+        return not self._forms
+
+    def next_step(self) -> tuple[list[Change], list[Form | None]]:
+        """Return the next changes and their forms."""
+        changes: list[Change] = []
+        size_bytes = 0
+        for change in self.changes[self._done : self._done + STEP_CHANGES_MAX]:
+            changes.append(change)
+            size_bytes += len(change.expression or b"")
+            if size_bytes >= STEP_SIZE_BYTES_MAX:
+                break
+        self._done += len(changes)
+        return changes, [self._forms.pop() for _ in changes]
+
+    def remember(self, changes: Sequence[Change], rows: Sequence[int]) -> None:
+        """Keep what some changes are about to replace, given the current row of each one's id."""
+        details = self._details
+        touched = {(change.owner, change.member[0]) for change in changes if change.member}
+        for change, row in zip(changes, rows, strict=True):
+            if 0 <= row < self.row_count and change.subscription_id not in self.before:
+                _, _, member = known = details.of(change.subscription_id)
+                self.before[change.subscription_id] = row, known
+                if member:
+                    touched.add((change.owner, member[0]))
+        for key in {qualified(tenant_of(owner), name) for owner, name in touched}:
+            if (members := details.sets.get(key)) is not None and members is self.sets.get(key):
+                details.sets[key] = Members(members.digests.copy(), members.checksum)

@@ -1,0 +1,280 @@
+"""A large `apply` does bounded work in each turn of the loop, and shows all of its changes or none."""
+
+from __future__ import annotations
+
+import math
+import select
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import reduce
+from operator import xor
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import orjson
+import pytest
+
+from pubsub_cluster.base.errors import StoreError, UnknownIdError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
+from pubsub_cluster.coordinator.access.audit import AuditLog
+from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
+from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
+from pubsub_cluster.coordinator.handlers.describe import list_page
+from pubsub_cluster.coordinator.handlers.sets import sets
+from pubsub_cluster.coordinator.storage import change_log
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
+from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
+from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
+from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.sets import ApplyFields
+from pubsub_cluster.registry import held
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.catalogue import CatalogueWriter
+from pubsub_cluster.shm.catalogue.copy import copy_live_rows
+from pubsub_cluster.shm.catalogue.cutover import Copy
+from pubsub_cluster.shm.catalogue.store import CatalogueStore
+
+STEP, SIZE, TURNS_MAX = 8, 60, 5_000
+NAMES = [f"r{number}" for number in range(2 * SIZE)]
+Rules = dict[str, tuple[int, dict[str, Any]]]  # digest and members, by id
+
+
+def first_rules() -> Rules:
+    return {name: (n + 1, {"expr": f"a = {n}", "metadata": {"n": n}}) for n, name in enumerate(NAMES[:SIZE])}
+
+
+def second_rules() -> Rules:
+    """Remove a third, update a third, give some another owner, and add as many as there were."""
+    changed = [{"owner": "other"}, {"enabled": False}, {"valid_until": 9}, {"metadata": {"new": 1}}]
+    rules = first_rules() | {
+        name: (1_000 + n, {"expr": f"ANY b (c = {n})", **changed[n % 4]})
+        for n, name in enumerate(NAMES)
+        if n >= 2 * SIZE // 3
+    }
+    return {name: rules[name] for name in NAMES[SIZE // 3 :]}
+
+
+class Loop:
+    """The coordinator's handling of changes, one turn at a time."""
+
+    def __init__(self, store: ChangeLog, tenant: str) -> None:
+        self.store, self.tenant, self.limits = store, tenant, {"bytes": 10**9}
+        self.registry = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
+        self.answers: dict[str, Any] = {}
+        self.queue = ChangeQueue(
+            self.registry, store, lambda key, fields: self.answers.update({key[0]: fields})
+        )
+        accounts: Any = SimpleNamespace(quotas={tenant: self.limits})
+        self.quotas = SubscriptionQuotas(accounts, self.registry, store)
+        self.scoped = ScopedChanges(Principal(scope=Scope(tenant)), self.registry, self.quotas, AuditLog())
+
+    def submit(self, rules: Rules, dry_run: bool = False) -> None:
+        known = sets(self.registry.sets, "s", self.tenant)
+        put = [
+            [digest, {"id": name, **item}]
+            for name, (digest, item) in rules.items()
+            if known.get(name) != digest
+        ]
+        buffers = [orjson.dumps({"remove": [name for name in known if name not in rules], "put": put})]
+        fields = ApplyFields("s", len(rules), reduce(xor, [digest for digest, _ in rules.values()]), dry_run)
+        self.queue.submit_set(b"set", ("set",), SetChange(self.scoped, fields, buffers))
+
+    def subscribe(self, name: str) -> None:
+        items = [{"id": name, "expr": "z = 1"}]
+        self.queue.submit(name.encode(), (name,), Op.SUBSCRIBE, items, 0, self.scoped.stage_many)
+
+    def turns(self, until: Callable[[], bool] = lambda: False) -> Iterator[None]:
+        for _ in range(TURNS_MAX):
+            if self.queue.idle or until():
+                return
+            if not self.queue.busy and not self.queue.reported:
+                select.select([self.store.wake_fd], [], [], 10)
+                self.queue.hear()
+            if not (self.queue.reported and self.queue.committed()):
+                self.queue.work()
+            yield
+        raise AssertionError("the queue does not finish")
+
+    def run(self, until: Callable[[], bool] = lambda: False) -> None:
+        for _ in self.turns(until):
+            pass
+
+    def apply(self, rules: Rules) -> dict[str, Any]:
+        self.submit(rules)
+        self.run()
+        return self.answers.pop("set")
+
+    def view(self) -> Any:
+        """Return all that a batch, a snapshot or a request can see."""
+        registry, described = self.registry, {}
+        for name in NAMES:
+            try:
+                described[name] = registry.live(qualified(self.tenant, name))
+            except UnknownIdError:
+                continue
+        counts = registry.catalogue.counts()
+        return (
+            (registry.version, registry.live_count, counts, described),
+            registry.catalogue.columns.removed_version[: counts.rows].tolist(),
+            (dict(sets(registry.sets, "s", self.tenant)), sets(registry.sets, None, self.tenant)),
+            len(list_page(registry, self.store, None, Scope(self.tenant))["items"]),
+        )
+
+    def assert_log_agrees(self) -> None:
+        restarted = Registry(CatalogueWriter.in_memory(1_000), EMPTY_SCHEMA, DEFAULT_LIMITS)
+        restarted.replay(self.store.replay)
+        assert (restarted.version, restarted.sets) == (self.registry.version, self.registry.sets)
+        assert restarted.live_count == self.registry.live_count
+        for name in sets(restarted.sets, "s", self.tenant):
+            stored = qualified(self.tenant, name)
+            assert restarted.live(stored)[2] == self.registry.live(stored)[2]
+
+
+@pytest.fixture(params=[DEFAULT_SCOPE.tenant, "shop"])
+def loop(request: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
+    monkeypatch.setattr(change_queue, "SET_SLICE_S", -1)  # one step in each turn
+    for module, name in (
+        (change_queue, "STEP_CHANGES_MAX"),
+        (held, "STEP_CHANGES_MAX"),
+        (set_change, "BATCH_RULES"),
+        (set_change, "GROUP_CHANGES"),
+    ):
+        monkeypatch.setattr(module, name, STEP)
+    store = ChangeLog(tmp_path, "normal")
+    store.start()
+    yield Loop(store, request.param)
+    store.close()
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    work: Counter[str] = Counter()
+
+    def counted(owner: Any, name: str, size: Callable[..., int]) -> None:
+        function = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *given: work.update({name: size(*given)}) or function(*given))
+
+    counted(loop.quotas, "charge", lambda tenant, change: 1)
+    counted(loop.quotas, "refund", lambda tenant, changes: len(changes))
+    counted(change_log, "encode_changes", len)
+    counted(loop.registry.details, "follow", len)
+    counted(loop.registry.catalogue, "append_rows", lambda rows: len(rows.handles))
+    seen: set[str] = set()
+    for rules in (first_rules(), second_rules()):
+        loop.submit(rules, dry_run)
+        for _ in loop.turns():
+            assert max(work.values(), default=0) < 2 * STEP, work
+            seen.update(work)
+            work.clear()
+        assert not loop.answers["set"]["error"] and not loop.answers["set"]["errors"]
+    assert seen == (
+        {"charge", "refund"} if dry_run else {"charge", "encode_changes", "follow", "append_rows"}
+    )
+
+
+def test_every_turn_shows_the_old_set_or_the_new_one(loop: Loop) -> None:
+    for rules in (first_rules(), second_rules(), first_rules()):
+        views, announced = [loop.view()], []
+        loop.registry.on_change = lambda: announced.append(loop.view())  # noqa: B023
+        loop.submit(rules)
+        for _ in loop.turns():
+            if (view := loop.view()) != views[-1]:
+                views.append(view)
+            if loop.registry.is_holding:  # usage includes staged changes, also when it is first read now
+                accounts: Any = SimpleNamespace(quotas={loop.tenant: loop.limits})
+                fresh = SubscriptionQuotas(accounts, loop.registry, loop.store)
+                assert fresh.usage(loop.tenant) == loop.quotas.usage(loop.tenant)
+        assert views[1:] == announced and len(views) == 2
+        assert views[1][2][0] == {name: digest for name, (digest, _) in rules.items()}
+        loop.assert_log_agrees()
+
+
+def test_other_changes_pass_the_first_pass_and_follow_the_second(loop: Loop) -> None:
+    loop.submit(first_rules())
+    loop.subscribe("early")
+    loop.run(until=lambda: loop.registry.is_holding)
+    assert list(loop.answers) == ["early"]
+    loop.subscribe("late")
+    loop.subscribe(NAMES[SIZE - 1])
+    loop.run()
+    assert loop.answers["late"]["results"][0]["revision"] == SIZE + 2
+    assert loop.answers[NAMES[SIZE - 1]]["results"][0]["error"]["code"] == "duplicate_id"
+    loop.assert_log_agrees()
+
+
+def test_an_id_that_is_taken_between_the_passes_refuses_the_set(loop: Loop) -> None:
+    loop.submit(first_rules())
+    turns = loop.turns()
+    for _ in range(SIZE // 2):
+        next(turns)
+    loop.subscribe("r3")
+    loop.run()
+    assert [(one["id"], one["error"]["code"]) for one in loop.answers["set"]["errors"]] == [
+        ("r3", "duplicate_id")
+    ]
+    assert (loop.registry.live_count, loop.registry.next_handle) == (1, 2)
+
+
+def test_a_refusal_a_dry_run_and_a_failed_commit_leave_nothing(
+    loop: Loop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    loop.apply(first_rules())
+    before = loop.view(), loop.quotas.usage(loop.tenant)
+    loop.limits["subscriptions"] = len(second_rules()) - 3
+    assert [one["id"] for one in loop.apply(second_rules())["errors"]] == NAMES[-3:]
+    del loop.limits["subscriptions"]
+    loop.submit(second_rules(), dry_run=True)
+    loop.run()
+    assert (loop.view(), loop.quotas.usage(loop.tenant)) == before and loop.registry.next_handle == SIZE + 1
+
+    def fail(*_: Any) -> None:
+        raise StoreError("the disk is full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(change_log, "_write", fail)
+        assert isinstance(loop.apply(second_rules())["error"], StoreError)
+    assert (loop.view(), loop.quotas.usage(loop.tenant)) == before
+    assert loop.apply(second_rules())["applied_count"] > SIZE
+    loop.assert_log_agrees()
+
+
+def test_a_request_that_is_sent_twice_is_applied_once(loop: Loop) -> None:
+    loop.submit(first_rules())
+    loop.run(until=lambda: loop.registry.is_holding)
+    again = loop.apply(first_rules())
+    assert (again["error"], again["errors"], again["applied_count"], again["version"]) == (None, [], 0, SIZE)
+
+
+def test_closing_finishes_the_steps_and_answers(loop: Loop) -> None:
+    loop.submit(first_rules())
+    loop.run(until=lambda: loop.registry.is_holding)
+    assert loop.queue.committed(math.inf) and loop.answers["set"]["applied_count"] == SIZE
+    loop.assert_log_agrees()
+
+
+@pytest.mark.parametrize("first_turn", [0, 100, 130, TURNS_MAX])
+def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int) -> None:
+    registry = loop.registry
+    loop.apply(first_rules())
+    scheduler: Any = SimpleNamespace(is_mapped=False, release_held=list)
+    compactor = CatalogueCompactor(registry, scheduler, lambda: None, pytest.fail, lambda now_s: False)
+    loop.submit(second_rules())
+    for turn, _ in enumerate(loop.turns()):
+        if not scheduler.is_mapped and (turn == first_turn or registry.is_holding):
+            old, store = registry.catalogue, CatalogueStore.private(1_000)
+            counts, numbers = copy_live_rows(old.columns, old.counts(), registry.version, store)
+            compactor._move = registry.begin_move(Copy(store, counts, numbers, registry.version))
+            scheduler.is_mapped = True
+        compactor.work()
+        assert (
+            len(registry.live_rows(Scope(loop.tenant))) == registry.live_count in (SIZE, len(second_rules()))
+        )
+    compactor.work()
+    assert compactor.moves == 1
+    loop.assert_log_agrees()
