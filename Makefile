@@ -171,7 +171,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster shared-index words http spark sigma changes rule-sets restart first-use fan-out webhooks
+PARTS ?= cluster shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
@@ -182,6 +182,7 @@ FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
 FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
 FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10
 FIGURES_rule-sets = benchmarks.rule_sets
+FIGURES_loading = benchmarks.loading
 FIGURES_restart = pubsub_cluster.benchmarks.restart
 FIGURES_first-use = pubsub_cluster.benchmarks.first_use --rounds 2
 FIGURES_fan-out = pubsub_cluster.benchmarks.fan_out --processes 2
