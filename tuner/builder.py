@@ -115,7 +115,7 @@ def build_layout(
             **spaces._asdict(),
             row_catalogue=source.row_catalogue,
             row_many=indexed.row_many,
-            predicate_test=predicates.test.reshape(-1),
+            predicate_test=work.stored_tests(),
             set_start=tests.set_start,
             set_label=tests.set_label,
             bit_catalogue=bits,
@@ -128,6 +128,7 @@ def build_layout(
             program_start=program_start,
             program_code=program_code,
             program_row=source.program_row.astype(np.int32),
+            computed=work.computed,
             **indexed.columns,
         )
     )

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.shm.index.blob import NO_POSITION, TABLE_DIRECT, TABLE_INEXACT
-from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, computed_name
 from pubsub_cluster.tuner.model.configuration import BY_CELL, BY_LABEL
 from pubsub_cluster.tuner.planner.selection import TABLES_MAX
 
@@ -56,6 +56,13 @@ def describe_tables(layout: LayoutView, attribute_name: Callable[[int], str]) ->
     return [_describe(layout, table, attribute_name) for table in order.tolist()]
 
 
+def _name_of(layout: LayoutView, attribute: int, attribute_name: Callable[[int], str]) -> str:
+    own = int(layout.attribute_catalogue[attribute])
+    if own != COMPUTED:
+        return attribute_name(own)
+    return computed_name(int(np.count_nonzero(layout.attribute_catalogue[:attribute] == COMPUTED)))
+
+
 def _describe(layout: LayoutView, table: int, attribute_name: Callable[[int], str]) -> dict[str, Any]:
     first, stop = layout.table_part[table : table + 2].tolist()
     codes = layout.part_code[first:stop].tolist()
@@ -69,7 +76,7 @@ def _describe(layout: LayoutView, table: int, attribute_name: Callable[[int], st
     slice_count = np.diff(layout.slice_start)
     return {
         "table": table,
-        "attributes": [attribute_name(int(layout.attribute_catalogue[code >> 1])) for code in codes],
+        "attributes": [_name_of(layout, code >> 1, attribute_name) for code in codes],
         "slices": [int(slice_count[code >> 1]) if code & 1 == BY_CELL else BY_LABEL for code in codes],
         "form": "direct" if mode & TABLE_DIRECT else "mixed hash" if mode & TABLE_INEXACT else "hash",
         "clauses": int(layout.table_entries[table]),

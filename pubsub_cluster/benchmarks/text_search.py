@@ -61,9 +61,9 @@ def problem_of(attribute: str, book: RuleBook, texts: list[str]) -> Problem:
     for expression in book.expressions:
         for predicate in normalise(expression).predicates:
             if predicate.kind == PredicateKind.TEXT and predicate.attribute == attribute:
-                needles, is_folded, is_decided = needles_of(predicate)
-                if is_folded and is_decided:
-                    found.update(dict.fromkeys(one.strip(TEXT_START + TEXT_STOP) for one in needles))
+                wanted = needles_of(predicate)
+                if wanted.is_folded and wanted.is_decided:
+                    found.update(dict.fromkeys(one.strip(TEXT_START + TEXT_STOP) for one in wanted.needles))
     return Problem([one for one in found if one], texts)
 
 

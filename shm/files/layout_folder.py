@@ -41,7 +41,7 @@ from pubsub_cluster.shm.files.packed_file import (
     write_atomically,
 )
 from pubsub_cluster.shm.files.recompile import recompile
-from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
 from pubsub_cluster.shm.segments.column_plan import layout_version
 
 FOLDER_FORMAT = 1
@@ -50,6 +50,8 @@ CURRENT_FILE, MANIFEST_FILE = "current.json", "manifest.json"
 GENERATIONS_KEPT = 3
 _TREE_VERSION, _WITHOUT_TREE_VERSION = 2_275_185_018, 1_455_972_216
 """Layout versions that differ only in the columns of an optional tree."""
+_EARLIER_VERSIONS, _COMPUTED_VERSION = (_TREE_VERSION, _WITHOUT_TREE_VERSION), 4_008_426_260
+"""The latter adds the column ``computed``, which is empty for the others."""
 _CATALOGUE, _LAYOUT = "catalogue.", "layout."
 _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "removed_version"]
 
@@ -200,7 +202,10 @@ def catalogue_in(file: PackedFile, counts: list[int]) -> PackedCatalogue:
 
 def layout_in(file: PackedFile) -> LayoutView:
     """Return the layout of `add_part`, mapped; raises `StoreError`."""
-    return LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
+    if file.facts.get("versions", [0, 0])[1] not in _EARLIER_VERSIONS:
+        return LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
+    columns = _columns(file, _LAYOUT, [name for name in LayoutView._fields if name != "computed"])
+    return LayoutView(**columns, computed=empty_layout().computed)
 
 
 def map_part(path: Path) -> MappedPart:
@@ -268,7 +273,9 @@ def is_current(path: Path) -> bool:
     """Return whether this release can map a part as it is; raises `StoreError`."""
     catalogue, layout = part_versions()
     with opened(path, PART_KIND) as file:
-        usable = [[catalogue, layout]] + [[catalogue, _TREE_VERSION]] * (layout == _WITHOUT_TREE_VERSION)
+        usable = [[catalogue, layout]]
+        if layout == _COMPUTED_VERSION:  # what `layout_in` converts the earlier ones to
+            usable += [[catalogue, earlier] for earlier in _EARLIER_VERSIONS]
         return file.facts["versions"] in usable and not has_outdated_checks(
             lambda name: file.column(_CATALOGUE + name)
         )

@@ -23,7 +23,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U1, U8
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.index.code_space import CodeSpaces
+from pubsub_cluster.shm.index.code_space import TEST_WIDTH, CodeSpaces
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner
 from pubsub_cluster.system.fault_points import fault_point
@@ -37,6 +37,11 @@ LAYOUT_INFO = (
     *CatalogueCounts._fields,
 )
 INFO_SIZE = 16
+
+COMPUTED = -1
+"""In `attribute_catalogue`: a computed attribute (`tuner.model.computed`). These come last."""
+COMPUTED_WORDS = 4
+"""An item of `computed`: the attribute, a row with the check, the number of its part, and 1 for a term."""
 
 ArrayT = TypeVar("ArrayT", bound=npt.NDArray[Any])
 
@@ -90,6 +95,7 @@ class LayoutView(NamedTuple):
     program_start: I4
     program_code: I4
     program_row: I4
+    computed: I4
 
     @property
     def generation(self) -> int:
@@ -127,6 +133,14 @@ class LayoutView(NamedTuple):
         return CodeSpaces(*(getattr(self, name) for name in CodeSpaces._fields))
 
     @property
+    def triggers(self) -> dict[int, int]:
+        """By bit: which choice of a pattern's needles is the rarest, where the builder has chosen one."""
+        first = int(self.attribute_point[-1])
+        choice = self.predicate_test.reshape(-1, TEST_WIDTH)[first : first + len(self.bit_catalogue), 2]
+        bits = np.flatnonzero(choice >= 0)
+        return dict(zip(bits.tolist(), choice[bits].tolist(), strict=True))
+
+    @property
     def size_bytes(self) -> int:
         """Bytes of all columns."""
         return sum(column.nbytes for column in self)
@@ -137,6 +151,11 @@ class LayoutView(NamedTuple):
 
 LayoutArrays = LayoutView
 """What the builder returns: the same columns in private memory."""
+
+
+def computed_name(number: int) -> str:
+    """Return the name under which a layout's computed attribute is shown; they count from 0."""
+    return f"(computed {number + 1})"
 
 
 def frozen(array: ArrayT) -> ArrayT:
@@ -219,6 +238,7 @@ def empty_layout(generation: int = 0, partition_count: int = 1) -> LayoutArrays:
         program_start=start4,
         program_code=none4,
         program_row=none4,
+        computed=none4,
     )
     return freeze_layout(columns)
 
@@ -249,6 +269,7 @@ def layout_lengths(arrays: LayoutArrays) -> dict[str, int]:
         "partitions": len(arrays.partition_cost),
         "programs": len(arrays.program_row),
         "codes": len(arrays.program_code),
+        "computed": len(arrays.computed) // COMPUTED_WORDS,
     }
 
 

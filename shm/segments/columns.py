@@ -179,7 +179,7 @@ _LAYOUT = _columns(
         "i4",
         "attributes",
         "catalogue attribute",
-        "catalogue number of each layout attribute",
+        "catalogue number of each layout attribute; -1: computed",
     ),
     ("number_start", "i4", "attributes + 1", "number constant", "code space: constants of each attribute"),
     ("number_whole", "i8", "numbers", "", "number keys, ascending within an attribute"),
@@ -196,7 +196,7 @@ _LAYOUT = _columns(
         "i4",
         "4 * predicates",
         "",
-        "attribute, lo, hi, set (shm.index.code_space.LabelTests)",
+        "attribute, lo, hi, set (shm.index.code_space.LabelTests); of a bit, hi is its trigger",
     ),
     ("set_start", "i4", "sets + 1", "set label", ""),
     ("set_label", "i4", "set_labels", "label", "ascending within a set"),
@@ -231,6 +231,13 @@ _LAYOUT = _columns(
     ("program_start", "i4", "programs + 1", "program code", ""),
     ("program_code", "i4", "codes", "", "steps: literal, next step if it holds, if not; -1 holds, -2 fails"),
     ("program_row", "i4", "programs", "row", ""),
+    (
+        "computed",
+        "i4",
+        "4 * computed",
+        "",
+        "attribute, catalogue row, part of its check, 1 for the part's term",
+    ),
 )
 
 _BATCH_CHUNK = _columns(

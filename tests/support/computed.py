@@ -7,6 +7,7 @@ EXTREMES = [2**63 - 1, -(2**63), 2**53 + 1, 1e308, 3e9, 5e-324]
 TEXTS = ["", "x", "X y", "x-y z", "xy", "2", "2.5", "-1e0", "Café*", "cafés", "東京都", "10.0.0.1", "a\\b"]
 ODD_TEXTS = [" 2 ", "+3", "007", "2x", "1e999", "9223372036854775808", ".5", "-"]
 PATTERNS = ["x", "x y", "CAFÉ", "京", "x*", "?y", "*y*z", "é*", "a\\"]
+REGEXES = [r"x.y", r"^x\b", r"\d", r"(caf|x).*s?$", r"^-?\d+\.|京", r"(?i)X Y$"]
 COMPARISONS = ["=", "!=", "<", "<=", ">", ">="]
 
 
@@ -68,6 +69,8 @@ def expression(random, depth=0, is_inner=False):
             f"{term()} {choice(COMPARISONS)} {term(1)}",
             f"NUMBER({path()}) {negation}BETWEEN 1 AND 7",
             f"{choice([path(), f'POINT({path()}, {path()})'])} WITHIN 200 km OF (1, 2)",
+            f"{path()} MATCHES {quoted(choice(REGEXES))}{case}",
+            f"{choice('abc')} {choice(['=', '!='])} {choice('abc')}{case}",
             choice(
                 [f"{path()} MATCHES '^x'", f"{path()} IN_NETWORK '10.0.0.0/8'", "ANY ATTRIBUTE PREFIX 'x'"]
             ),

@@ -6,6 +6,8 @@ the layout.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from itertools import chain, pairwise
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -33,8 +35,11 @@ class Source(NamedTuple):
     program_start : int64[G+1]
     program_code : int32[]
         Literals numbered by the catalogue.
-    is_carrier : bool[predicates] or None
-        Predicates that only store a check. They always hold, so `gather` leaves them out.
+    is_left_out : bool[predicates] or None
+        Predicates that `gather` leaves out: those that only store a check, which always hold, and deferred
+        ones, which are assumed to.
+    added : Clauses or None
+        Further literals of each clause, on computed attributes.
     """
 
     columns: Any
@@ -44,7 +49,8 @@ class Source(NamedTuple):
     program_row: I8
     program_start: I8
     program_code: I4
-    is_carrier: npt.NDArray[np.bool_] | None = None
+    is_left_out: npt.NDArray[np.bool_] | None = None
+    added: Clauses | None = None
 
     @property
     def clause_count(self) -> int:
@@ -86,12 +92,12 @@ def collect_source(columns: Any, counts: CatalogueCounts, version: int) -> Sourc
     """Collect the clauses and programs of rows that are live at `version`, sorted by handle."""
     rows = live_rows(columns, counts.rows, version)
     carriers = np.isin(columns.predicate_operator[: counts.predicates], CARRIER_NUMBERS)
-    is_carrier = carriers if carriers.any() else None
+    is_left_out = carriers if carriers.any() else None
     blocks = [slice(first, first + BLOCK_CLAUSES) for first in range(0, len(rows), BLOCK_CLAUSES)]
     if all((_clauses(columns, rows[block])[1] == 1).all() for block in blocks):
         none = np.zeros(0, np.int64)
         return Source(
-            columns, rows, None, None, none, np.zeros(1, np.int64), np.zeros(0, np.int32), is_carrier
+            columns, rows, None, None, none, np.zeros(1, np.int64), np.zeros(0, np.int32), is_left_out
         )
     clause_total = sum(int(_clauses(columns, rows[block])[1].sum()) for block in blocks)
     clause, clause_row = np.empty(clause_total, np.int32), np.empty(clause_total, np.int32)
@@ -112,7 +118,7 @@ def collect_source(columns: Any, counts: CatalogueCounts, version: int) -> Sourc
     code = columns.literal[expand_slices(start, size)]
     program_start = np.zeros(len(program_row) + 1, np.int64)
     np.cumsum(size, out=program_start[1:])
-    return Source(columns, rows, clause, clause_row, program_row, program_start, code, is_carrier)
+    return Source(columns, rows, clause, clause_row, program_row, program_start, code, is_left_out)
 
 
 def _clauses(columns: Any, rows: I4) -> tuple[I8, I8, npt.NDArray[np.bool_]]:
@@ -145,11 +151,110 @@ def gather(source: Source, picked: Any) -> Clauses:
         start = np.zeros(count + 1, np.int64)
         np.cumsum(size, out=start[1:])
         literal = columns.literal[expand_slices(first, size)]
-    if source.is_carrier is not None:
-        kept = np.flatnonzero(~source.is_carrier[literal >> 1])
+    if source.is_left_out is not None:
+        kept = np.flatnonzero(~source.is_left_out[literal >> 1])
         start, literal = kept.searchsorted(start), literal[kept]
         size = np.diff(start)
-    return Clauses(start, literal, np.repeat(np.arange(count, dtype=np.int32), size))
+    owner = np.repeat(np.arange(count, dtype=np.int32), size)
+    if source.added is None:
+        return Clauses(start, literal, owner)
+    first = source.added.start[:-1][picked]
+    more = source.added.start[1:][picked] - first
+    ends, added = start[1:].repeat(more), source.added.literal[expand_slices(first, more)]
+    start = start + np.append(0, more.cumsum())
+    return Clauses(
+        start, np.insert(literal, ends, added), np.arange(count, dtype=np.int32).repeat(size + more)
+    )
+
+
+def with_added(
+    source: Source, copies: Sequence[tuple[I8, I4]], programs: Mapping[int, list[list[int]]]
+) -> Source:
+    """Return a source whose clauses and programs require further literals.
+
+    Parameters
+    ----------
+    source : Source
+        Without added literals.
+    copies : sequence of (int64[k], int32[k, m])
+        Clauses, and the literals to add to each; negative ones are skipped. A clause that occurs several
+        times is copied.
+    programs : mapping of int to list of list of int
+        By program: conjunctions of literals, one of which must hold too.
+    """
+    is_kept = np.ones(source.clause_count, bool)
+    for clauses, _ in copies:
+        is_kept[clauses] = False
+    parts = [(np.flatnonzero(is_kept), np.zeros((np.count_nonzero(is_kept), 0), np.int32)), *copies]
+    clause = np.concatenate([clauses for clauses, _ in parts])
+    size = np.concatenate([(literals >= 0).sum(axis=1) for _, literals in parts])
+    literal = np.concatenate([literals[literals >= 0] for _, literals in parts])
+    order = np.argsort(clause, kind="stable")
+    literal, size, clause = (
+        literal[expand_slices((size.cumsum() - size)[order], size[order])],
+        size[order],
+        clause[order],
+    )
+    added = Clauses(np.append(0, size.cumsum()), literal, np.arange(len(size), dtype=np.int32).repeat(size))
+    codes = _programs_of(source)
+    for program, conjunctions in programs.items():
+        for literals in conjunctions:
+            codes[program] += *literals, -2 * len(literals)
+        codes[program] += -2 * len(conjunctions) - 1, -4
+    return _with_programs(source, codes)._replace(
+        clause_catalogue=source.catalogue_clauses(clause).astype(np.int32),
+        clause_row=source.rows_of(clause),
+        added=added,
+    )
+
+
+def without(source: Source, deferred: I4, predicate_count: int) -> Source:
+    """Return a source in which the literals of some predicates are assumed to hold.
+
+    A program that would always hold then keeps its predicates, and so do all other rows.
+    """
+    if not len(deferred):
+        return source
+    codes, assumed = _programs_of(source), set(deferred.tolist())
+    for code in codes:
+        if not _assuming(code, assumed):
+            assumed.difference_update(item >> 1 for item in code)
+    is_left_out = np.zeros(predicate_count, bool)
+    is_left_out[list(assumed)] = True
+    if source.is_left_out is not None:
+        is_left_out[: len(source.is_left_out)] |= source.is_left_out
+    return _with_programs(source, [_assuming(code, assumed) for code in codes])._replace(
+        is_left_out=is_left_out
+    )
+
+
+def _assuming(code: list[int], assumed: set[int]) -> list[int]:
+    """Return a program in which the literals of some predicates hold; empty if it always does."""
+    stack: list[list[int]] = []
+    for item in code:
+        if item >= 0:
+            stack.append([] if item >> 1 in assumed else [item])
+            continue
+        operands = stack[-(-item >> 1) :]
+        del stack[-len(operands) :]
+        left = [operand for operand in operands if operand]
+        if not left or (item & 1 and len(left) < len(operands)):
+            stack.append([])
+        else:
+            stack.append([*chain.from_iterable(left), -2 * len(left) - (item & 1)])
+    return stack[0]
+
+
+def _programs_of(source: Source) -> list[list[int]]:
+    code = source.program_code.tolist()
+    return [code[first:stop] for first, stop in pairwise(source.program_start.tolist())]
+
+
+def _with_programs(source: Source, codes: list[list[int]]) -> Source:
+    start = np.cumsum([0, *map(len, codes)], dtype=np.int64)
+    return source._replace(
+        program_start=start, program_code=np.fromiter(chain.from_iterable(codes), np.int32)
+    )
 
 
 def renumbered(codes: I4, number: I4) -> I4:

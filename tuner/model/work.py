@@ -1,79 +1,93 @@
-"""Prepares the builder's input: live clauses, numbered predicates and probability estimates."""
+"""Prepares the builder's input: live clauses, numbered predicates and probability estimates.
+
+The first estimates show which tests to defer (`deferral`) and what to compute for every event (`computed`).
+If there is any, the clauses are changed accordingly and numbered again.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.index.code_space import CodeSpaces, LabelTests, build_code_spaces, gather_predicates
-from pubsub_cluster.tuner.model.access import AccessPaths, find_access_paths
-from pubsub_cluster.tuner.model.predicates import Predicates, number_predicates
-from pubsub_cluster.tuner.model.source import (
-    Clauses,
-    Source,
-    collect_source,
-    gather,
-    literal_uses,
-    renumbered,
-)
-from pubsub_cluster.tuner.statistics.bits import bit_probabilities
-from pubsub_cluster.tuner.statistics.selectivity import EventSample, EventStatistics, LabelStatistics
+from pubsub_cluster.shm.index.code_space import build_code_spaces, gather_predicates
+from pubsub_cluster.tuner.model.access import find_access_paths
+from pubsub_cluster.tuner.model.build_input import BuildInput
+from pubsub_cluster.tuner.model.computed import choose_computed
+from pubsub_cluster.tuner.model.computed_attributes import ComputedAttributes
+from pubsub_cluster.tuner.model.deferral import choose_deferred
+from pubsub_cluster.tuner.model.predicates import number_predicates
+from pubsub_cluster.tuner.model.source import Source, collect_source, literal_uses, renumbered, without
+from pubsub_cluster.tuner.statistics.bits import BitEstimates, estimate_bits
+from pubsub_cluster.tuner.statistics.selectivity import EventSample, EventStatistics
 
-
-class BuildInput(NamedTuple):
-    """Everything planning and packing need. `literal` maps catalogue literals to layout literals."""
-
-    attribute_id: I4
-    attribute_names: list[str]
-    tests: LabelTests
-    source: Source
-    spaces: CodeSpaces
-    predicates: Predicates
-    literal: I4
-    statistics: LabelStatistics
-    ways: AccessPaths
-    program_code: I4
-
-    def clauses(self, picked: slice | I4 | I8) -> Clauses:
-        """Return picked clauses with their literals numbered by the layout."""
-        found = gather(self.source, picked)
-        return found._replace(literal=self.literal[found.literal])
+__all__ = ["BuildInput", "prepare"]
 
 
 def prepare(
     catalogue: CatalogueReader, counts: CatalogueCounts, version: int, sample: EventStatistics | None
 ) -> BuildInput:
     """Collect live clauses, number their predicates and estimate probabilities; see `build_layout`."""
-    source = collect_source(catalogue.columns, counts, version)
-    use_count = literal_uses(source, counts.predicates)
-    used = np.flatnonzero(use_count).astype(np.int32)
-    gathered = gather_predicates(catalogue.columns, used)
-    spaces, tests = build_code_spaces(gathered)
-    names = [catalogue.attribute_name(int(attribute)) for attribute in gathered.attribute_id]
     events = EventSample() if sample is None else sample
-    statistics = events.statistics(spaces, names)
-    predicates, own_number = number_predicates(
-        spaces, tests, used, use_count[used], source.clause_count, statistics.label
+    source = collect_source(catalogue.columns, counts, version)
+    computed = ComputedAttributes(counts.predicates)
+
+    def estimate(bits: I4) -> BitEstimates:
+        return estimate_bits([catalogue.predicate(bit) for bit in bits.tolist()], events)
+
+    work = _numbered(catalogue, source, computed, events, estimate)
+    deferred = choose_deferred(work)
+    source = choose_computed(catalogue, work, computed)
+    if not len(deferred) and not computed.names:
+        return work
+    known, estimates = (
+        work.predicates.catalogue[work.predicates.point_count : work.predicates.slotted_count],
+        work.bits,
     )
-    number = np.zeros(counts.predicates, np.int32)
+    del work
+    source = without(source, deferred, computed.predicate_stop)
+    return _numbered(
+        catalogue, source, computed, events, lambda bits: estimates.picked(known.searchsorted(bits))
+    )
+
+
+def _numbered(
+    catalogue: CatalogueReader,
+    source: Source,
+    computed: ComputedAttributes,
+    events: EventStatistics,
+    estimate: Callable[[I4], BitEstimates],
+) -> BuildInput:
+    """Number the predicates of a source; `estimate` takes the catalogue predicates of the bits, ascending."""
+    use_count = literal_uses(source, computed.predicate_stop)
+    used = np.flatnonzero(use_count).astype(np.int32)
+    gathered = gather_predicates(catalogue.columns, used[used < computed.predicate_first])
+    names = [catalogue.attribute_name(int(attribute)) for attribute in gathered.attribute_id]
+    gathered = computed.added_to(gathered, used)
+    spaces, tests = build_code_spaces(gathered)
+    statistics = computed.statistics(spaces, names, events)
+    predicates, own_number = number_predicates(
+        spaces, tests, gathered.predicate_id, use_count[used], source.clause_count, statistics.label
+    )
+    number = np.zeros(computed.predicate_stop, np.int32)
     number[used] = own_number
     literal = np.repeat(2 * number, 2)
     literal[1::2] += 1
-    bits = predicates.catalogue[predicates.point_count : predicates.slotted_count].tolist()
-    likely = bit_probabilities([catalogue.predicate(bit) for bit in bits], events)
-    ways = find_access_paths(spaces, predicates, statistics, likely)
+    bits = estimate(predicates.catalogue[predicates.point_count : predicates.slotted_count])
     return BuildInput(
         gathered.attribute_id,
-        names,
+        names + computed.names,
         tests,
         source,
         spaces,
         predicates,
         literal,
         statistics,
-        ways,
+        find_access_paths(spaces, predicates, statistics, bits.probability),
         renumbered(source.program_code, number),
+        computed.predicate_first,
+        bits,
+        computed.column(len(names)),
     )

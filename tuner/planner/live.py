@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.shm.index.layout import COMPUTED
 from pubsub_cluster.tuner.messages import FrozenTable, Thresholds
 from pubsub_cluster.tuner.model.configuration import (
     BY_LABEL,
@@ -73,13 +74,16 @@ class Choice(NamedTuple):
     new_count : int
         Clauses added since.
     is_followed : bool
-        Whether the dynamic algorithm tracks changes.
+        Whether the dynamic algorithm tracks changes. It knows only the catalogue's attributes.
+    computed_size : int
+        The length of the layout's column ``computed``.
     """
 
     tables: tuple[FrozenTable, ...]
     sampled: int
     new_count: int
     is_followed: bool
+    computed_size: int = 0
 
 
 class LiveTables:
@@ -185,6 +189,8 @@ class LiveTables:
         count, sampled, choice = work.source.clause_count, len(work.statistics.events), self.choice
         if choice is None:
             return "no tables to start from"
+        if len(work.computed) != choice.computed_size:
+            return "other attributes are computed"
         if sampled > SAMPLE_GROWTH * choice.sampled:
             return "the sample of events is much better"
         if choice.is_followed and count > CLAUSES_MAX:
@@ -210,7 +216,9 @@ class LiveTables:
         source = (count, work.clauses, work.spaces, work.predicates, work.ways)
         chosen = choose_tables(*source, work.statistics, constants, max_bytes)
         is_followed = not _has_cells(chosen) and count <= CLAUSES_MAX and max_bytes is None
-        self.choice = Choice(_named(chosen, work), len(work.statistics.events), 0, is_followed)
+        is_followed &= not len(work.computed)
+        sampled = len(work.statistics.events)
+        self.choice = Choice(_named(chosen, work), sampled, 0, is_followed, len(work.computed))
         self._start_from(chosen, work, atoms)
         return chosen
 
@@ -326,15 +334,16 @@ def _atoms_of(work: BuildInput, attribute_count: int) -> _Atoms:
     usable = (lookup.cost[BY_LABEL] < NO_LOOKUP) & (lookup.member_count <= SPREAD_MAX)
     mine = np.flatnonzero(usable & (predicates.catalogue >= 0))
     at = predicates.catalogue[mine]
-    count = len(work.literal) // 2
+    count = work.predicate_count
     is_atom, nu = np.zeros(count, bool), np.ones(count)
     way = np.full(count, -1, np.int32)
     is_atom[at], nu[at] = True, lookup.cost[BY_LABEL][mine]
     way[at] = 2 * work.attribute_id[predicates.attribute[mine]]
     present = np.ones(max(int(work.attribute_id.max(initial=-1)) + 1, attribute_count))
-    present[work.attribute_id] = work.statistics.present
+    is_named = work.attribute_id != COMPUTED
+    present[work.attribute_id[is_named]] = work.statistics.present[is_named]
     is_used = np.zeros(len(present), bool)
-    is_used[work.attribute_id] = True
+    is_used[work.attribute_id[is_named]] = True
     return _Atoms(is_atom, way, nu, is_used, present)
 
 

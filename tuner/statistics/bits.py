@@ -1,88 +1,154 @@
-"""Estimates how often string predicates hold, from sampled strings.
+"""Estimates how often string predicates and comparisons of two attributes hold, and what testing them costs.
 
-A predicate is assumed to hold if one of its needles occurs (`language.strings.needles`), which is exact for
-most and an upper bound for the rest. With many predicates, fewer strings are searched to bound the work.
+A string predicate is assumed to hold if its needles occur (`language.strings.needles`), which is exact for
+most and an upper bound for patterns. How often a needle occurs is guessed from the predicates themselves, and
+corrected by the sampled strings.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from functools import cache
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.base.arrays import F8, I4
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
-from pubsub_cluster.language.strings.reading import Reading, reading_of
+from pubsub_cluster.language.strings.needles import (
+    TEXT_START,
+    TEXT_STOP,
+    Needles,
+    chances_by_rules,
+    needles_of,
+)
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_of
 from pubsub_cluster.language.values import fold
+from pubsub_cluster.tuner.statistics.needles import count_needles
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 UNKNOWN_PROBABILITY = 0.1
-"""Prior probability of a bit, with the weight of one event."""
+"""Of a comparison of two attributes, and of a predicate about which nothing else is known."""
 
-SEARCHED_BYTES_MAX = 1 << 26
-"""Bytes searched on behalf of one attribute, all predicates together."""
+SAMPLE_BYTES_MAX = 1 << 18
+"""Of one attribute."""
+USUAL_TEXT_BYTES = 100
+NEW_TEXTS_MIN = 0.05
+"""The least share of strings that is expected to miss the workers' cache."""
 
-_BYTES_PER_SEARCH = 64
-"""What beginning a search costs, in bytes."""
+# Nanoseconds. Only their ratios matter, so they are not calibrated.
+OUTPUT_NS, KERNEL_TEST_NS, KERNEL_BYTE_NS = 3.0, 25.0, 0.5
+PYTHON_TEST_NS, REWRITE_BYTE_NS = 2_000.0, 50.0
 
 
-def bit_probabilities(predicates: Sequence[Predicate], events: EventStatistics) -> F8:
-    """Return the probability per event that each bit is set.
+class BitEstimates(NamedTuple):
+    """Estimates for predicates of the kinds TEXT and COMPARE.
 
-    Parameters
+    Attributes
     ----------
-    predicates : sequence of Predicate
-        Kinds TEXT and COMPARE.
-    events : EventStatistics
-        May be empty.
+    probability : float64[B]
+        That an event satisfies the predicate.
+    is_tested : bool[B]
+        It needs a test of its own: the search for needles does not decide it.
+    trigger : int32[B]
+        The rarest choice of its needles; -1 unless there are several.
+    first_ns : float64[B]
+        What a tested predicate costs per event if it is evaluated before the index.
+    last_ns : float64[B]
+        What evaluating the predicate for a candidate costs.
     """
-    found = np.full(len(predicates), UNKNOWN_PROBABILITY)
-    groups: dict[str | None, list[int]] = {}
+
+    probability: F8
+    is_tested: npt.NDArray[np.bool_]
+    trigger: I4
+    first_ns: F8
+    last_ns: F8
+
+    def picked(self, at: npt.NDArray[np.intp]) -> BitEstimates:
+        """Return the estimates of some of the predicates."""
+        return BitEstimates._make(column[at] for column in self)
+
+
+class _Texts(NamedTuple):
+    """The sampled strings of one attribute."""
+
+    times: Counter[bytes]
+    event_count: float  # that they stand for
+    size_bytes: float
+    new_share: float
+
+
+def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> BitEstimates:
+    """Return the estimates of predicates of the kinds TEXT and COMPARE; `events` may be empty."""
+    compared = UNKNOWN_PROBABILITY, True, -1, KERNEL_TEST_NS, KERNEL_TEST_NS
+    found = [compared] * len(predicates)
+    groups: dict[str | None, dict[tuple[Reading, bool], dict[int, Needles]]] = {}
     for bit, predicate in enumerate(predicates):
         if predicate.kind is PredicateKind.TEXT:
-            groups.setdefault(predicate.attribute, []).append(bit)
-    for name, bits in groups.items():
-        known = events.texts(name)
-        times, share = _frequent(known.times, SEARCHED_BYTES_MAX // len(bits))
-        hits = _hits([predicates[bit] for bit in bits], times) / share
-        estimate = (hits + UNKNOWN_PROBABILITY) / (known.event_count + 1.0)
-        found[bits] = np.minimum(estimate, 1.0)
-    return found
+            needles = needles_of(predicate)
+            searches = groups.setdefault(predicate.attribute, {})
+            searches.setdefault((reading_of(predicate), needles.is_folded), {})[bit] = needles
+    for name, searches in groups.items():
+        texts = _texts_of(events, name)
+        for (reading, is_folded), members in searches.items():
+            chances = _chances(list(members.values()), texts, reading, is_folded)
+            for bit, needles in members.items():
+                found[bit] = _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
+    columns = np.array(found, np.float64).reshape(-1, len(compared)).T
+    return BitEstimates(columns[0], columns[1] != 0, columns[2].astype(np.int32), columns[3], columns[4])
 
 
-def _frequent(times: Counter[bytes], size_bytes_max: int) -> tuple[Counter[bytes], float]:
-    """Return the most frequent texts as far as the bound allows, and their share of all."""
-    total, kept, size_bytes = times.total(), Counter[bytes](), 0
-    for text, count in times.most_common():
-        size_bytes += len(text) + _BYTES_PER_SEARCH
-        if kept and size_bytes > size_bytes_max:
+def _texts_of(events: EventStatistics, name: str | None) -> _Texts:
+    """Return the most frequent strings, as far as the bound allows."""
+    known = events.texts(name)
+    total, kept, size_bytes = known.times.total(), Counter[bytes](), 0
+    if not total:
+        return _Texts(kept, known.event_count, USUAL_TEXT_BYTES, 1.0)
+    for text, count in known.times.most_common():
+        if size_bytes > SAMPLE_BYTES_MAX:
             break
-        kept[text] = count
-    return kept, kept.total() / total if total else 1.0
+        kept[text], size_bytes = count, size_bytes + len(text) + 2
+    new_share = max(len(known.times) / total, NEW_TEXTS_MIN)
+    return _Texts(kept, known.event_count * kept.total() / total, size_bytes / len(kept), new_share)
 
 
-def _hits(predicates: Iterable[Predicate], times: Counter[bytes]) -> F8:
-    """Return how many of the texts have a needle, each text as often as it occurs."""
+def _chances(members: list[Needles], texts: _Texts, reading: Reading, is_folded: bool) -> dict[bytes, float]:
+    """Return the probability that an event has each needle, smoothed as that of labels is."""
+    guesses = chances_by_rules(members)
+    if not texts.event_count:
+        return guesses
+    rewritten = (reading.text(text.decode()) for text in texts.times)
+    anchored = (TEXT_START + (fold(text) if is_folded else text).encode() + TEXT_STOP for text in rewritten)
+    hits = count_needles(list(guesses), list(zip(anchored, texts.times.values(), strict=True)))
+    weight = math.sqrt(texts.event_count)
+    chances = (hits + weight * np.fromiter(guesses.values(), np.float64)) / (texts.event_count + weight)
+    return dict(zip(guesses, chances.tolist(), strict=True))
 
-    @cache
-    def searched(reading: Reading, is_folded: bool) -> list[tuple[bytes, int]]:
-        texts = (reading.text(text.decode()) for text in times)
-        anchored = (TEXT_START + (fold(text) if is_folded else text).encode() + TEXT_STOP for text in texts)
-        return list(zip(anchored, times.values(), strict=True))
 
-    total = times.total()
-    hits = []
-    for predicate in predicates:
-        wanted, is_folded, _ = needles_of(predicate)
-        texts = searched(reading_of(predicate), is_folded)
-        if not wanted:
-            hits.append(total)
-        elif len(wanted) == 1:
-            one = wanted[0]
-            hits.append(sum([count for text, count in texts if one in text]))
-        else:
-            hits.append(sum([count for text, count in texts if any(needle in text for needle in wanted)]))
-    return np.array(hits, np.float64)
+def _estimate(
+    operator: str, needles: Needles, chances: dict[bytes, float], texts: _Texts, reading: Reading
+) -> tuple[float, bool, int, float, float]:
+    """Return the fields of `BitEstimates` for one string predicate."""
+    found = [min(sum([chances[needle] for needle in choice]), 1.0) for choice in needles.choices]
+    rarest, all_found = min(found, default=1.0), math.prod(found)
+    kernel_ns = KERNEL_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
+    python_ns = PYTHON_TEST_NS + KERNEL_BYTE_NS * texts.size_bytes
+    if reading != AS_WRITTEN:
+        last_ns = python_ns + REWRITE_BYTE_NS * texts.size_bytes
+    elif operator == "like" or (needles.is_decided and len(needles.needles) <= 1):
+        last_ns = kernel_ns
+    else:
+        last_ns = kernel_ns + all_found * python_ns
+    if operator == "in_network":
+        return UNKNOWN_PROBABILITY, False, -1, 0.0, last_ns
+    if needles.is_decided:
+        return rarest, False, -1, 0.0, last_ns
+    search_ns = (
+        rarest * kernel_ns if operator == "like" else rarest * KERNEL_TEST_NS / 2 + all_found * python_ns
+    )
+    # Needles of one pattern tend to occur together. A pattern without any often fails too.
+    probability = math.sqrt(rarest * all_found) / 2
+    first_ns = texts.new_share * search_ns + probability * OUTPUT_NS
+    return probability, True, found.index(rarest) if len(found) > 1 else -1, first_ns, last_ns

@@ -77,6 +77,10 @@ class Frequencies(NamedTuple):
         sampled = self.sample.events
         return label_statistics(spaces, attribute_names, sampled, self.attributes, self.event_count)
 
+    def events(self) -> RawBatch:
+        """Return the sampled events as one batch."""
+        return self.sample.events
+
     def texts(self, name: str | None) -> TextCounts:
         """Return the texts of an attribute, or of all; of the sampled events where they are not all known."""
         counted = self.attributes.values() if name is None else [self.attributes.get(name, NO_VALUES)]

@@ -78,6 +78,9 @@ class EventStatistics(Protocol):
     def texts(self, name: str | None) -> TextCounts:
         """Return the texts of an attribute, or of all."""
 
+    def events(self) -> RawBatch:
+        """Return the sampled events as one batch."""
+
 
 class EventSample:
     """A bounded sample of recent events; the oldest are evicted first.

@@ -5,12 +5,14 @@ Programs are assembled from their end: each method gets the instructions that fo
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import count
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.language.checks.parts import parts_of, threshold_of
 from pubsub_cluster.language.checks.storage import expression_of_shape
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
@@ -30,6 +32,7 @@ from pubsub_cluster.language.expression import (
     Term,
     Within,
     full_name,
+    predicates_of,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
 from pubsub_cluster.language.predicate import Predicate
@@ -44,14 +47,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_TEXT,
 )
 
-_ORDERS = {
-    Operator.EQ: op.EQUAL,
-    Operator.NE: op.LESS | op.GREATER,
-    Operator.LT: op.LESS,
-    Operator.LE: op.LESS | op.EQUAL,
-    Operator.GT: op.GREATER,
-    Operator.GE: op.GREATER | op.EQUAL,
-}
+_ORDERS = {Operator(name): orders for name, orders in op.ORDERS.items()}
 _IN_PYTHON = (Operator.MATCHES, Operator.IN_NETWORK)
 _SCALARS = 1 << KIND_BOOLEAN | 1 << KIND_NUMBER | 1 << KIND_TEXT
 _KINDS = {
@@ -81,12 +77,29 @@ class _TooDeep(Exception):
     """The program needs more scopes or registers than the kernel has."""
 
 
+def _needs_python(atom: Atom) -> bool:
+    is_rewritten = atom.ignore_accents or atom.stemmed is not None
+    return atom.other is None and (is_rewritten or atom.operator in _IN_PYTHON)
+
+
+def _is_slow(node: Expression) -> bool:
+    """Return whether an operand should come last, so that the others may make it unnecessary."""
+    return any(isinstance(each, Atom) and _needs_python(each) for each, _ in predicates_of(node))
+
+
 class Assembler:
-    """Collects programs in `code`, and tells `reader` which attributes they read."""
+    """Collects programs in `code`, and tells `reader` which attributes they read.
+
+    Attributes
+    ----------
+    asked : dict of int to Atom
+        By instruction: the tests that Python runs. Their constants count from the instruction's.
+    """
 
     def __init__(self, reader: OutlineReader) -> None:
         self.code: I4 = np.zeros((64, op.INSTRUCTION_WORDS), np.int32)
         self.uses_words = False
+        self.asked: dict[int, Atom] = {}
         self._reader = reader
         self._count = 0
 
@@ -98,16 +111,27 @@ class Assembler:
         except _TooDeep:
             return op.UNDECIDED
 
+    def add_part(self, shape: Predicate, number: int, is_term: bool) -> int:
+        """As `add`, for one part of a check (`language.checks.parts`), or for the value of its term."""
+        part = parts_of(expression_of_shape(shape, count().__next__))[number]
+        threshold = threshold_of(part) if is_term else None
+        try:
+            if threshold is None:
+                return self._expression(part, _Place(op.HOLDS, op.FAILS))
+            return self._term(threshold[0], 0, op.AS_OPERAND, _Place(op.VALUE, op.FAILS))
+        except _TooDeep:
+            return op.UNDECIDED
+
     def _expression(self, node: Expression, place: _Place) -> int:
         match node:
             case Not(child):
                 return self._expression(child, place.negated())
             case And(children):
-                for child in reversed(children):
+                for child in reversed(sorted(children, key=_is_slow)):
                     place = place.then(self._expression(child, place))
                 return place.if_true
             case Or(children):
-                for child in reversed(children):
+                for child in reversed(sorted(children, key=_is_slow)):
                     place = place._replace(if_false=self._expression(child, place))
                 return place.if_false
             case Quantified(path, condition, every):
@@ -136,16 +160,19 @@ class Assembler:
 
     def _atom(self, atom: Atom, place: _Place) -> int:
         operator, constant = atom.operator, atom.value
-        if atom.attribute is None or (atom.other is not None and (atom.ignore_case or atom.ignore_accents)):
+        if atom.attribute is None:
             return op.UNDECIDED
-        if atom.other is not None:
-            return self._expression(
-                Comparison(operator, Reference((atom.attribute,)), Reference((atom.other,))), place
-            )
         name = self._reader.want(full_name((atom.attribute,), place.scope))
-        if atom.ignore_accents or atom.stemmed is not None or operator in _IN_PYTHON:
-            # These need Python, unless there is no string to test.
-            return self._emit(op.TEST_KIND, place.then(op.UNDECIDED), name, first=1 << KIND_TEXT)
+        if atom.other is not None:
+            other = self._reader.want(full_name((atom.other,), place.scope))
+            mode = op.comparison_mode(operator.value, atom.ignore_case, atom.ignore_accents)
+            return self._emit(op.TEST_PAIRS, place, name, first=other, second=mode)
+        if _needs_python(atom):
+            first = constant[0] if isinstance(constant, tuple) else constant
+            instruction = self._emit(op.TEST_IN_PYTHON, place, name, first)
+            value = tuple(range(len(constant))) if isinstance(constant, tuple) else 0
+            self.asked[instruction] = replace(atom, value=value)
+            return instruction
         if operator is Operator.EXISTS:
             return self._emit(op.TEST_KIND, place, name, first=_SCALARS)
         if operator in _ORDERS:

@@ -1,27 +1,37 @@
 """Drops the candidate matches whose check fails.
 
-The kernel decides nearly all of them. The naive matcher decides the rest (`docs/internals/checks.md`).
+The kernel decides nearly all of them, asking Python for tests such as regular expressions (see `answers`).
+The naive matcher decides the rest (`docs/internals/checks.md`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
 from functools import lru_cache, partial
+from time import perf_counter_ns
+from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I1, I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.language.checks.storage import check_of
+from pubsub_cluster.language.compiler.canonical import canonical_literal
+from pubsub_cluster.language.expression import Atom
+from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.reference.naive import Test, compile_expression
-from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
-from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
+from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS, decode_constant
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.memory import untouched_zeros
+from pubsub_cluster.workers.checks.answers import Answers
 from pubsub_cluster.workers.checks.assembler import Assembler
+from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.checks.outline import OutlineReader
 from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -30,6 +40,7 @@ from pubsub_cluster.workers.kernels.checks import evaluate as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.rows import NO_SHAPE, CheckSource, KnownChecks, find_checks
 from pubsub_cluster.workers.strings.automata import folding
+from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.strings.words import NO_CLASSES, character_classes
 
 STEPS_MAX = 200_000_000
@@ -44,6 +55,16 @@ _CANDIDATES_KEPT = 1_024
 _SHAPE, _CONSTANTS, _ = CARRIER_NUMBERS
 _find_checks = FixedSignature(find_checks)
 _run_checks = FixedSignature(kernels.run_checks)
+
+
+class _Run(NamedTuple):
+    """The candidates of one batch."""
+
+    candidates: op.Candidates
+    rows: I8
+    offsets: I8
+    outline: op.Outline
+    meter: RowMeter
 
 
 class Checker:
@@ -69,7 +90,7 @@ class Checker:
             self._has_checks, self._predicate_count = _SHAPE in operators.tobytes(), counts.predicates
         return self._has_checks
 
-    def confirm(self, batch: EventBatch, offsets: I8, rows: I8) -> I8:
+    def confirm(self, batch: EventBatch, offsets: I8, rows: I8, meter: RowMeter) -> I8:
         """Return the indices of the candidates that match; those of event i start at ``offsets[i]``.
 
         Both arrays must be contiguous and writable. The result is valid until the next call.
@@ -79,8 +100,7 @@ class Checker:
         LimitError
             A check is too expensive.
         """
-        if batch.names.schema is not self._schema:
-            self._reset(batch.names.schema, batch.names.limits)
+        self.follow_schema(batch)
         count = len(rows)
         candidates = self._candidates if count <= _CANDIDATES_KEPT else _empty_candidates(count)
         done, shape, has_check = _find_checks.call(rows, 0, self._source, self._known, candidates)
@@ -90,26 +110,70 @@ class Checker:
             has_check |= has_more
         if not has_check:
             return np.arange(count)
-        outline, done = self._reader.read(batch), 0
+        run, done = _Run(candidates, rows, offsets, self._reader.read(batch), meter), 0
+        self._answers.clear()
         while True:
             check_deadline(_STEP_NAME)
-            done, kept_count = self._run(candidates, offsets, done, SLICE_STEPS, outline)
+            done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0:
                 return candidates.kept[:kept_count]
-            if kept_count == op.UNDECIDED:
-                self._decide_rest(batch, candidates.verdict[:count], offsets, rows)
-            elif candidates.verdict[done - 1] == kernels.TOO_EXPENSIVE:
-                self._run_long(candidates, offsets, done - 1, int(rows[done - 1]), outline)
+            if kept_count == op.ASKED:
+                self._answers.answer(batch, run.outline, meter)
+                done = 0
+            elif kept_count == op.UNDECIDED:
+                self._decide_rest(batch, run)
+            elif candidates.verdict[done - 1] == op.TOO_EXPENSIVE:
+                self._run_long(run, done - 1)
+
+    def part_program(self, shape: Predicate, number: int, is_term: bool) -> int:
+        """Return the program of `Assembler.add_part`; valid until `follow_schema` returns true."""
+        program = self._assembler.add_part(shape, number, is_term)
+        self._load_word_classes()
+        return program
+
+    def run_parts(
+        self, batch: EventBatch, candidates: op.Candidates, offsets: I8, rows: I8, meter: RowMeter
+    ) -> bool:
+        """Write the verdicts of programs from `part_program`; return whether all of them are decided.
+
+        Their rows may be removed, or of another tenant. So nothing here may fail the batch: what is too
+        expensive stays undecided, and a batch that has turned out to be slow runs no patterns.
+        """
+        run, done, is_decided = _Run(candidates, rows, offsets, self._reader.read(batch), meter), 0, True
+        is_slow = skipped.get() is not None
+        self._answers.clear()
+        while True:
+            done, kept_count = self._run(run, done, SLICE_STEPS)
+            if kept_count >= 0 or kept_count == op.UNDECIDED:
+                return is_decided and kept_count >= 0
+            check_deadline(_STEP_NAME)
+            if kept_count == op.ASKED:
+                self._answers.answer(batch, run.outline, meter, gives_up=is_slow)
+                done = 0
+            elif candidates.verdict[done - 1] == op.TOO_EXPENSIVE:
+                rest = candidates.verdict[done:]
+                rest[(rest == op.ASKED) & (candidates.program[done:] == candidates.program[done - 1])] = (
+                    op.UNDECIDED
+                )
+                is_decided = False
+
+    def follow_schema(self, batch: EventBatch) -> bool:
+        """Discard all programs if the batch has another schema than the last one; return whether it has."""
+        is_new = batch.names.schema is not self._schema
+        if is_new:
+            self._reset(batch.names.schema, batch.names.limits)
+        return is_new
 
     def warm_up(self, batch: EventBatch) -> None:
         """Compile or load the kernels."""
-        offsets = np.zeros(1, np.int64)
-        self.confirm(batch, offsets, offsets[:0])
-        self._run(self._candidates, offsets, 0, 0, self._reader.read(batch))
+        offsets, meter = np.zeros(1, np.int64), RowMeter(self.catalogue)
+        self.confirm(batch, offsets, offsets[:0], meter)
+        self._run(_Run(self._candidates, offsets[:0], offsets, self._reader.read(batch), meter), 0, 0)
 
     def _reset(self, schema: Schema, limits: Limits) -> None:
         self._reader = OutlineReader(schema, limits)
         self._assembler = Assembler(self._reader)
+        self._answers = Answers(partial(_asked_predicate, self.catalogue, self._assembler.asked))
         columns, none = self.catalogue.columns, np.zeros(0, np.int64)
         self._source = CheckSource._make(frozen(getattr(columns, name)) for name in CheckSource._fields)
         unread = untouched_zeros(len(columns.clause_start), np.int64)
@@ -126,45 +190,64 @@ class Checker:
             text=np.empty(_SCRATCH_BYTES, np.uint8),
             word_classes=NO_CLASSES,
             folding=folding(),
+            memo=op.empty_memo(),
         )
         self._schema = schema
 
     def _assemble(self, shape: int) -> None:
         check_deadline(_STEP_NAME)
         program, known = self._assembler.add(self.catalogue.predicate(shape)), self._known
-        if self._assembler.uses_words and self._scratch.word_classes is NO_CLASSES:
-            self._scratch = self._scratch._replace(word_classes=character_classes())
+        self._load_word_classes()
         at = known.shape.searchsorted(shape)
         self._known = known._replace(
             shape=np.insert(known.shape, at, shape), program=np.insert(known.program, at, program)
         )
 
-    def _run(
-        self, candidates: op.Candidates, offsets: I8, first: int, steps: int, outline: op.Outline
-    ) -> tuple[int, int]:
+    def _load_word_classes(self) -> None:
+        if self._assembler.uses_words and self._scratch.word_classes is NO_CLASSES:
+            self._scratch = self._scratch._replace(word_classes=character_classes())
+
+    def _run(self, run: _Run, first: int, steps: int) -> tuple[int, int]:
         result: tuple[int, int] = _run_checks.call(
-            candidates, offsets, first, steps, self._assembler.code, outline, self._constants, self._scratch
+            run.candidates,
+            run.rows,
+            run.offsets,
+            (first, steps),
+            self._assembler.code,
+            run.outline,
+            self._constants,
+            self._answers.arrays,
+            self._scratch,
+            run.meter.arrays,
         )
         return result
 
-    def _run_long(
-        self, candidates: op.Candidates, offsets: I8, at: int, row: int, outline: op.Outline
-    ) -> None:
+    def _run_long(self, run: _Run, at: int) -> None:
         """Run one check that does not fit a slice."""
         check_deadline(_STEP_NAME, worst_s=1.0)
-        self._run(candidates, offsets.clip(at, at + 1), at, STEPS_MAX, outline)
-        if candidates.verdict[at] == kernels.TOO_EXPENSIVE:
-            raise self._too_expensive(row)
+        run.candidates.verdict[at] = op.ASKED
+        self._run(run._replace(offsets=run.offsets.clip(at, at + 1)), at, STEPS_MAX)
+        if run.candidates.verdict[at] == op.TOO_EXPENSIVE:
+            raise self._too_expensive(int(run.rows[at]))
 
-    def _decide_rest(self, batch: EventBatch, verdict: I1, offsets: I8, rows: I8) -> None:
-        undecided = np.flatnonzero(verdict == op.UNDECIDED)
-        events = offsets.searchsorted(undecided, "right") - 1
+    def _decide_rest(self, batch: EventBatch, run: _Run) -> None:
+        program, first_constant, verdict = run.candidates[:3]
+        undecided = np.flatnonzero(verdict[: len(run.rows)] == op.UNDECIDED)
+        events = run.offsets.searchsorted(undecided, "right") - 1
         values_of, refused = lru_cache(1)(batch.values_of), batch.refused
-        for at, event, row in zip(undecided.tolist(), events.tolist(), rows[undecided].tolist(), strict=True):
-            check_deadline(_STEP_NAME)
-            holds = event not in refused and self._test_of(row)(values_of(event))
-            verdict[at] = op.HOLDS if holds else op.FAILS
-        self.undecided_count += len(undecided)
+        known: dict[tuple[int, int, int], bool] = {}  # rows with the same check share the answer
+        for at, event, row in zip(
+            undecided.tolist(), events.tolist(), run.rows[undecided].tolist(), strict=True
+        ):
+            # Shapes that the kernel cannot run at all have no program to tell them apart.
+            key = event, program.item(at), first_constant.item(at) if program[at] >= 0 else row
+            if key not in known:
+                check_deadline(_STEP_NAME)
+                test, started_ns = self._test_of(row), perf_counter_ns()
+                known[key] = event not in refused and test(values_of(event))
+                run.meter.python_ns[row] += perf_counter_ns() - started_ns
+            verdict[at] = op.HOLDS if known[key] else op.FAILS
+        self.undecided_count += len(known)
 
     def _too_expensive(self, row: int) -> LimitError:
         return LimitError(
@@ -177,7 +260,26 @@ class Checker:
 
 
 def _empty_candidates(count: int) -> op.Candidates:
-    return op.Candidates._make(np.empty(count, dtype) for dtype in ("i4", "i8", "i1", "i8"))
+    columns = (np.empty(count, dtype) for dtype in ("i4", "i8", "i1", "i8"))
+    return op.Candidates._make((*columns, np.empty(0, np.int64), np.empty(0, np.float64)))
+
+
+def _asked_predicate(
+    catalogue: CatalogueReader, asked: Mapping[int, Atom], constant: int, instruction: int
+) -> Predicate:
+    """Return the test that an instruction asks for, with the constants from `constant` on."""
+    atom = asked[instruction]
+    count = len(atom.value) if isinstance(atom.value, tuple) else 1
+    stored = (decode_constant(catalogue.columns, constant + at)[1] for at in range(count))
+    values = tuple(each.decode() if isinstance(each, bytes) else each for each in stored)
+    atom = replace(atom, value=values if isinstance(atom.value, tuple) else values[0])
+    literal = canonical_literal(atom, EMPTY_SCHEMA)
+    assert literal is not None
+    if literal.predicate.kind is not PredicateKind.TEXT:  # an empty prefix, say, which every text has
+        return Predicate(
+            PredicateKind.TEXT, None, constants=((ValueKind.TEXT, b""),), text_operator="contains"
+        )
+    return literal.predicate
 
 
 def _naive_test(catalogue: CatalogueReader, row: int) -> Test:

@@ -12,9 +12,19 @@ from typing import NamedTuple, TypeAlias
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
+from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, is_removed, literal_ranges
-from pubsub_cluster.shm.index.code_space import LabelTests, build_code_spaces, gather_predicates
+from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.shm.index.code_space import (
+    HAS_HI,
+    HAS_LO,
+    HI_OPEN,
+    LabelTests,
+    build_code_spaces,
+    gather_predicates,
+)
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.pairs import PairArrays, Pairs, Step
 from pubsub_cluster.workers.encoding.encoder import Encoder
@@ -22,6 +32,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import bitmaps as kernels
 from pubsub_cluster.workers.kernels.inputs import kernel_input
+from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.bits import TextBits
 
 _sort_by_slot = FixedSignature(kernels.sort_by_slot)
@@ -29,6 +40,8 @@ _fill_bitmaps = FixedSignature(kernels.fill_bitmaps)
 _match_rows = FixedSignature(kernels.match_rows)
 
 BLOCK_EVENTS = 1_024
+RARE_USES, RARE_SHARE = 8, 1 / 32
+_MATCHES = TEXT_OPERATOR_NAMES.index("matches")
 Block: TypeAlias = tuple[int, int, int]
 
 
@@ -42,9 +55,29 @@ class RowPrograms(NamedTuple):
     code: I4
     row: I4
     predicate_id: I4
+    deferred: I4  # catalogue predicates that are assumed to hold
 
 
-def compile_rows(catalogue: CatalogueReader, rows: I4) -> RowPrograms:
+def _to_defer(columns: CatalogueColumns, literal: I4, clause: I8, row_count: int) -> I4:
+    """Return the regular expressions and comparisons whose clauses all have a rare equality.
+
+    `clause` is that of each literal. Without statistics, an equality counts as rare if few rows have it.
+    """
+    predicate, at, uses = np.unique(literal >> 1, return_inverse=True, return_counts=True)
+    kind, flags = columns.predicate_kind[predicate], columns.predicate_flags[predicate]
+    is_slow = (kind == PredicateKind.COMPARE) | (columns.predicate_operator[predicate] == _MATCHES)
+    if not is_slow.any():
+        return predicate[:0]
+    is_equality = (kind == PredicateKind.RANGE) & (flags & (HAS_LO | HAS_HI | HI_OPEN) == HAS_LO | HAS_HI)
+    is_equality &= columns.predicate_lo_whole[predicate] == columns.predicate_hi_whole[predicate]
+    is_rare = (is_equality | (kind == PredicateKind.SET)) & (uses <= max(RARE_USES, RARE_SHARE * row_count))
+    is_guarded = np.isin(clause, clause[is_rare[at] & (literal & 1 == 0)])
+    is_slow[at[~is_guarded]] = False
+    deferred: I4 = predicate[is_slow]
+    return deferred
+
+
+def compile_rows(catalogue: CatalogueReader, rows: I4, may_defer: bool = False) -> RowPrograms:
     """Turn catalogue rows into programs; rows that can never hold are left out."""
     columns = catalogue.columns
     rows = rows[clause_ranges(columns, rows)[1] > 0]
@@ -72,12 +105,17 @@ def compile_rows(catalogue: CatalogueReader, rows: I4) -> RowPrograms:
     from_catalogue = np.zeros(len(code), bool)
     from_catalogue[literal_at] = True
     from_catalogue[program_at] = code[program_at] >= 0
+    deferred = np.zeros(0, np.int32)
+    if may_defer:
+        deferred = _to_defer(columns, code[literal_at], np.repeat(clause, literal_count), len(rows))
+        assumed = literal_at[np.isin(code[literal_at] >> 1, deferred)]
+        code[assumed], from_catalogue[assumed] = 0, False
 
     predicate_id, local = np.unique(code[from_catalogue] >> 1, return_inverse=True)
     code[from_catalogue] = 2 * (local + 1) + (code[from_catalogue] & 1)
     code[clause_at + operand_count] = -2 * operand_count
     code[(start[1:] - 1)[~is_program]] = -2 * clause_count[~is_program] - 1
-    return RowPrograms(start, code, rows.astype(np.int32), predicate_id.astype(np.int32))
+    return RowPrograms(start, code, rows.astype(np.int32), predicate_id.astype(np.int32), deferred)
 
 
 def label_intervals(tests: LabelTests, label_start: I8) -> tuple[I4, I8, I8]:
@@ -113,14 +151,18 @@ def label_intervals(tests: LabelTests, label_start: I8) -> tuple[I4, I8, I8]:
 
 
 class BitmapPart:
-    """The compiled form of an ascending list of catalogue rows."""
+    """The compiled form of an ascending list of catalogue rows.
 
-    def __init__(self, catalogue: CatalogueReader, rows: I4) -> None:
-        self.rows = rows
-        programs = compile_rows(catalogue, rows)
+    With `may_defer`, the predicates in the attribute `deferred` are assumed to hold.
+    """
+
+    def __init__(self, catalogue: CatalogueReader, rows: I4, may_defer: bool = False) -> None:
+        programs = compile_rows(catalogue, rows, may_defer)
+        self.rows, self.deferred = rows, programs.deferred
         predicates = gather_predicates(catalogue.columns, programs.predicate_id)
         spaces, tests = build_code_spaces(predicates)
-        bits = TextBits([catalogue.predicate(int(i)) for i in programs.predicate_id[tests.bit_predicate]])
+        self._bit_catalogue = programs.predicate_id[tests.bit_predicate]
+        self._bits = bits = TextBits([catalogue.predicate(int(i)) for i in self._bit_catalogue])
         names = [catalogue.attribute_name(int(i)) for i in predicates.attribute_id]
         self._encoder = Encoder(spaces, names, bits, tests.test)
         self._label_start = kernel_input(spaces.label_start, np.int64)
@@ -136,6 +178,10 @@ class BitmapPart:
         self._alive: tuple[int, tuple[I8, I4, I4]] | None = None
         self._program_size_max = int(np.diff(programs.start).max(initial=1))
         self._predicate_count = len(programs.predicate_id) + 1
+
+    def spent(self) -> Spent:
+        """Return the tests run so far, and their time by catalogue predicate."""
+        return self._bits.spent().renumbered(self._bit_catalogue)
 
     def programs_at(self, version: int) -> tuple[I8, I4, I4]:
         """Return the programs of the rows that are live at `version`.

@@ -10,7 +10,7 @@ from functools import cache
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
-from pubsub_cluster.language.strings.match import compile_text
+from pubsub_cluster.language.strings.encoded import compile_encoded
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import frozen
@@ -55,7 +55,7 @@ class DirectRows:
         self._numbered: tuple[NameTable, int] | None = None
         self._attribute_count = 0
         self._guard_stop = base_row
-        self._text_test = cache(lambda predicate: compile_text(catalogue.predicate(predicate)))
+        self._text_test = cache(lambda predicate: compile_encoded(catalogue.predicate(predicate)))
         self._scratch = kernels.Scratch(
             state=np.zeros(2, np.int64),
             head=np.empty(kernels.BUCKETS, np.int32),
@@ -146,10 +146,10 @@ class DirectRows:
 
     def _answer(self, question_count: int, data: U1) -> None:
         answers, unused = [], skipped.get()
-        span, text = (0, 0), ""
+        span, text = (0, 0), b""
         for predicate, start, stop in self._scratch.question[:question_count].tolist():
             if (start, stop) != span:
-                span, text = (start, stop), data[start:stop].tobytes().decode()
+                span, text = (start, stop), data[start:stop].tobytes()
             is_skipped = unused and self._catalogue.predicate(predicate) in unused
             answers.append(not is_skipped and self._text_test(predicate)(text))
         self._scratch.answer[:question_count] = answers

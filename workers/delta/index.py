@@ -13,8 +13,11 @@ Only this shard's rows (``row % shard_count == shard_idx``) are held. A batch's 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers.delta.bitmaps import BitmapPart
@@ -24,6 +27,7 @@ from pubsub_cluster.workers.delta.keyed_parts import KeyedParts
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.spent import Spent
 
 PART_MATCH_STEPS = 20_000
 PART_BUILD_STEPS = 200_000
@@ -39,12 +43,22 @@ INDEX_ROWS = 4_096
 
 
 class DeltaIndex:
-    """Matches the catalogue rows from `base_rows` on. Without `keyed`, no row is indexed by key."""
+    """Matches the catalogue rows from `base_rows` on. Without `keyed`, no row is indexed by key.
+
+    The caller must confirm comparisons of two attributes, and the predicates that are passed to `defer`.
+    """
 
     def __init__(
-        self, catalogue: CatalogueReader, base_rows: int, limits: Limits, keyed: KeyedRows | None = None
+        self,
+        catalogue: CatalogueReader,
+        base_rows: int,
+        limits: Limits,
+        keyed: KeyedRows | None = None,
+        defer: Callable[[I4], None] | None = None,
     ) -> None:
         self._catalogue = catalogue
+        self._defer = defer
+        self._spent = Spent.joined([])  # by parts that have been merged
         self._pairs = Pairs(limits)
         self._shard = (0, 1)
         self._keyed = None if keyed is None else KeyedParts(keyed, base_rows)
@@ -156,6 +170,10 @@ class DeltaIndex:
         if stop == row_stop:
             self._steps_until_index = INDEX_STEPS
 
+    def spent(self) -> Spent:
+        """Return the tests that the bitmap parts have run, and their time by catalogue predicate."""
+        return Spent.joined([self._spent, *(part.spent() for part in self._parts)])
+
     def warm_up(self, batch: EventBatch, encoded: EncodedBatch) -> None:
         """Run every kernel of the delta once, on no rows."""
         pairs = self._pairs
@@ -174,5 +192,9 @@ class DeltaIndex:
             last = self._parts[-1]
             if len(last.rows) >= MERGE_FACTOR * len(rows):
                 break
+            self._spent = Spent.joined([self._spent, last.spent()])
             rows = np.concatenate((self._parts.pop().rows, rows))
-        self._parts.append(BitmapPart(self._catalogue, rows))
+        part = BitmapPart(self._catalogue, rows, self._defer is not None)
+        if self._defer is not None:
+            self._defer(part.deferred)
+        self._parts.append(part)

@@ -19,7 +19,7 @@ from pubsub_cluster.base.arrays import F8, I4, I8, U1, expand_slices
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, is_removed, literal_ranges
 from pubsub_cluster.shm.index.blob import code_shifts
-from pubsub_cluster.shm.index.layout import LayoutView, frozen
+from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, frozen
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
@@ -133,7 +133,8 @@ class KeyedRows:
         self._columns = catalogue.columns
         self._rows, predicates, constants = catalogue_sources(catalogue)
         attribute_of = np.full(int(layout.attribute_catalogue.max(initial=-1)) + 1, -1, np.int32)
-        attribute_of[layout.attribute_catalogue] = np.arange(len(layout.attribute_catalogue), dtype=np.int32)
+        named = np.flatnonzero(layout.attribute_catalogue != COMPUTED)
+        attribute_of[layout.attribute_catalogue[named]] = named
         self._label_start: I8 = frozen(layout.label_start)
         self._sources = predicates, constants, LabelSource(frozen(attribute_of), lookup, self._label_start)
         attribute_count = len(layout.attribute_catalogue)

@@ -76,7 +76,7 @@ class Encoder:
     ----------
     spaces : CodeSpaces
     attribute_names : sequence of str
-        Name of each attribute of `spaces`.
+        Name of each attribute of `spaces`, but for the computed ones at the end.
     text_bits : TextBits
         The bit predicates.
     test : int32[4P], optional
@@ -102,7 +102,7 @@ class Encoder:
 
     def lookups(self) -> list[tuple[str, str, int, str, int]]:
         """Return how the values of each attribute are looked up, with its name."""
-        return [(name, *choice) for name, choice in zip(self._names, choices_of(self.lookup), strict=True)]
+        return [(name, *choice) for name, choice in zip(self._names, choices_of(self.lookup), strict=False)]
 
     def encode_batch(self, batch: EventBatch) -> EncodedBatch:
         """Encode all events of a batch, from whatever form it has; refused ones come out empty.

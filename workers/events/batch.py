@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.documents import DECODERS
@@ -23,16 +23,11 @@ from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.event_types import checked_batch
 from pubsub_cluster.protocol.batch.payload import Buffer
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries, event_values
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries, event_values
 from pubsub_cluster.protocol.batch.row_times import with_times
 from pubsub_cluster.protocol.batch.tenants import raw_with_tenants
 from pubsub_cluster.workers.events.dense import ColumnReader, DenseColumns
-from pubsub_cluster.workers.events.flat_batch import (
-    FlatBatch,
-    entries_of_flat,
-    raw_of,
-    rows_of_flat,
-)
+from pubsub_cluster.workers.events.flat_batch import FlatBatch, raw_of
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.events.tenants import dense_with_tenants, flat_with_tenants
@@ -77,7 +72,6 @@ class EventBatch:
     fallback_count = 0
     tenants: I8 | None = None
     _raw: RawBatch | None = None
-    _rows: tuple[I4, I8] | None = None
 
     def __init__(
         self,
@@ -182,7 +176,7 @@ class EventBatch:
 
     def set_tenants(self, keys: I8) -> None:
         """Give each event its tenant's key as an attribute, and keep the keys as `tenants`."""
-        self.tenants, self._rows = keys, None
+        self.tenants = keys
         if self.flat is not None:
             self.flat = flat_with_tenants(self.flat, self.names, keys)
         if self.dense is not None:
@@ -192,20 +186,7 @@ class EventBatch:
 
     def forget_derived(self) -> None:
         """Drop what was computed from `flat`, after the scanner has refilled its arrays."""
-        self._raw = self._rows = None
-
-    def rows(self) -> tuple[I4, I8]:
-        """Return event and row of every entry of `flat`, in the order of the events."""
-        assert self.flat is not None
-        if self._rows is None:
-            self._rows = rows_of_flat(self.flat)
-        return self._rows
-
-    def entries_of(self, name: str) -> AttributeEntries:
-        """Return the values of one attribute."""
-        if self._raw is None and self.flat is not None:
-            return entries_of_flat(self.flat, self.rows(), int(self.names.numbers_of([name])[0]))
-        return self.raw.attributes.get(name, AttributeEntries())
+        self._raw = None
 
     def named_texts(self, names: Container[str] | None) -> Iterable[tuple[str, TextEntries]]:
         """Return the texts of some attributes, or of all, with their names."""

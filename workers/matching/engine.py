@@ -24,6 +24,8 @@ from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout, frozen
 from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.checks.computed import ComputedAttributes
+from pubsub_cluster.workers.checks.confirmer import Confirmer
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.keyed import KeyedRows, can_be_keyed
 from pubsub_cluster.workers.delta.pairs import too_many_matches
@@ -34,9 +36,11 @@ from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.kernels._jit import FixedSignature, compile_cooperatively
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
+from pubsub_cluster.workers.matching.costs import MeasuredCosts, measured_costs
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
+from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.words import warm_up_words
 
 EMPTY_GENERATION = 0
@@ -66,7 +70,7 @@ class _Generation(NamedTuple):
     base: LayoutIndex
     delta: DeltaIndex
     base_rows: int
-    checker: Checker
+    confirmer: Confirmer
 
 
 class MatchEngine:
@@ -268,9 +272,10 @@ class MatchEngine:
         found = self._candidates(batch, known, counts, (shard_idx, shard_count), version)
         if keep is not None:
             found = keep(found)
-        if not known.checker.is_needed(counts):
+        known.confirmer.meter.event_count += batch.event_count
+        if not known.confirmer.is_needed(counts):
             return found
-        kept = known.checker.confirm(batch, found.event_offsets.copy(), found.rows.astype(np.int64))
+        kept = known.confirmer.confirm(batch, found.event_offsets.copy(), found.rows.astype(np.int64), counts)
         return MatchResult(kept.searchsorted(found.event_offsets), found.rows.take(kept), found.delta_us)
 
     def _candidates(
@@ -281,7 +286,7 @@ class MatchEngine:
         shard: tuple[int, int],
         version: int,
     ) -> MatchResult:
-        """Return the rows whose clauses hold; those that have a check are not confirmed yet."""
+        """Return the rows whose clauses hold; checks and deferred predicates are not confirmed yet."""
         base, delta, base_rows, _ = known
         limit = self._limits.matches_per_batch_max
         if not len(base.row_catalogue):
@@ -304,12 +309,21 @@ class MatchEngine:
     def single_event_matcher(self, generation: int, shard: tuple[int, int] = (0, 1)) -> SingleEventMatcher:
         """Return the quickest matcher of single events for an attached layout; `shard` is (index, count)."""
         known = self._generations[generation]
-        return SingleEventMatcher(known.checker.catalogue, *known, self._limits, shard)
+        return SingleEventMatcher(known.confirmer.checker.catalogue, *known, self._limits, shard)
 
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
         """Count the layout's work for the first `event_count` events of a batch."""
         base = self._generations[generation].base
         return base.observe(base.encode(batch), event_count)
+
+    def costs(self, generation: int, counts: CatalogueCounts, version: int) -> MeasuredCosts:
+        """Return what the patterns, comparisons and checks of a generation's live rows have cost so far."""
+        base, delta, _, confirmer = self._generations[generation]
+        meters = [confirmer.meter] if base.computed is None else [confirmer.meter, base.computed.meter]
+        by_predicate = Spent.joined([base.bits.spent().renumbered(base.layout.bit_catalogue), delta.spent()])
+        by_row = Spent.joined([meter.spent(counts.rows) for meter in meters])
+        catalogue, event_count = confirmer.checker.catalogue, confirmer.meter.event_count
+        return measured_costs(catalogue, counts, version, event_count, by_predicate, by_row)
 
     def lookups(self, generation: int) -> list[tuple[str, str, int, str, int]]:
         """Return each attribute's lookup method in an attached layout (see `messages.AttributeLookup`)."""
@@ -332,22 +346,33 @@ class MatchEngine:
 
         def check() -> None:
             Checker(self._catalogue).warm_up(batch)
+            ComputedAttributes(self._catalogue, _NONE, base.lookup.numbers).added_to(
+                base.encode(batch), batch
+            )
             warm_up_words()
 
+        def test_deferred() -> None:
+            Confirmer(Checker(self._catalogue), base.layout, 0).deferred.warm_up(batch, base.layout.counts)
+
         compile_cooperatively(
-            {"match": match, "encode": warm_up_encoder, "delta": match_delta, "check": check}
+            {
+                "match": match,
+                "encode": warm_up_encoder,
+                "delta": match_delta,
+                "check": check,
+                "deferred": test_deferred,
+            }
         )
 
     def _attach(self, generation: int, layout: LayoutView, base_rows: int, partition_mine: U1 | None) -> None:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine
         base = LayoutIndex(self._catalogue, layout, mine)
         keyed = KeyedRows(self._catalogue, layout, base.lookup) if can_be_keyed(layout) else None
-        delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed)
-        checkers = (each.checker for each in self._generations.values())
+        checkers = (each.confirmer.checker for each in self._generations.values())
         checker = next((each for each in checkers if each.catalogue is self._catalogue), None)
-        self._generations[generation] = _Generation(
-            base, delta, base_rows, checker or Checker(self._catalogue)
-        )
+        confirmer = Confirmer(checker or Checker(self._catalogue), layout, base_rows)
+        delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed, confirmer.deferred.add)
+        self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 
     @staticmethod
     def _merge(found: tuple[I8, I4], row_catalogue: I4, pairs: tuple[I4, I4], delta_us: int) -> MatchResult:

@@ -7,14 +7,18 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, code_shifts
-from pubsub_cluster.shm.index.layout import LayoutView, frozen
+from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, frozen
 from pubsub_cluster.system.memory import untouched_zeros
+from pubsub_cluster.workers.checks.computed import ComputedAttributes
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
 from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.encoding.lookup import Lookup
 from pubsub_cluster.workers.kernels.inputs import kernel_input
@@ -123,9 +127,12 @@ class LayoutIndex:
     def __init__(self, catalogue: CatalogueReader, layout: LayoutView, partition_mine: U1) -> None:
         self.layout = layout
         self.row_catalogue = frozen(layout.row_catalogue)
-        bits = TextBits([catalogue.predicate(int(i)) for i in layout.bit_catalogue])
-        names = [catalogue.attribute_name(int(i)) for i in layout.attribute_catalogue]
-        self._encoder = Encoder(layout.spaces, names, bits, layout.predicate_test)
+        self.bits = TextBits([catalogue.predicate(int(i)) for i in layout.bit_catalogue], layout.triggers)
+        names = [catalogue.attribute_name(int(i)) for i in layout.attribute_catalogue if i != COMPUTED]
+        self._encoder = Encoder(layout.spaces, names, self.bits, layout.predicate_test)
+        self.computed: ComputedAttributes | None = None
+        if len(layout.computed):
+            self.computed = ComputedAttributes(catalogue, layout.computed, self.lookup.numbers)
         self._tables = match_tables(layout, partition_mine)
         direct = np.flatnonzero(layout.table_mode & TABLE_DIRECT)
         direct = direct[np.argsort(layout.table_area[direct], kind="stable")]
@@ -145,9 +152,14 @@ class LayoutIndex:
 
     def encode(self, batch: EventBatch | RawBatch) -> EncodedBatch:
         """Encode a batch against the layout's code spaces."""
-        if isinstance(batch, EventBatch):
-            return batch.layout_labels or self._encoder.encode_batch(batch)
-        return self._encoder.encode(batch)
+        if not isinstance(batch, EventBatch):
+            if self.computed is None:
+                return self._encoder.encode(batch)
+            batch = EventBatch.of_raw(batch, NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS))
+        encoded: EncodedBatch = batch.layout_labels or self._encoder.encode_batch(batch)
+        if self.computed is None or batch.layout_labels:
+            return encoded
+        return self.computed.added_to(encoded, batch)
 
     def match(self, encoded: EncodedBatch, rows_max: int, prefetch: bool = True) -> tuple[I8, I4]:
         """Return (start int64[n+1], layout row int32[]); the rows are valid until the next call."""
@@ -157,7 +169,7 @@ class LayoutIndex:
 
     def match_batch(self, batch: EventBatch, rows_max: int) -> tuple[I8, I4]:
         """Encode and match a batch; as `match`."""
-        if batch.dense is None:
+        if batch.dense is None or self.computed is not None:
             return self.match(self.encode(batch), rows_max)
         start = np.zeros(batch.event_count + 1, np.int64)
         first = 0
@@ -172,7 +184,7 @@ class LayoutIndex:
 
         `rows_max` only bounds the buffer's growth: the caller checks the count.
         """
-        encoded = self._encoder.encode_batch(event)
+        encoded = self._encoder.encode_batch(event) if self.computed is None else self.encode(event)
         if encoded is not self._one_encoded:  # the encoder usually refills the same arrays
             self._reserve(len(encoded.entry_label))
             self._one_tables, self._one_encoded = encoded.tables, encoded

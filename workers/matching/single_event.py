@@ -15,7 +15,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.checks.confirmer import Confirmer
 from pubsub_cluster.workers.delta.index import DeltaIndex
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -43,14 +43,14 @@ class SingleEventMatcher:
         base: LayoutIndex,
         delta: DeltaIndex,
         base_rows: int,
-        checker: Checker,
+        confirmer: Confirmer,
         limits: Limits,
         shard: tuple[int, int],
     ) -> None:
         self.delta_ns = 0
         self._base = base if len(base.row_catalogue) else None
         self._delta, self._base_rows, self._shard = delta, base_rows, shard
-        self._checker = checker
+        self._confirmer = confirmer
         self._limit = limits.matches_per_batch_max
         columns = catalogue.columns
         windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
@@ -88,6 +88,7 @@ class SingleEventMatcher:
             raise event.refused.pop(0)  # the batch is kept, and the traceback would keep the caller's frames
         if tenant_key:
             event.set_tenants(np.array([tenant_key], np.int64))
+        self._confirmer.meter.event_count += 1
         base, encoded = self._base, None
         layout_rows = delta_rows = _NO_ROWS
         layout_count = delta_count = 0
@@ -109,7 +110,7 @@ class SingleEventMatcher:
         rows = self._out[:count]
         if count and tenants is not None:
             rows = rows[tenants.of(rows) == tenant_key]
-        if len(rows) and self._checker.is_needed(counts):
+        if len(rows) and self._confirmer.is_needed(counts):
             self._offsets[1] = len(rows)
-            rows = rows.take(self._checker.confirm(event, self._offsets, rows))
+            rows = rows.take(self._confirmer.confirm(event, self._offsets, rows, counts))
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

@@ -50,7 +50,7 @@ def warm_up_encoder() -> None:
 _TEXT_PREDICATES = [
     Predicate(PredicateKind.TEXT, "a", constants=((ValueKind.TEXT, pattern),), text_operator=operator)
     for operator, pattern in (("contains", b"a"), ("matches", b"."))
-]
+] + [Predicate(PredicateKind.COMPARE, "a", text_operator="=", other="a")]
 _DOCUMENTS = {"json": b'{"a":1}', "msgpack": b"\x81\xa1a\x01"}
 
 

@@ -13,6 +13,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
 from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
@@ -25,6 +26,7 @@ class RetainedCheck:
         writer = CatalogueWriter.in_memory(1)
         writer.append_many([NewRow(1, "the new subscription", None, form)])
         self._checker = Checker(CatalogueReader.of(writer))
+        self._meter = RowMeter(self._checker.catalogue)
         self._scanner = Scanner(NameTable(schema, limits), wants_all=False)
 
     def confirm(self, header: Mapping[str, Any], buffers: Sequence[bytes], event_idx: I4) -> I8:
@@ -32,4 +34,4 @@ class RetainedCheck:
         names = self._scanner.names
         batch = EventBatch(header, buffers, names, names.schema, names.limits, scanner=self._scanner)
         offsets = event_idx.searchsorted(np.arange(batch.event_count + 1))
-        return self._checker.confirm(batch, offsets, np.zeros(len(event_idx), np.int64))
+        return self._checker.confirm(batch, offsets, np.zeros(len(event_idx), np.int64), self._meter)

@@ -9,6 +9,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.match import parse_like
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP
 from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
@@ -21,20 +22,30 @@ def encode_likes(predicates: Mapping[int, Predicate]) -> tuple[I8, U1]:
     encoded = bytearray()
     for bit, predicate in predicates.items():
         if predicate.text_operator == "like":
-            pattern = predicate.constants[0][1]
-            assert isinstance(pattern, bytes)
             start[bit] = len(encoded)
-            encoded += _encode(reading_of(predicate).pattern("like", pattern.decode()), predicate.ignore_case)
+            encoded += encode_like(predicate)
     return frozen(start), frozen(np.frombuffer(encoded, np.uint8))
 
 
-def _encode(pattern: str, ignore_case: bool) -> bytearray:
-    pieces = parse_like(fold(pattern) if ignore_case else pattern)
-    encoded = bytearray([ignore_case])
+def encode_like(predicate: Predicate) -> bytes:
+    """Return the pattern of a LIKE predicate."""
+    constant = predicate.constants[0][1]
+    assert isinstance(constant, bytes)
+    pattern = reading_of(predicate).pattern("like", constant.decode())
+    pieces = parse_like(fold(pattern) if predicate.ignore_case else pattern)
+    encoded = bytearray([predicate.ignore_case])
     for number, piece in enumerate(pieces):
         if number:
             encoded.append(LAST_STAR if number == len(pieces) - 1 else STAR)
         for part in piece:
             encoded.extend(part.encode() if isinstance(part, str) else [ONE_CHARACTER])
     encoded.append(END)
-    return encoded
+    return bytes(encoded)
+
+
+def encode_needle(needle: bytes, is_folded: bool) -> bytes:
+    """Return the pattern of the texts that contain a needle."""
+    is_at_start, is_at_stop = needle.startswith(TEXT_START), needle.endswith(TEXT_STOP)
+    before = [] if is_at_start else [LAST_STAR if is_at_stop else STAR]
+    after = [] if is_at_stop else [LAST_STAR]
+    return bytes([is_folded, *before, *needle.strip(TEXT_START + TEXT_STOP), *after, END])

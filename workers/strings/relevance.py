@@ -1,7 +1,8 @@
 """Spares a slow batch the patterns of other tenants and of removed or expired subscriptions.
 
-The index tests them too and drops their matches later. Skipping them leaves wrong entries in the string
-caches, so only a fork that ends with its batch may set `skipped`.
+Patterns that are tested before the index do not know their subscriptions, whose matches are dropped later.
+Skipping them leaves wrong entries in the string caches, so only a fork that ends with its batch may set
+`skipped`.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 
-skipped: ContextVar[frozenset[Predicate]] = ContextVar("skipped", default=frozenset())
+skipped: ContextVar[frozenset[Predicate] | None] = ContextVar("skipped", default=None)
 _OPERATORS = [TEXT_OPERATOR_NAMES.index(name) for name in ("matches", "like")]
 
 

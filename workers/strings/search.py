@@ -1,15 +1,19 @@
 """Evaluates all string predicates of a set of subscriptions together.
 
 A *group* is the predicates of one attribute, or of ANY ATTRIBUTE. It has one automaton for case-folded
-needles and one for exact ones. The kernel confirms LIKE candidates. Other candidates are tested here, once
-per distinct string of a batch. An IP address is parsed once and looked up by network prefix.
+needles and one for exact ones. A pattern becomes a candidate when its rarest needle, its *trigger*, is found.
+The kernel confirms LIKE candidates. Other candidates are tested here if their other needles were found too,
+once per distinct string of a batch. An IP address is parsed once and looked up by network prefix.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import socket
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
+from functools import cache
+from itertools import chain
+from time import perf_counter_ns
 from typing import Any
 
 import numpy as np
@@ -17,8 +21,8 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.language.strings.match import TextTest, compile_rewritten
-from pubsub_cluster.language.strings.needles import needles_of
+from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
+from pubsub_cluster.language.strings.needles import Choice, Needles, chances_by_rules, needles_of
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, reading_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
@@ -28,6 +32,7 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.like import encode_likes
@@ -41,6 +46,7 @@ TESTED_KEPT_BYTES_MAX = 16_384
 """The same limit for strings that need individual tests."""
 
 NO_BITS: tuple[I4, I4] = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
+CANDIDATE_STEPS = 10
 _PAIRS_MIN = 4_096
 _ROWS_KEPT = 64
 _select_texts = FixedSignature(kernels.select_texts)
@@ -55,9 +61,9 @@ class _Group:
         self.always: list[int] = []
         self.folded = AutomatonNeedles(True, {})
         self.exact = AutomatonNeedles(False, {})
-        self.tested: list[int] = []
         self.networks: list[tuple[int, str]] = []
-        self.has_prompts = False
+        self.patterns: dict[int, Needles] = {}  # the predicates that their needles do not decide
+        self.required: dict[int, list[Choice]] = {}
 
     def add(self, bit: int, predicate: Predicate) -> None:
         """Add a predicate."""
@@ -66,33 +72,43 @@ class _Group:
             assert isinstance(constant, bytes)
             self.networks.append((bit, constant.decode()))
             return
-        needles, is_folded, is_decided = needles_of(predicate)
-        if not needles and predicate.text_operator == "like":
-            self.always.append(~bit)
-        elif not needles:
-            (self.always if is_decided else self.tested).append(bit)
+        needles = needles_of(predicate)
+        if needles.is_decided:
+            self._report(bit, needles.needles, needles.is_folded)
+        else:
+            self.patterns[bit] = needles
+
+    def place_patterns(self, predicates: Mapping[int, Predicate], triggers: Mapping[int, int]) -> None:
+        """Make each pattern a candidate when a needle of its rarest choice is found."""
+        chances = cache(lambda: chances_by_rules(self.patterns.values()))
+        for bit, needles in self.patterns.items():
+            others, trigger = list(needles.choices), triggers.get(bit, -1)
+            if len(others) > 1 and not 0 <= trigger < len(others):
+                trigger = needles.rarest(chances().__getitem__)
+            self._report(
+                ~bit, others.pop(trigger if len(others) > 1 else 0) if others else (), needles.is_folded
+            )
+            if predicates[bit].text_operator != "like":  # which the kernel confirms about as quickly
+                self.required[bit] = others
+                for needle in chain.from_iterable(others):
+                    (self.folded if needles.is_folded else self.exact).outputs.setdefault(needle, [])
+
+    def _report(self, output: int, needles: Choice, is_folded: bool) -> None:
+        if not needles:
+            self.always.append(output)
         outputs = (self.folded if is_folded else self.exact).outputs
         for needle in needles:
-            outputs.setdefault(needle, []).append(bit if is_decided else ~bit)
-            self.has_prompts |= not is_decided
-
-    def asked(self) -> Iterator[int]:
-        """Yield the bits that may need an individual test, possibly with duplicates."""
-        yield from self.tested
-        yield from (~bit for bit in self.always if bit < 0)
-        for automaton in (self.folded, self.exact):
-            for outputs in automaton.outputs.values():
-                yield from (~bit for bit in outputs if bit < 0)
+            outputs.setdefault(needle, []).append(output)
 
     @property
     def is_slow(self) -> bool:
-        """Whether something is tested on every text."""
-        return bool(self.tested or self.networks)
+        """Whether Python sees every text."""
+        return bool(self.networks)
 
     @property
     def known_max(self) -> int:
         """Size of the largest text that is kept."""
-        return TESTED_KEPT_BYTES_MAX if self.is_slow or self.has_prompts else self.kept_max
+        return TESTED_KEPT_BYTES_MAX if self.is_slow or self.patterns else self.kept_max
 
     @property
     def kept_max(self) -> int:
@@ -124,11 +140,11 @@ class Networks:
             table = self._bits.setdefault((network.version, host_bits), {})
             table.setdefault(int(network.network_address) >> host_bits, []).append(bit)
 
-    def bits_of(self, text: str) -> list[int]:
+    def bits_of(self, text: bytes) -> list[int]:
         """Return the bits of the networks that an address lies in; none if the text is no address."""
         if not self._bits:
             return []
-        version, number = _address(text)
+        version, number = _address(text.decode())
         return [
             bit
             for (of_version, host_bits), table in self._bits.items()
@@ -175,6 +191,8 @@ class TextSearch:
     ----------
     predicates : sequence of (int, Predicate)
         Bits and predicates of kind TEXT; at least one, and all with the same `Reading`.
+    triggers : mapping of int to int, optional
+        By bit: which choice of its needles is the rarest in events. By default the patterns are compared.
 
     Attributes
     ----------
@@ -184,21 +202,26 @@ class TextSearch:
         Some predicate is on any attribute.
     """
 
-    def __init__(self, predicates: Sequence[tuple[int, Predicate]]) -> None:
+    def __init__(
+        self, predicates: Sequence[tuple[int, Predicate]], triggers: Mapping[int, int] | None = None
+    ) -> None:
         self._reading = reading_of(predicates[0][1])
         groups: dict[str | None, _Group] = {}
         for bit, predicate in predicates:
-            groups.setdefault(predicate.attribute, _Group(predicate.attribute is None)).add(bit, predicate)
+            if predicate.attribute not in groups:
+                groups[predicate.attribute] = _Group(predicate.attribute is None)
+            groups[predicate.attribute].add(bit, predicate)
         # Needles decide most predicates, so keep only those that need a test.
-        asked = {bit for group in groups.values() for bit in group.asked()}
-        self._predicates = {bit: predicate for bit, predicate in predicates if bit in asked}
-        self._tests: dict[int, TextTest] = {}
+        self._predicates = {bit: one for bit, one in predicates if bit in groups[one.attribute].patterns}
+        for group in groups.values():
+            group.place_patterns(self._predicates, triggers or {})
+        self._tests: dict[int, EncodedTest] = {}
+        self._tests_ns: dict[int, int] = {}
         self.names = [name for name in groups if name is not None]
         self.looks_at_all = None in groups
         self._group_of = {name: number for number, name in enumerate(self.names)}
         ordered = [groups[name] for name in self.names] + ([groups[None]] if self.looks_at_all else [])
         self._any_group = len(ordered) - 1 if self.looks_at_all else kernels.NO_GROUP
-        self._tested = [group.tested for group in ordered]
         self._networks = [Networks(group.networks) for group in ordered]
         self._groups, automata = _arrays_of(ordered, self._predicates)
         self._automata = build_automata(automata)
@@ -218,6 +241,15 @@ class TextSearch:
     def group_of(self, name: str) -> int:
         """Return the group of an attribute, -1 if no predicate names it."""
         return self._group_of.get(name, kernels.NO_GROUP)
+
+    def spent(self) -> Spent:
+        """Return the tests run so far, and their time by bit."""
+        looked_at, read_bytes = self._groups.work.reshape(-1, 2).T
+        bits = np.flatnonzero(looked_at)
+        in_kernel = Spent.of_steps(
+            int(looked_at.sum()), bits, CANDIDATE_STEPS * looked_at[bits] + read_bytes[bits]
+        )
+        return Spent.joined([in_kernel, Spent.of_times(self._tests_ns)])
 
     def find_flat(self, flat: FlatBatch, names: NameTable) -> tuple[I4, I4]:
         """As `find`, for the texts of scanned rows; valid until the next call."""
@@ -267,42 +299,46 @@ class TextSearch:
         self._out, self._found = (event, bit), (frozen(event), frozen(bit))
 
     def _test(self, rows: TextRows, slow: tuple[I4, I4, I8], bit: I4) -> tuple[I4, I4]:
-        """Run the candidate and unconditional tests, once per distinct string."""
-        data = rows.data.data
+        """Run the candidates' tests and look up networks, once per distinct string."""
+        data, known_max = rows.data.data, self._groups.known_max.tolist()
         found: dict[tuple[int, bytes], list[int]] = {}
         tested: dict[tuple[int, bytes], list[int]] = {}
         events: list[int] = []
         bits: list[int] = []
-        span = slow[2].tolist()
-        for number, (row, group) in enumerate(zip(slow[0].tolist(), slow[1].tolist(), strict=True)):
-            key = group, bytes(data[rows.start[row] : rows.stop[row]])
+        texts = (column.take(slow[0]).tolist() for column in (rows.event, rows.start, rows.stop))
+        spans = slow[2].reshape(-1, 2).tolist()
+        for event, start, stop, group, (first, last) in zip(*texts, slow[1].tolist(), spans, strict=True):
+            key = group, bytes(data[start:stop])
             more = tested.get(key)
             if more is None:
-                outputs = bit[span[2 * number] : span[2 * number + 1]].tolist()
+                outputs = bit[first:last].tolist()
                 try:
-                    more = tested[key] = self._bits_tested(group, key[1].decode(), outputs)
+                    more = tested[key] = self._bits_tested(group, key[1], outputs)
                 except OutOfTime:
                     self._cache.keep(found)  # so that batches of recurring strings stop being slow
                     raise
-                if len(key[1]) <= self._groups.known_max[group]:
+                if stop - start <= known_max[group]:
                     found[key] = [one for one in outputs if one >= 0] + more
-            events += [int(rows.event[row])] * len(more)
+            events += [event] * len(more)
             bits += more
         self._cache.keep(found)
         return np.array(events, np.int32), np.array(bits, np.int32)
 
-    def _bits_tested(self, group: int, text: str, outputs: list[int]) -> list[int]:
-        tests = [~one for one in outputs if one < 0] + self._tested[group]
+    def _bits_tested(self, group: int, text: bytes, outputs: list[int]) -> list[int]:
+        candidates = list(dict.fromkeys([~one for one in outputs if one < 0]))
         if unused := skipped.get():
-            tests = [bit for bit in tests if self._predicates[bit] not in unused]
-        bits = [bit for bit in dict.fromkeys(tests) if self._test_of(bit)(text)]
-        return bits + self._networks[group].bits_of(text)
-
-    def _test_of(self, bit: int) -> Callable[[str], bool]:
-        test = self._tests.get(bit)
-        if test is None:
-            test = self._tests[bit] = compile_rewritten(self._predicates[bit])
-        return test
+            candidates = [bit for bit in candidates if self._predicates[bit] not in unused]
+        tests, tests_ns, bits = self._tests, self._tests_ns, self._networks[group].bits_of(text)
+        last_ns = perf_counter_ns()
+        for bit in candidates:
+            if bit not in tests:
+                tests[bit] = compile_encoded(self._predicates[bit], is_rewritten=True)
+                last_ns = perf_counter_ns()  # compiling is not a cost of each event
+            if tests[bit](text):
+                bits.append(bit)
+            now_ns = perf_counter_ns()
+            tests_ns[bit], last_ns = tests_ns.get(bit, 0) + now_ns - last_ns, now_ns
+        return bits
 
 
 def _arrays_of(
@@ -311,11 +347,16 @@ def _arrays_of(
     """Return the groups as kernel arrays, and the needles of each non-empty automaton."""
     automata: list[AutomatonNeedles] = []
     automaton = np.full(2 * len(groups), kernels.NO_AUTOMATON, np.int32)
+    required: dict[int, list[int]] = {}
+    needle_count = 0
     for number, group in enumerate(groups):
         for kind, needles in enumerate((group.folded, group.exact)):
             if needles.outputs:
                 automaton[2 * number + kind] = len(automata)
                 automata.append(needles)
+                required |= _required_needles(group, needles, needle_count)
+                needle_count += len(needles.outputs)
+    bits = range(max(prompted, default=-1) + 1)
     arrays = kernels.Groups(
         frozen(automaton),
         kernel_input(np.cumsum([0, *(len(group.always) for group in groups)]), np.int32),
@@ -325,5 +366,20 @@ def _arrays_of(
         frozen(np.array([group.kept_max for group in groups], np.int64)),
         frozen(np.array([group.output_max for group in groups], np.int64)),
         *encode_likes(prompted),
+        kernel_input(np.cumsum([0, *(len(required.get(bit, ())) for bit in bits)]), np.int32),
+        frozen(np.array([needle for bit in sorted(required) for needle in required[bit]], np.int32)),
+        np.zeros(2 * len(bits), np.int64),
     )
     return arrays, automata
+
+
+def _required_needles(group: _Group, automaton: AutomatonNeedles, first: int) -> dict[int, list[int]]:
+    """Return `Groups.required` by bit, for the patterns of an automaton whose needles start at `first`."""
+    if not group.required:
+        return {}
+    number = {needle: at for at, needle in enumerate(automaton.outputs, first)}
+    return {
+        bit: [number[one] if one != choice[-1] else ~number[one] for choice in choices for one in choice]
+        for bit, choices in group.required.items()
+        if group.patterns[bit].is_folded == automaton.is_folded
+    }

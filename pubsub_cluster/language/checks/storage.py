@@ -124,6 +124,12 @@ def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) ->
     return expression
 
 
+def shape_of(node: Expression | Term) -> tuple[bytes, list[Any]]:
+    """Return the shape of a check, or of a piece of one, and its constants."""
+    constants: list[Any] = []
+    return msgspec.json.encode(_shape(node, constants)), constants
+
+
 def has_split_phrase(shape: bytes) -> bool:
     """Return whether a shape is of a release that stored phrases already split, at other word boundaries."""
     return _SPLIT_PHRASE.search(shape) is not None

@@ -35,7 +35,7 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
             if latitude is not None and longitude is not None and is_within(latitude, longitude, node):
                 return True
         return False
-    left, right = _values(node.left, root, scope), _values(node.right, root, scope)
+    left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
     check_deadline("a comparison of two arrays", _VALUE_S * (len(left) + len(right)))
     return some_pair_compares(node.operator, left, right)
 
@@ -48,7 +48,8 @@ def _is(presence: Presence, members: list[Node]) -> bool:
     return any((node is None) is (presence is Presence.JSON_NULL) for node in flattened(members))
 
 
-def _values(term: Term, root: Node, scope: str | None) -> list[Value]:
+def term_values(term: Term, root: Node, scope: str | None) -> list[Value]:
+    """Return the values of a term on an event or element."""
     if isinstance(term, Arithmetic):
         left, right = _number(term.left, root, scope), _number(term.right, root, scope)
         result = None if left is None or right is None else calculate(term.operator, left, right)
@@ -61,7 +62,7 @@ def _values(term: Term, root: Node, scope: str | None) -> list[Value]:
 
 def _number(term: Term, root: Node, scope: str | None) -> float | None:
     """Return a term's value if it has exactly one, and that is a number."""
-    values = _values(term, root, scope)
+    values = term_values(term, root, scope)
     value = values[0] if len(values) == 1 else None
     return None if isinstance(value, bool | str) else value
 

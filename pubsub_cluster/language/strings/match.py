@@ -404,16 +404,22 @@ def _compile_re2(pattern: str, ignore_case: bool) -> Any:
 
 def _with_fitting_cache(pattern: str, ignore_case: bool) -> Any:
     """Compile a small pattern with a small state cache: RE2 bounds its memory only per pattern."""
-    options = _re2_options(ignore_case)
-    options.max_mem = min(MEMORY_BYTES_MIN + MEMORY_BYTES_PER_STEP * len(pattern), PATTERN_MEMORY_BYTES_MAX)
+    options = re2_options(ignore_case)
+    options.max_mem = small_cache_bytes(pattern)
     with contextlib.suppress(re2.error):
         compiled = re2.compile(pattern, options)
         if MEMORY_BYTES_PER_STEP * compiled.programsize <= options.max_mem:
             return compiled
-    return re2.compile(pattern, _re2_options(ignore_case))
+    return re2.compile(pattern, re2_options(ignore_case))
 
 
-def _re2_options(ignore_case: bool) -> Any:
+def small_cache_bytes(pattern: str) -> int:
+    """Return the memory for a pattern that compiles to about one instruction per character."""
+    return min(MEMORY_BYTES_MIN + MEMORY_BYTES_PER_STEP * len(pattern), PATTERN_MEMORY_BYTES_MAX)
+
+
+def re2_options(ignore_case: bool) -> Any:
+    """Return the options that all patterns are compiled with."""
     options = re2.Options()
     options.log_errors = False
     options.max_mem = PATTERN_MEMORY_BYTES_MAX
@@ -430,7 +436,7 @@ def _steps(compiled: Any, pattern: str, ignore_case: bool) -> int:
     steps: int = compiled.programsize
     if steps <= PATTERN_STEPS_MAX:
         return steps
-    options = _re2_options(ignore_case)
+    options = re2_options(ignore_case)
     options.encoding = re2.Options.Encoding.LATIN1
     try:
         return int(re2.compile(_ESCAPE.sub(_in_latin_1, pattern).encode(), options).programsize)

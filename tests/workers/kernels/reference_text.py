@@ -146,6 +146,14 @@ def like_holds(text: bytes, encoded: bytes) -> bool:
     return bool(re.fullmatch(regex, fold(text.decode()) if encoded[0] else text.decode(), re.DOTALL))
 
 
+def has_required(groups: Any, bit: int, is_found: Any) -> bool:
+    """See `bits.has_required`."""
+    required = groups.required[groups.required_start[bit] : groups.required_start[bit + 1]].tolist()
+    ends = [at + 1 for at, needle in enumerate(required) if needle < 0]
+    choices = [required[first:stop] for first, stop in zip([0, *ends], ends, strict=False)]
+    return all(any(is_found[max(needle, ~needle)] for needle in choice) for choice in choices)
+
+
 def find_bits(
     rows: Any, groups: Any, machines: Any, folding: Any, table: Any, scalars: Any, out: Any, slow: Any
 ) -> Any:
@@ -172,14 +180,16 @@ def find_bits(
             out_bit[count : count + len(bits)] = bits
             count += len(bits)
         if group != NO_GROUP and found < 0:
+            table.state[STAMP] += 1
             for machine in groups.automaton[2 * group : 2 * group + 2]:
                 if machine != NO_AUTOMATON:
-                    table.state[STAMP] += 1
                     stamps = reported, table.state[STAMP]
                     count = search_text(at, machine, machines, folding, stamps, (out_bit, count))
             outputs, count = out_bit[before:count].tolist(), before
             kept_max = groups.kept_max if min(outputs, default=0) >= 0 else groups.known_max
             for output in outputs:
+                if output < 0 and not has_required(groups, ~output, reported == table.state[STAMP]):
+                    continue
                 is_like = output < 0 and groups.like_start[~output] != like.NO_PATTERN
                 if not is_like or like_holds(text, groups.like[groups.like_start[~output] :].tobytes()):
                     out_bit[count] = ~output if is_like else output

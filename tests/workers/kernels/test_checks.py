@@ -34,7 +34,7 @@ class Matchers:
         reader, self.counts = CatalogueReader.of(writer), writer.counts()
         self.engine = MatchEngine(reader)
         self.engine.attach_layout(1, build_layout(reader, self.counts, 0, None, 1))
-        self.checker = self.engine._generations[1].checker
+        self.checker = self.engine._generations[1].confirmer.checker
 
     def compare(self, events, payload=None, generation=1):
         """Assert that the engine gives the naive matcher's answers; return their number."""

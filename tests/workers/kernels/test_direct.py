@@ -270,14 +270,13 @@ def test_a_part_is_built_only_when_batches_have_paid_for_it() -> None:
 @pytest.mark.parametrize(
     ("rule", "events"),
     [
-        ("a < b", [{"a": 1, "b": 2}]),
         ("a = 4", [{"a": [0, 1, 2, 3, 4]}]),
         ("a = 1 OR b = 1 OR c = 1 OR d = 1 OR e = 1", [{"e": 1}]),
         ('a CONTAINS "x"', [{"a": "x"}] * 5),
         ("a = 1", [{"a": 1}] * 4),
         ('a CONTAINS "x"', [{"a": "x"}] * 4),
     ],
-    ids=["comparison", "values", "operands", "questions", "pairs", "pairs after answers"],
+    ids=["values", "operands", "questions", "pairs", "pairs after answers"],
 )
 def test_rows_that_do_not_fit_use_bitmaps(rule: str, events: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delta_direct, "SCRATCH_ITEMS", 4)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import operator
 from typing import Any
 
+import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries
-from pubsub_cluster.workers.strings.bits import compared_events
+from pubsub_cluster.language.predicate import Predicate, PredicateKind
+from pubsub_cluster.workers.strings.bits import TextBits
 from tests.support.matching_cases import raw_batch
 
 OPERATORS = {
@@ -73,7 +74,8 @@ def test_attribute_comparison_agrees_with_trying_all_pairs(
             for y in event.get("b", ())
         )
     ]
-    values = raw_batch(events).attributes
-    sides = [values.get(side, AttributeEntries()) for side in "ab"]
-    found = compared_events(sides[0], sides[1], name, folded)
-    assert sorted(set(found.tolist())) == expected
+    bits = TextBits(
+        [Predicate(PredicateKind.COMPARE, "a", text_operator=name, ignore_case=folded, other="b")]
+    )
+    start, _ = bits.evaluate(raw_batch(events))
+    assert np.flatnonzero(np.diff(start)).tolist() == expected

@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
+    ASKED,
     CURSOR,
     FAILS,
     HOLDS,
     START,
     STOP,
+    TOO_EXPENSIVE,
     UNDECIDED,
     Candidates,
+    Meter,
     Outline,
+    Questions,
     Scratch,
+    Screens,
 )
 from pubsub_cluster.workers.kernels.checks.numbers import as_double, calculate, cast_text, is_within
+from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
+from pubsub_cluster.workers.kernels.checks.questions import text_verdict
+from pubsub_cluster.workers.kernels.checks.rows import PROGRAM_BITS
 from pubsub_cluster.workers.kernels.checks.values import (
     constant_at,
     fits_pattern,
@@ -39,9 +47,6 @@ from pubsub_cluster.workers.kernels.prefetch import prefetch
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
-TOO_EXPENSIVE = -4
-"""The verdict on a check that takes more than its steps. A step reads one entry or one byte of text."""
-UNFINISHED = -1
 _PREFETCH_AHEAD = 8
 
 
@@ -159,17 +164,48 @@ def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource
     return HOLDS if is_within(latitude, longitude, circle, scratch.latitude) else FAILS
 
 
+@routine
+def _test_in_python(
+    name: int,
+    scope: tuple[int, int],
+    test: tuple[int, int, int],
+    outline: Outline,
+    asking: tuple[Screens, Questions],
+    scratch: Scratch,
+) -> tuple[int, int]:
+    """Return the verdict of `test` = (constant, instruction, row) on the texts in `scope`, and the steps."""
+    verdict, steps, values = int64(FAILS), int64(0), outline.values
+    start, stop = scope
+    for _ in range(2):
+        for entry in range(start, stop):
+            if outline.name[Index(entry)] == name and values.kind[entry] == KIND_TEXT:
+                text = outline.data, values.whole[entry], values.stop[entry]
+                question = test[0], test[1], entry, test[2]
+                found = text_verdict(text, question, asking[0], asking[1], scratch.folding)
+                steps += text[2] - text[1]
+                if found != FAILS and verdict != ASKED:
+                    verdict = found
+                    if found != ASKED:
+                        break
+        if verdict != ASKED:
+            break
+        # Ask about the whole event at once, or a long array would need a round of questions per element.
+        start, stop = scratch.scopes[0, START], scratch.scopes[0, STOP]
+    return verdict, steps
+
+
 @leaf
 def _run(
     code: I4,
-    at: int,
-    first_constant: int,
+    check: tuple[int, int, int],
     steps_max: int,
     outline: Outline,
     constants: ConstantSource,
+    asking: tuple[Screens, Questions],
     scratch: Scratch,
 ) -> tuple[int, int]:
-    """Return the verdict of the program at `at` on the scope of depth 0, and the steps that it took."""
+    """Return the verdict of `check` = (instruction, first constant, row) at depth 0, and its steps."""
+    at, first_constant, row = check
     scopes, steps = scratch.scopes, 0
     while at >= 0:
         step = code[Index(at)]
@@ -189,6 +225,14 @@ def _run(
                     verdict = _test(step, entry, constant, outline, constants, scratch)
                     if verdict != FAILS or steps > steps_max:
                         break
+        elif operation == op.TEST_IN_PYTHON:
+            name, test = int64(step[op.NAME]), (constant, at, row)
+            verdict, more = _test_in_python(name, (start, stop), test, outline, asking, scratch)
+            steps += more
+        elif operation == op.TEST_PAIRS:
+            names, mode = (int64(step[op.NAME]), int64(step[op.FIRST])), int64(step[op.SECOND])
+            verdict, more = compare_pairs(outline, (start, stop), names, mode, scratch.folding)
+            steps += more
         elif operation == op.LOAD:
             verdict = _load(step, start, stop, outline, scratch)
         elif operation < op.REWIND:
@@ -199,51 +243,63 @@ def _run(
             verdict = _advance(step, outline, scopes)
         if steps > steps_max:
             return TOO_EXPENSIVE, steps
-        at = UNDECIDED if verdict == UNDECIDED else int64(step[op.IF_TRUE + int(verdict == FAILS)])
+        at = verdict if verdict < FAILS else int64(step[op.IF_TRUE + int(verdict == FAILS)])
     return at, steps
 
 
 @kernel
 def run_checks(
     candidates: Candidates,
+    rows: I8,
     offsets: I8,
-    first: int,
-    steps_max: int,
+    bounds: tuple[int, int],
     code: I4,
     outline: Outline,
     constants: ConstantSource,
+    asking: tuple[Screens, Questions],
     scratch: Scratch,
+    meter: Meter,
 ) -> tuple[int, int]:
-    """Write the verdicts from candidate `first` on, until `steps_max` are spent.
+    """Evaluate the candidates whose verdict is `ASKED`; `bounds` is the first one and the steps to spend.
 
-    Returns where to resume, and the number of candidates in `kept`. That is `UNFINISHED`, or `UNDECIDED`
-    while a verdict is.
+    Returns where to resume, and the number of candidates in `kept`. In place of that number, it returns
+    `UNFINISHED` when the steps are spent, or `ASKED` or `UNDECIDED` while a verdict is.
     """
-    program, first_constant, verdict, kept = candidates
-    spent, count = 0, offsets[len(offsets) - 1]
+    program, first_constant, verdict, kept, whole, part = candidates
+    first, steps_max = bounds
+    spent, count, memo = 0, offsets[len(offsets) - 1], scratch.memo
     for event in range(len(offsets) - 1):
         scratch.scopes[0, START], scratch.scopes[0, STOP] = (
             outline.event_first[event],
             outline.event_stop[event],
         )
+        memo[op.MEMO_SIZE, 0] += 1
+        stamp = memo[op.MEMO_SIZE, 0]
         for at in range(max(first, offsets[event]), offsets[event + 1]):
             if at + _PREFETCH_AHEAD < count:
                 for ahead in (0, 2):
                     prefetch(constants.constant_whole, first_constant[at + _PREFETCH_AHEAD] + ahead)
                     prefetch(constants.constant_part, first_constant[at + _PREFETCH_AHEAD] + ahead)
-            if program[at] >= 0 and outline.event_first[event] == FALLBACK:
-                verdict[at] = UNDECIDED
+            if verdict[at] != ASKED:
                 continue
-            verdict[at], steps = _run(
-                code, int64(program[at]), first_constant[at], steps_max, outline, constants, scratch
-            )
+            if program[at] < 0 or outline.event_first[event] == FALLBACK:
+                verdict[at] = program[at] if program[at] < 0 else UNDECIDED
+                continue
+            # Rows with the same check have the same program and constants.
+            key = first_constant[at] << PROGRAM_BITS | program[at]
+            slot = Index((first_constant[at] + program[at]) & (op.MEMO_SIZE - 1))
+            if memo[slot, 0] == stamp and memo[slot, 1] == key:
+                verdict[at] = memo[slot, 2]
+                continue
+            check = int64(program[at]), first_constant[at], rows[at]
+            verdict[at], steps = _run(code, check, steps_max, outline, constants, asking, scratch)
+            if verdict[at] == op.VALUE:
+                whole[at], part[at] = scratch.registers.whole[0], scratch.registers.part[0]
+            else:
+                memo[slot, 0], memo[slot, 1], memo[slot, 2] = stamp, key, verdict[at]
+            meter.totals[op.TEST_COUNT] += 1
+            meter.row_steps[rows[at]] += op.TEST_STEPS + steps
             spent += steps
             if spent > steps_max:
-                return at + 1, UNFINISHED
-    kept_count = 0
-    for at in range(count):
-        if verdict[at] == UNDECIDED:
-            return count, UNDECIDED
-        kept[kept_count] = at
-        kept_count += int(verdict[at] == HOLDS)
-    return count, kept_count
+                return at + 1, op.UNFINISHED
+    return count, op.keep_holding(verdict, count, kept)

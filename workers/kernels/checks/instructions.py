@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+import numpy as np
+
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1, U2
+from pubsub_cluster.workers.kernels._jit import leaf
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 
 OPERATION, IF_TRUE, IF_FALSE, DEPTH, NAME, CONSTANT, FIRST, SECOND = range(8)
@@ -18,27 +21,49 @@ INSTRUCTION_WORDS = 8
 HOLDS, FAILS = -1, -2
 UNDECIDED = -3
 """Left to the naive matcher."""
+TOO_EXPENSIVE = -4
+"""The check takes more than its steps. A step reads one entry or one byte of text."""
+ASKED = -5
+"""Not evaluated yet, or waiting for Python's answer to a question (see `questions`)."""
+VALUE = -6
+"""The program was a term, and register 0 has its value."""
+UNFINISHED = -1
 
 # Operations, with the meaning of FIRST and SECOND. The tests hold if some entry passes.
 TEST_KIND = 0  # a bit for each kind of entry that passes
 TEST_ORDER = 1  # orders that pass against the constant; if not 0, those against the next constant
 TEST_MEMBER = 2  # number of constants, which are sorted; 1 for `not in`
 TEST_LIKE = 3  # 1 to ignore case; 1 if the constant is a phrase
-LOAD = 4  # register; AS_VALUE, AS_OPERAND or AS_NUMBER. Fails without a value
-LOAD_CONSTANT = 5  # register
-CALCULATE = 6  # register, combined with the next one; ADD and so on. Fails without a result
-COMPARE = 7  # orders of register 0 against register 1 that pass
-WITHIN = 8  # registers 0 and 1 are the point; three constants are the circle
-REWIND = 9  # makes the next two start at the beginning of the scope
-NEXT_ELEMENT = 10  # makes it the scope of the next depth, or fails
-NEXT_POSITION = 11  # the same for a position in the next array; 1 to be undecided if there are more arrays
+TEST_IN_PYTHON = 4  # no arguments: `Assembler.asked` has the test
+TEST_PAIRS = 5  # the other attribute's name; orders that pass, with IGNORES_CASE and IGNORES_ACCENTS
+LOAD = 6  # register; AS_VALUE, AS_OPERAND or AS_NUMBER. Fails without a value
+LOAD_CONSTANT = 7  # register
+CALCULATE = 8  # register, combined with the next one; ADD and so on. Fails without a result
+COMPARE = 9  # orders of register 0 against register 1 that pass
+WITHIN = 10  # registers 0 and 1 are the point; three constants are the circle
+REWIND = 11  # makes the next two start at the beginning of the scope
+NEXT_ELEMENT = 12  # moves on to the next element, which becomes the scope one level deeper; fails at the end
+NEXT_POSITION = 13  # the same for a position in the next array; 1 to be undecided if there are more arrays
 
 LESS, EQUAL, GREATER = 1, 2, 4
+IGNORES_CASE, IGNORES_ACCENTS = 8, 16
+ORDERS = {
+    "=": EQUAL,
+    "!=": LESS | GREATER,
+    "<": LESS,
+    "<=": LESS | EQUAL,
+    ">": GREATER,
+    ">=": GREATER | EQUAL,
+}
 AS_VALUE, AS_OPERAND, AS_NUMBER = range(3)
 ADD, SUBTRACT, MULTIPLY, DIVIDE, REMAINDER = range(5)
 
 DEPTH_MAX = REGISTERS_MAX = 64
 START, STOP, CURSOR = range(3)
+TEST_COUNT, STEP_COUNT = range(2)
+MEMO_SIZE = 1 << 10
+TEST_STEPS = 20
+"""What starting a test costs."""
 
 
 class Values(NamedTuple):
@@ -55,8 +80,10 @@ class Candidates(NamedTuple):
 
     program: I4  # the first instruction, or a verdict
     first_constant: I8
-    verdict: I1
+    verdict: I1  # `ASKED` until it is known
     kept: I8  # the result: indices of those that hold
+    whole: I8  # with `part`, the number key of each `VALUE`; empty if no program is a term
+    part: F8
 
 
 class Outline(NamedTuple):
@@ -69,6 +96,29 @@ class Outline(NamedTuple):
     data: U1
 
 
+class Questions(NamedTuple):
+    """The tests of a batch that were left to Python: a hash table with chaining."""
+
+    head: I4  # a power of two of buckets: a question, or -1
+    asked: I8  # [capacity, QUESTION_WORDS]
+    asked_count: I8  # [1]; beyond the capacity if some did not fit
+
+
+class Screens(NamedTuple):
+    """LIKE patterns that a text must fit before Python is asked to test it."""
+
+    first: I4  # by a test's first constant: where its screen is in `code`, or 0
+    code: I8
+    pattern: U1
+
+
+class Meter(NamedTuple):
+    """The work done so far."""
+
+    totals: I8  # TEST_COUNT and STEP_COUNT
+    row_steps: I8  # by catalogue row
+
+
 class Scratch(NamedTuple):
     """Working memory and tables. A test that does not fit is undecided."""
 
@@ -79,3 +129,30 @@ class Scratch(NamedTuple):
     text: U1
     word_classes: U2
     folding: Folding
+    memo: I8  # from `empty_memo`
+
+
+def empty_memo() -> I8:
+    """Return a table of the verdicts of one event. A row is the event's stamp, a test and its verdict.
+
+    A test has the row ``hash & (MEMO_SIZE - 1)``. The last row holds the last stamp that was given out.
+    """
+    return np.zeros((MEMO_SIZE + 1, 3), np.int64)
+
+
+def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool) -> int:
+    """Return the last argument of `TEST_PAIRS`."""
+    return ORDERS[operator] | IGNORES_CASE * ignore_case | IGNORES_ACCENTS * ignore_accents
+
+
+@leaf
+def keep_holding(verdict: I1, count: int, kept: I8) -> int:
+    """Write the indices of the verdicts that hold; return their number, or else `ASKED` or `UNDECIDED`."""
+    kept_count, is_undecided = 0, False
+    for at in range(count):
+        if verdict[at] == ASKED:
+            return ASKED
+        is_undecided |= verdict[at] == UNDECIDED
+        kept[kept_count] = at
+        kept_count += int(verdict[at] == HOLDS)
+    return UNDECIDED if is_undecided else kept_count

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U4
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
-from pubsub_cluster.workers.kernels.checks.instructions import HOLDS, UNDECIDED, Candidates
+from pubsub_cluster.workers.kernels.checks.instructions import ASKED, HOLDS, UNDECIDED, Candidates
 from pubsub_cluster.workers.kernels.scalars import int64
 
 PROGRAM_BITS = 28
@@ -84,5 +84,6 @@ def find_checks(
             check = known.check[rows[at]] = constant << PROGRAM_BITS | program + _PROGRAM_BASE
         candidates.program[at] = (check & (1 << PROGRAM_BITS) - 1) - _PROGRAM_BASE
         candidates.first_constant[at] = check >> PROGRAM_BITS
+        candidates.verdict[at] = ASKED
         has_check |= candidates.program[at] != HOLDS
     return len(rows), int64(NO_SHAPE), has_check

@@ -159,7 +159,7 @@ def ask(predicate: int, start: int, stop: int, scratch: Scratch) -> bool:
 
 @leaf
 def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, scratch: Scratch) -> bool:
-    """Return whether some value of an event satisfies a predicate; gives up on comparing two attributes."""
+    """Return whether some value of an event satisfies a predicate that is no comparison of two attributes."""
     predicates, constants, name_of = rules.predicates, rules.constants, rules.name_of
     kind, attribute = predicates.predicate_kind[predicate], predicates.predicate_attribute[predicate]
     first, state = events.event_first[event], scratch.state
@@ -174,8 +174,6 @@ def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, sc
             continue
         if kind == _EXISTS:
             holds = True
-        elif kind == _COMPARE:
-            state[STEPS_LEFT] = -1
         elif kind == _TEXT:
             if events.kind[entry] == KIND_TEXT:
                 holds |= ask(predicate, events.whole[entry], events.stop[entry], scratch)
@@ -196,10 +194,11 @@ def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, sc
 def evaluate_clause(
     clause: int, is_program: bool, is_exact: bool, rules: Rules, events: Events, event: int, scratch: Scratch
 ) -> tuple[bool, bool]:
-    """Return whether a conjunction or program holds, and whether a literal was only assumed to.
+    """Return whether a conjunction or program holds, and whether a text literal was only assumed to.
 
-    Unless `is_exact`, text and comparison literals are assumed to hold. Negation occurs in literals only, so
-    that cannot turn true into false.
+    Comparisons of two attributes are assumed to hold, and confirmed later as deferred predicates. Unless
+    `is_exact`, text literals are assumed too. Negation occurs in literals only, so that cannot turn true into
+    false.
     """
     rows, stack = rules.rows, scratch.stack
     holds, is_assumed, depth = True, False, 0
@@ -212,6 +211,9 @@ def evaluate_clause(
                 depth -= 1
                 true_count += 1 if stack[depth] else 0
             truth = true_count > 0 if code & 1 else true_count == operands
+        elif rules.predicates.predicate_kind[code >> 1] == _COMPARE:
+            truth = True
+            scratch.state[STEPS_LEFT] -= ROW_STEPS
         elif is_exact or rules.predicates.predicate_kind[code >> 1] < _TEXT:
             truth = predicate_holds(code >> 1, rules, events, event, scratch) != bool(code & 1)
         else:

@@ -1,8 +1,9 @@
 """Finds the string predicates (*bits*) that each string satisfies, from a cache or by one search.
 
 An automaton's *output* is a bit, or ``~bit`` for a candidate that needs confirmation. LIKE candidates are
-confirmed here (see `like`); strings with other candidates are listed for Python. The cache compares strings
-in full, so hash collisions are harmless.
+confirmed here (see `like`). Other candidates are dropped unless the string has all the needles that they
+require, and strings with remaining ones are listed for Python. The cache compares strings in full, so hash
+collisions are harmless.
 """
 
 from __future__ import annotations
@@ -43,6 +44,9 @@ class Groups(NamedTuple):
     output_max: I8  # [G]
     like_start: I8  # by candidate bit: its pattern in `like`, or NO_PATTERN
     like: U1
+    required_start: I4  # by candidate bit, and one more: its part of `required`
+    required: I4  # needles, choice by choice; the last one of each choice as ``~needle``
+    work: I8  # [2 * candidate bits]: how often each was looked at, and the bytes that confirming it read
 
 
 class TextTable(NamedTuple):
@@ -162,6 +166,20 @@ def select_texts(
     return count
 
 
+@leaf
+def has_required(groups: Groups, bit: int, needle_stamp: I8, stamp: int) -> bool:
+    """Return whether a needle of each choice that a candidate requires was found in the last string."""
+    is_found = False
+    for at in range(groups.required_start[bit], groups.required_start[bit + 1]):
+        needle = groups.required[at]
+        is_found |= needle_stamp[needle if needle >= 0 else ~needle] == stamp
+        if needle < 0:
+            if not is_found:
+                return False
+            is_found = False
+    return True
+
+
 @kernel
 def find_bits(
     rows: TextRows,
@@ -217,19 +235,24 @@ def find_bits(
             for at in range(groups.always_start[group], groups.always_start[group + 1]):
                 out_bit[count] = groups.always[at]
                 count += 1
+            table.state[STAMP] += 1
+            stamps = needle_stamp, table.state[STAMP]
             for kind in range(2):
                 automaton = groups.automaton[2 * group + kind]
                 if automaton != NO_AUTOMATON:
-                    table.state[STAMP] += 1
-                    stamps = needle_stamp, table.state[STAMP]
                     count = search_text(text, automaton, automata, folding, stamps, (out_bit, count))
             is_slow = groups.is_slow[group] != 0
             is_kept = size <= groups.kept_max[group]
             last, count = count, before
             for at in range(before, last):
                 output = out_bit[at]
-                if output < 0 and groups.like_start[~output] != NO_PATTERN:
+                if output < 0:
                     is_kept = is_known
+                    groups.work[2 * ~output] += 1
+                    if not has_required(groups, int64(~output), needle_stamp, stamps[1]):
+                        continue
+                if output < 0 and groups.like_start[~output] != NO_PATTERN:
+                    groups.work[2 * ~output + 1] += size
                     answer = confirm_like(text, groups.like, groups.like_start[~output], folding)
                     if answer == FAILS:
                         continue

@@ -1,0 +1,156 @@
+"""Runs the tests that kernels ask Python for, and writes their screens (`kernels.checks.questions`)."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable
+from functools import lru_cache
+from time import perf_counter_ns
+
+import numpy as np
+
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.reference.normal_form import predicate_holds
+from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
+from pubsub_cluster.language.strings.needles import needles_of
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, reading_of
+from pubsub_cluster.protocol.batch.raw_batch import event_values
+from pubsub_cluster.workers.checks.meter import RowMeter
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks import questions as asked
+from pubsub_cluster.workers.strings.like import encode_like, encode_needle
+
+QUESTIONS_MIN, QUESTIONS_KEPT_MAX = 256, 1 << 14
+SCREEN_CHOICES_MAX, SCREEN_NEEDLES_MAX = 3, 8
+"""A screen reads the text once for each needle, so with more of them the test itself is quicker."""
+
+
+class Answers:
+    """Answers the questions of one kernel.
+
+    Parameters
+    ----------
+    predicate_of : callable
+        Returns the predicate of a question, given its constant and its test.
+
+    Attributes
+    ----------
+    arrays : tuple of (Screens, Questions)
+        For the kernel; valid until the next call.
+    """
+
+    def __init__(self, predicate_of: Callable[[int, int], Predicate]) -> None:
+        self._predicate_of = predicate_of
+        self._tests: dict[tuple[int, int], EncodedTest] = {}
+        self._compiled: dict[Predicate, EncodedTest] = {}  # different checks may have the same test
+        self._code, self._pattern = array("q", [0]), bytearray()
+        screens = op.Screens(np.zeros(0, np.int32), np.zeros(1, np.int64), np.zeros(0, np.uint8))
+        self.arrays = screens, _no_questions(QUESTIONS_MIN)
+
+    def clear(self) -> None:
+        """Forget the questions of the last batch. Call this before the kernel sees a new one."""
+        screens, questions = self.arrays
+        if questions.asked_count[0]:
+            size = len(questions.head)
+            self.arrays = screens, _no_questions(size if size <= QUESTIONS_KEPT_MAX else QUESTIONS_MIN)
+
+    def answer(self, batch: EventBatch, outline: op.Outline, meter: RowMeter, gives_up: bool = False) -> None:
+        """Answer the open questions; with `gives_up`, as `UNDECIDED`."""
+        screens, questions = self.arrays
+        count = int(questions.asked_count[0])
+        if count > len(questions.asked):  # the kernel will ask again
+            self.arrays = screens, _no_questions(1 << (2 * count).bit_length())
+            return
+        table = questions.asked[:count]
+        is_open = table[:, asked.ANSWER] == op.ASKED
+        is_new = table[:, asked.POSITION] == asked.NEW_TEST
+        if gives_up:
+            table[is_open, asked.ANSWER] = op.UNDECIDED
+            return
+        if is_new.any():
+            self._add_screens(table[is_open & is_new, : asked.POSITION].tolist())
+            table[is_new, asked.ANSWER] = op.UNDECIDED  # never read: the kernel finds the screen first
+        at = np.flatnonzero(is_open & ~is_new)
+        held = self._run(table[at, : asked.ANSWER].tolist(), batch, outline, meter)
+        table[at, asked.ANSWER] = [op.HOLDS if holds else op.FAILS for holds in held]
+
+    def _run(
+        self, questions: list[list[int]], batch: EventBatch, outline: op.Outline, meter: RowMeter
+    ) -> list[bool]:
+        data, starts, stops = outline.data.data, outline.values.whole.data, outline.values.stop.data
+        values_of = lru_cache(1)(lambda event: event_values(batch.raw, event))
+        known: dict[tuple[EncodedTest, bytes], bool] = {}
+        held, entry, text = [], -1, b""
+        for constant, number, position, row in questions:
+            if constant == asked.WHOLE_EVENT:
+                started_ns = perf_counter_ns()
+                holds = predicate_holds(self._predicate_of(constant, number), values_of(position))
+            else:
+                test = self._tests.get((constant, number)) or self._compile(constant, number)
+                started_ns = perf_counter_ns()
+                if position != entry:
+                    entry, text = position, bytes(data[starts[position] : stops[position]])
+                if (test, text) not in known:
+                    known[test, text] = test(text)
+                holds = known[test, text]
+            meter.python_ns[row] += perf_counter_ns() - started_ns
+            held.append(holds)
+        return held
+
+    def _compile(self, constant: int, number: int) -> EncodedTest:
+        predicate = self._predicate_of(constant, number)._replace(attribute=None)
+        if predicate not in self._compiled:
+            self._compiled[predicate] = compile_encoded(predicate)
+        test = self._tests[constant, number] = self._compiled[predicate]
+        return test
+
+    def _add_screens(self, tests: list[list[int]]) -> None:
+        (first, code, pattern), questions = self.arrays
+        code_size, pattern_size = len(self._code), len(self._pattern)
+        starts = [self._write_screen(constant, number) for constant, number in tests]
+        constants = [constant for constant, _ in tests]
+        first = _with_room(first, max(constants, default=0) + 1)
+        code, pattern = _with_room(code, len(self._code)), _with_room(pattern, len(self._pattern))
+        code[code_size : len(self._code)] = self._code[code_size:]
+        pattern[pattern_size : len(self._pattern)] = np.frombuffer(self._pattern[pattern_size:], np.uint8)
+        self.arrays = op.Screens(first, code, pattern), questions
+        first[constants] = starts  # last, so that an interrupted call leaves no incomplete screen
+
+    def _write_screen(self, constant: int, number: int) -> int:
+        choices, is_decided = _screen_of(self._predicate_of(constant, number))
+        start = len(self._code)
+        self._code.extend((number, is_decided))
+        for choice in choices:
+            for pattern in choice:
+                self._code.append(len(self._pattern) + 1)
+                self._pattern += pattern
+            self._code[-1] *= -1
+        self._code.append(0)
+        return start
+
+
+def _screen_of(predicate: Predicate) -> tuple[list[list[bytes]], bool]:
+    """Return choices of encoded LIKE patterns that a text must fit, and whether that is enough."""
+    if reading_of(predicate) != AS_WRITTEN:
+        return [], False
+    if predicate.text_operator == "like":
+        return [[encode_like(predicate)]], True
+    choices, is_folded, is_decided = needles_of(predicate)
+    kept = [choice for choice in choices if len(choice) <= SCREEN_NEEDLES_MAX][:SCREEN_CHOICES_MAX]
+    patterns = [[encode_needle(needle, is_folded) for needle in choice] for choice in kept]
+    return patterns, is_decided and len(kept) == len(choices)
+
+
+def _no_questions(size: int) -> op.Questions:
+    return op.Questions(
+        np.full(size, -1, np.int32), np.empty((size, asked.QUESTION_WORDS), np.int64), np.zeros(1, np.int64)
+    )
+
+
+def _with_room(column: np.ndarray, size: int) -> np.ndarray:
+    return (
+        column
+        if size <= len(column)
+        else np.concatenate((column, np.zeros(2 * size - len(column), column.dtype)))
+    )

@@ -1,0 +1,134 @@
+"""Evaluates a layout's computed attributes (`tuner.model.computed`) on every event, before the index.
+
+They only select candidates, which are confirmed like any other. So a shared part that is hard to decide can
+safely be taken to hold.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.language.checks.parts import parts_of, threshold_of
+from pubsub_cluster.language.checks.storage import SHAPE, check_of
+from pubsub_cluster.language.event_tree import tree_of
+from pubsub_cluster.language.expression import Term
+from pubsub_cluster.language.reference.computed import term_values
+from pubsub_cluster.language.values import is_wide, nearest_float, number_key
+from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue.rows import check_carriers
+from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, frozen
+from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.checks.meter import RowMeter
+from pubsub_cluster.workers.encoding.encoder import EncodedBatch
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.kernels._jit import FixedSignature
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.computed import add_computed
+from pubsub_cluster.workers.kernels.encoding.lookup import NumberLookup
+
+_add_computed = FixedSignature(add_computed)
+
+
+class ComputedAttributes:
+    """Evaluates the items of a layout's column ``computed``; `numbers` finds the labels of their values."""
+
+    def __init__(self, catalogue: CatalogueReader, computed: I4, numbers: NumberLookup) -> None:
+        self.meter = RowMeter(catalogue)
+        self._checker, self._numbers = Checker(catalogue), numbers
+        self._attribute, rows, parts, is_term = computed.reshape(-1, COMPUTED_WORDS).T
+        self._rows = rows.astype(np.int64)
+        self._constants = catalogue.columns.predicate_constant_start[
+            check_carriers(catalogue.columns, rows)[1]
+        ]
+        self._parts = []
+        self._terms: dict[int, Term] = {}
+        for item, (row, part) in enumerate(zip(rows.tolist(), parts.tolist(), strict=True)):
+            form = catalogue.normal_form(row)
+            shape = next(each for each in form.predicates if each.text_operator == SHAPE)
+            self._parts.append((shape, part, bool(is_term[item])))
+            if is_term[item]:
+                check = check_of(form)
+                threshold = None if check is None else threshold_of(parts_of(check)[part])
+                assert threshold is not None
+                self._terms[item] = threshold[0]
+        self._programs: I4 | None = None
+        self._tiles: tuple[op.Candidates, I8, I8, I4] | None = None
+
+    def added_to(self, encoded: EncodedBatch, batch: EventBatch) -> EncodedBatch:
+        """Return the events with the labels of the computed attributes too."""
+        if self._checker.follow_schema(batch) or self._programs is None:
+            self._programs = self._tiles = None  # in case assembling is interrupted
+            self._programs = np.array([self._checker.part_program(*part) for part in self._parts], np.int32)
+        candidates, rows, offsets, attribute = self._tiled(self._programs, batch.event_count)
+        candidates.verdict.fill(op.ASKED)
+        values: tuple[np.ndarray, ...] = (
+            offsets,
+            attribute,
+            candidates.verdict,
+            candidates.whole,
+            candidates.part,
+        )
+        if not self._checker.run_parts(batch, candidates, offsets, rows, self.meter) and self._terms:
+            values = self._with_exact_terms(batch, *values)
+        size = len(encoded.entry_label) + len(values[1])
+        out = np.empty(batch.event_count + 1, np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
+        _add_computed.call(encoded[1:4], values, self._numbers, out)
+        start, attributes, labels = frozen(out[0]), frozen(out[1]), frozen(out[2])
+        return EncodedBatch(batch.event_count, start, attributes, labels, encoded.bit_start, encoded.bit)
+
+    def _tiled(self, programs: I4, event_count: int) -> tuple[op.Candidates, I8, I8, I4]:
+        """Return every item as a candidate of every event, with rows, offsets and attributes."""
+        if self._tiles is None or len(self._tiles[2]) != event_count + 1:
+            count = len(programs)
+            # The value of a shared part is the number of its item. The kernel overwrites those of terms.
+            columns: list[np.ndarray] = [
+                programs,
+                self._constants,
+                np.arange(count),
+                self._rows,
+                self._attribute,
+            ]
+            program, constant, whole, rows, attribute = (np.tile(each, event_count) for each in columns)
+            verdict, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
+            candidates = op.Candidates(program, constant, verdict, kept, whole, np.zeros(len(rows)))
+            self._tiles = candidates, rows, np.arange(event_count + 1) * count, attribute
+        return self._tiles
+
+    def _with_exact_terms(
+        self, batch: EventBatch, offsets: I8, *columns: np.ndarray
+    ) -> tuple[np.ndarray, ...]:
+        """Replace each term that the kernel left undecided by its values, of which there may be several."""
+        verdict, count = columns[1], len(self._parts)
+        keys: dict[int, list[tuple[int, float]]] = {}
+        for at in np.flatnonzero((verdict == op.UNDECIDED) | (verdict == op.TOO_EXPENSIVE)).tolist():
+            event, item = divmod(at, count)
+            if item in self._terms:
+                check_deadline("arithmetic")
+                is_refused = event in batch.refused
+                found = (
+                    []
+                    if is_refused
+                    else term_values(self._terms[item], tree_of(batch.values_of(event)), None)
+                )
+                keys[at] = sorted({number_key(near) for value in found for near in _nearest(value)})
+        copies = np.ones(len(verdict), np.int64)
+        copies[list(keys)] = list(map(len, keys.values()))
+        first = np.append(0, copies.cumsum())
+        attribute, verdict, whole, part = (column.repeat(copies) for column in columns)
+        for at, mine in keys.items():
+            for place, key in enumerate(mine, int(first[at])):
+                whole[place], part[place] = key
+        return first[offsets], attribute, verdict, whole, part
+
+
+def _nearest(value: bool | float | str) -> list[float]:
+    """Return a number; for an integer beyond 64 bits, the doubles around it."""
+    assert not isinstance(value, str)
+    if not isinstance(value, int) or not is_wide(value):
+        return [value]
+    rounded = nearest_float(value)
+    return [math.nextafter(rounded, -math.inf), rounded, math.nextafter(rounded, math.inf)]

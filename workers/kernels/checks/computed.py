@@ -1,0 +1,40 @@
+"""Adds the labels of computed attributes to encoded events."""
+
+from __future__ import annotations
+
+from pubsub_cluster.base.arrays import F8, I1, I4, I8
+from pubsub_cluster.workers.kernels._jit import kernel
+from pubsub_cluster.workers.kernels.checks.instructions import FAILS
+from pubsub_cluster.workers.kernels.encoding.lookup import NumberLookup, number_label
+from pubsub_cluster.workers.kernels.scalars import int64
+
+
+@kernel
+def add_computed(
+    entries: tuple[I8, I4, I4],
+    computed: tuple[I8, I4, I1, I8, F8],
+    numbers: NumberLookup,
+    out: tuple[I8, I4, I4],
+) -> None:
+    """Copy `entries` = (start by event, attribute, label) to `out`, adding each event's computed ones.
+
+    `computed` is (start by event, attribute, verdict, whole, part). Its attributes are above those of
+    `entries`, and ascend within an event, as do the values of each. An item that `FAILS` has no value.
+    """
+    start, attribute, label = entries
+    computed_start, computed_attribute, verdict, whole, part = computed
+    out_start, out_attribute, out_label = out
+    count = out_start[0] = 0
+    for event in range(len(start) - 1):
+        for at in range(start[event], start[event + 1]):
+            out_attribute[count], out_label[count] = attribute[at], label[at]
+            count += 1
+        first = count
+        for at in range(computed_start[event], computed_start[event + 1]):
+            if verdict[at] != FAILS:
+                own = int64(computed_attribute[at])
+                found = number_label(numbers, own, whole[at], part[at])
+                if count == first or out_attribute[count - 1] != own or out_label[count - 1] != found:
+                    out_attribute[count], out_label[count] = own, found
+                    count += 1
+        out_start[event + 1] = count

@@ -1,0 +1,259 @@
+"""Evaluates the *deferred* predicates of candidates: patterns and comparisons that the index assumed to hold.
+
+If a row has one clause, the index has tested all its other literals. If it has several clauses or a program,
+we do not know which part of it held, so all of it is evaluated.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pubsub_cluster.base.arrays import I1, I4, I8, U1, U4
+from pubsub_cluster.language.predicate import PredicateKind, ValueKind
+from pubsub_cluster.shm.catalogue.codec import FLAG_IGNORE_ACCENTS
+from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, IGNORE_CASE, LO_OPEN
+from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.instructions import (
+    ASKED,
+    FAILS,
+    HOLDS,
+    UNDECIDED,
+    Meter,
+    Outline,
+    Questions,
+    Screens,
+)
+from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
+from pubsub_cluster.workers.kernels.checks.questions import NO_ROW, WHOLE_EVENT, ask, text_verdict
+from pubsub_cluster.workers.kernels.checks.values import Value, constant_at, is_member, order_of, value_at
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
+from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_TEXT
+from pubsub_cluster.workers.kernels.scalars import int64
+from pubsub_cluster.workers.kernels.strings.automaton import Folding
+from pubsub_cluster.workers.kernels.tables import Index
+
+_EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
+_TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
+_TO_VALUE_KIND = int(ValueKind.BOOLEAN) - KIND_BOOLEAN
+
+
+class Rows(NamedTuple):
+    """The catalogue's rows, and which of their predicates are deferred."""
+
+    clause_start: U4
+    literal_start: U4
+    literal: I4
+    predicate_kind: I1
+    is_deferred: U1  # by predicate; may be shorter than the catalogue
+    base_rows: int  # the delta, which starts here, may have assumed any comparison
+
+
+class Tests(NamedTuple):
+    """What evaluating a predicate reads."""
+
+    predicates: PredicateSource
+    predicate_other: I4
+    predicate_operator: I1
+    constants: ConstantSource
+    orders: I4  # by operator: the orders that pass
+    folding: Folding
+
+
+class Work(NamedTuple):
+    """Working memory."""
+
+    name_of: I4  # by attribute: its number in the outline
+    memo: I8  # from `empty_memo`
+    stack: I1  # at least as long as the longest program
+    screens: Screens
+    questions: Questions
+    meter: Meter
+
+
+@leaf
+def _is_deferred(rows: Rows, row: int, predicate: int) -> bool:
+    if predicate < len(rows.is_deferred) and rows.is_deferred[predicate] != 0:
+        return True
+    return bool(row >= rows.base_rows and rows.predicate_kind[predicate] == _COMPARE)
+
+
+@kernel
+def find_deferred(candidates: I8, rows: Rows, verdict: I1) -> int:
+    """Write `ASKED` for the candidates with a deferred predicate, and `HOLDS` for the others.
+
+    Returns the most literals that one of the former has; 0 if there is none.
+    """
+    longest = 0
+    for at in range(len(candidates)):
+        row, verdict[at] = candidates[at], HOLDS
+        first = int64(rows.literal_start[int64(rows.clause_start[row]) >> 1])
+        stop = int64(rows.literal_start[int64(rows.clause_start[row + 1]) >> 1])
+        for place in range(first, stop):
+            if rows.literal[place] >= 0 and _is_deferred(rows, row, int64(rows.literal[place]) >> 1):
+                verdict[at], longest = ASKED, max(longest, stop - first)
+                break
+    return longest
+
+
+@leaf
+def _is_in_range(value: Value, data: U1, predicate: int, tests: Tests) -> bool:
+    predicates = tests.predicates
+    flags = predicates.predicate_flags[predicate]
+    for end in range(2):
+        if flags & (HAS_HI if end else HAS_LO):
+            whole = (predicates.predicate_hi_whole if end else predicates.predicate_lo_whole)[predicate]
+            part = (predicates.predicate_hi_part if end else predicates.predicate_lo_part)[predicate]
+            bound = (value[0], whole, part, whole)
+            if value[0] == KIND_TEXT:
+                bound = constant_at(tests.constants, whole)
+            order = order_of(value, data, bound, tests.constants.heap)
+            if order == (op.GREATER if end else op.LESS):
+                return False
+            if order == op.EQUAL and flags & (HI_OPEN if end else LO_OPEN):
+                return False
+    return True
+
+
+@leaf
+def _value_holds(value: Value, data: U1, predicate: int, tests: Tests) -> bool:
+    """Test one value on a predicate that labels decide."""
+    predicates = tests.predicates
+    kind = predicates.predicate_kind[predicate]
+    if kind == _EXISTS:
+        return True
+    if kind != _SET and predicates.predicate_value_kind[predicate] != value[0] + _TO_VALUE_KIND:
+        return False
+    if kind == _RANGE:
+        return _is_in_range(value, data, predicate, tests)
+    first = predicates.predicate_constant_start[predicate]
+    stop = first + predicates.predicate_constant_count[predicate]
+    return is_member(value, data, tests.constants, first, stop) == (kind == _SET)
+
+
+@routine
+def _evaluate(
+    predicate: int, event: int, asker: int, outline: Outline, tests: Tests, work: Work
+) -> tuple[int, int]:
+    """Return the verdict of a predicate and the steps taken. Questions are recorded for the row `asker`."""
+    predicates, start, stop = tests.predicates, outline.event_first[event], outline.event_stop[event]
+    kind, attribute = predicates.predicate_kind[predicate], predicates.predicate_attribute[predicate]
+    name = int64(work.name_of[attribute]) if attribute >= 0 else int64(-1)
+    verdict, steps = int64(UNDECIDED), int64(1)
+    if start != FALLBACK and kind == _COMPARE:
+        flags = predicates.predicate_flags[predicate]
+        mode = int64(tests.orders[tests.predicate_operator[predicate]])
+        mode |= op.IGNORES_CASE if flags & IGNORE_CASE else 0
+        mode |= op.IGNORES_ACCENTS if flags & FLAG_IGNORE_ACCENTS else 0
+        names = name, int64(work.name_of[tests.predicate_other[predicate]])
+        verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding)
+    elif start != FALLBACK:
+        verdict, steps = FAILS, stop - start
+        for entry in range(start, stop):
+            if attribute >= 0 and outline.name[Index(entry)] != name:
+                continue
+            value, found = value_at(outline.values, entry), int64(FAILS)
+            if kind != _TEXT:
+                found = HOLDS if _value_holds(value, outline.data, predicate, tests) else FAILS
+            elif value[0] == KIND_TEXT:
+                question = predicates.predicate_constant_start[predicate], ~predicate, entry, asker
+                text, steps = (outline.data, value[1], value[3]), steps + value[3] - value[1]
+                found = text_verdict(text, question, work.screens, work.questions, tests.folding)
+            if found != FAILS:
+                verdict = found
+                if found == HOLDS:
+                    break
+    if verdict == UNDECIDED:
+        verdict = ask(work.questions, int64(WHOLE_EVENT), ~predicate, event, asker)
+    return verdict, steps
+
+
+@leaf
+def _literal_verdict(
+    literal: int, place: tuple[int, int, int], asker: int, outline: Outline, tests: Tests, work: Work
+) -> int:
+    """Return the verdict of a literal; `place` is (event, its stamp, row)."""
+    event, stamp, row = place
+    predicate, memo = literal >> 1, work.memo
+    slot = predicate & (op.MEMO_SIZE - 1)
+    is_known = memo[slot, 0] == stamp and memo[slot, 1] == predicate
+    if not is_known or (memo[slot, 2] == ASKED and asker != NO_ROW):
+        memo[slot, 2], steps = _evaluate(predicate, event, asker, outline, tests, work)
+        memo[slot, 0], memo[slot, 1] = stamp, predicate
+        work.meter.totals[op.TEST_COUNT] += 1
+        work.meter.totals[op.STEP_COUNT] += steps
+        work.meter.row_steps[row] += op.TEST_STEPS + steps
+    verdict = memo[slot, 2]
+    return int64(HOLDS + FAILS - verdict if literal & 1 and verdict != ASKED else verdict)
+
+
+@leaf
+def _joined(is_and: bool, one: int, other: int) -> int:
+    decisive = FAILS if is_and else HOLDS
+    if one == decisive or other == decisive:
+        return decisive
+    return ASKED if one == ASKED else other
+
+
+@leaf
+def _row_verdict(place: tuple[int, int, int], rows: Rows, outline: Outline, tests: Tests, work: Work) -> int:
+    """Evaluate a row's clauses. Questions are recorded only for a clause that no other literal decides."""
+    row, stack = place[2], work.stack
+    first, end = int64(rows.clause_start[row]) >> 1, int64(rows.clause_start[row + 1])
+    is_program, result = end & 1 != 0, int64(FAILS)
+    is_whole = is_program or (end >> 1) - first > 1
+    for clause in range(first, end >> 1):
+        verdict = int64(HOLDS)
+        for asker in (int64(NO_ROW), row):
+            verdict, depth = HOLDS, 0
+            for at in range(rows.literal_start[clause], rows.literal_start[clause + 1]):
+                code = int64(rows.literal[at])
+                if code < 0:
+                    depth -= -code >> 1
+                    found = int64(stack[depth])
+                    for operand in range(1, -code >> 1):
+                        found = _joined(code & 1 == 0, found, int64(stack[depth + operand]))
+                elif is_whole or _is_deferred(rows, row, code >> 1):
+                    found = _literal_verdict(code, place, asker, outline, tests, work)
+                else:
+                    continue
+                if is_program:
+                    stack[depth], depth, verdict = found, depth + 1, found
+                else:
+                    verdict = _joined(True, verdict, found)
+                    if verdict == FAILS:
+                        break
+            if verdict != ASKED:
+                break
+        result = _joined(False, result, verdict)
+        if result == HOLDS:
+            break
+    return result
+
+
+@kernel
+def run_deferred(
+    candidates: tuple[I8, I8, I1, I8],
+    first: int,
+    steps_max: int,
+    rows: Rows,
+    outline: Outline,
+    tests: Tests,
+    work: Work,
+) -> tuple[int, int]:
+    """Evaluate the candidates whose verdict is `ASKED`, from `first` on, until `steps_max` are spent.
+
+    `candidates` is (rows, offsets by event, verdicts, kept). Returns as `evaluate.run_checks`.
+    """
+    row, offsets, verdict, kept = candidates
+    totals = work.meter.totals
+    stop_at = totals[op.STEP_COUNT] + steps_max
+    for event in range(len(offsets) - 1):
+        work.memo[op.MEMO_SIZE, 0] += 1
+        stamp = work.memo[op.MEMO_SIZE, 0]
+        for at in range(max(first, offsets[event]), offsets[event + 1]):
+            if verdict[at] == ASKED:
+                verdict[at] = _row_verdict((event, stamp, row[at]), rows, outline, tests, work)
+                if totals[op.STEP_COUNT] > stop_at:
+                    return at + 1, op.UNFINISHED
+    return offsets[len(offsets) - 1], op.keep_holding(verdict, offsets[len(offsets) - 1], kept)

@@ -1,0 +1,79 @@
+"""Evaluates comparisons of two attributes on every event, as bits. Most are deferred instead."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.reference.normal_form import predicate_holds
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
+from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.outlines import outline_of_columns, outline_of_rows
+from pubsub_cluster.workers.kernels._jit import FixedSignature
+from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.pairs import compare_events
+from pubsub_cluster.workers.kernels.parsing.names import Trie
+from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.strings.automata import folding
+
+VERDICTS_MAX = 1 << 20
+_compare_events = FixedSignature(compare_events)
+
+
+class Comparisons:
+    """Finds the events that satisfy each of some (bit, predicate of kind COMPARE)."""
+
+    def __init__(self, predicates: Sequence[tuple[int, Predicate]]) -> None:
+        self._bits = np.array([bit for bit, _ in predicates], np.int32)
+        self._predicates = [predicate for _, predicate in predicates]
+        self._numbers: dict[str, int] = {}
+        comparisons = []
+        for one in self._predicates:
+            names = [str(one.attribute), str(one.other)]
+            mode = op.comparison_mode(one.text_operator, one.ignore_case, one.ignore_accents)
+            comparisons.append(
+                [*(self._numbers.setdefault(name, len(self._numbers)) for name in names), mode]
+            )
+        self._of_columns = self._of_rows = np.array(comparisons, np.int32)
+        self._trie: Trie | None = None
+        self._event_count = 0
+
+    def find(self, batch: EventBatch) -> list[tuple[I4, I4]]:
+        """Return the (event, bit) pairs that hold, read-only and in one or more parts."""
+        if batch.flat is None:
+            return self.find_raw(batch.raw)
+        if batch.names.trie is not self._trie:
+            self._of_rows = self._of_columns.copy()
+            self._of_rows[:, :2] = batch.names.numbers_of(list(self._numbers))[self._of_columns[:, :2]]
+            self._trie = batch.names.trie
+        return self._find(outline_of_rows(batch.flat), self._of_rows, lambda: batch.raw)
+
+    def find_raw(self, raw: RawBatch) -> list[tuple[I4, I4]]:
+        """As `find`, for values by attribute."""
+        return self._find(outline_of_columns(raw, self._numbers), self._of_columns, lambda: raw)
+
+    def spent(self) -> Spent:
+        """Return the tests run so far, and their time by bit."""
+        steps = np.full(len(self._bits), self._event_count * (op.TEST_STEPS + len(self._numbers)))
+        return Spent.of_steps(self._event_count * len(self._bits), self._bits.astype(np.int64), steps)
+
+    def _find(self, outline: op.Outline, comparisons: I4, raw: Callable[[], RawBatch]) -> list[tuple[I4, I4]]:
+        event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(comparisons), 1)
+        self._event_count += event_count
+        parts = []
+        for first in range(0, event_count, step):
+            verdict = np.empty((min(step, event_count - first), len(comparisons)), np.int8)
+            if _compare_events.call(outline, first, comparisons, folding(), verdict):
+                for row in np.flatnonzero((verdict == op.UNDECIDED).any(axis=1)).tolist():
+                    values = event_values(raw(), first + row)
+                    for at in np.flatnonzero(verdict[row] == op.UNDECIDED).tolist():
+                        verdict[row, at] = (
+                            op.HOLDS if predicate_holds(self._predicates[at], values) else op.FAILS
+                        )
+            rows, held = (verdict == op.HOLDS).nonzero()
+            parts.append((frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits.take(held))))
+        return parts
