@@ -12,6 +12,7 @@ from typing import Any
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.activity.load import LoadMeter
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
@@ -249,6 +250,7 @@ class Components:
             scheduler=self.scheduler,
             carry_out=self.carry_out,
         )
+        self.costliest = CostliestSubscriptions(self.scheduler, self.registry)
         self.tune_handler = TuneHandler(
             config=self.config,
             scheduler=self.scheduler,
@@ -295,11 +297,12 @@ class Components:
         }
 
     def traffic_status(self, tenant: str | None) -> dict[str, Any]:
-        """Return the status of the receivers, queues and unopened envelopes of one tenant, or of all."""
+        """Return the status fields about the subscriptions and events of a tenant, or of all."""
         queues = queue_status(self.durable, tenant, time.monotonic())
         return {
             "durable_receivers": self.receivers.status(tenant),
             "delivery_queues": queues,
+            "costliest_subscriptions": self.costliest.status(tenant),
             "unopened_envelopes": self.ledger.unopened.status(tenant, time.monotonic()),
         }
 

@@ -286,7 +286,9 @@ class Coordinator:
                 parts.layouts.observed(parts.scheduler.workers[worker_idx].shard_idx, message)
                 parts.tuner.observed(parts.layouts.cost_ratio(parts.tuner.summary), now_s)
                 return []
-        return []  # a heartbeat
+            case worker_wire.Costs():
+                parts.costliest.reported(worker_idx, message)
+        return []  # a heartbeat or a report
 
     @fault_point("page.read")
     def _on_page(self, worker_idx: int, page: worker_wire.Page, now_s: float) -> list[todo.Instruction]:

@@ -16,7 +16,7 @@ import zmq
 
 from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
-from pubsub_cluster.base.errors import ClusterError, LimitError, PubSubError, error_from_dict
+from pubsub_cluster.base.errors import ClusterError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
@@ -27,6 +27,8 @@ from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memo
 from pubsub_cluster.system.process import run_at_low_priority
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue
+from pubsub_cluster.workers.cost_reports import CostReports
+from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.results import output_over
 from pubsub_cluster.workers.slow_task import SlowTask
 from pubsub_cluster.workers.strings.relevance import skipped
@@ -70,6 +72,7 @@ class WorkerLoop:
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
         self._swap = SwapWork()
+        self._costs = CostReports()
         self._running = True
         self._count_at_s = 0.0
         self._counted_ns = 0
@@ -118,6 +121,7 @@ class WorkerLoop:
             self._send(wire.Heartbeat())
             if self._counted_ns:  # configured
                 self._count_busy()
+                self._report_costs()
         if self._has_freed and not self._swap.is_pending:  # there was nothing to do for a second
             self._has_freed = False
             release_memory()
@@ -169,6 +173,8 @@ class WorkerLoop:
             yield from forget_pages(catalogue.reader.columns.handle)
 
     def _unmap(self, generations: list[int]) -> None:
+        if generations:
+            self._report_costs()  # the last task may be of one of them
         for generation in generations:
             self._matcher.drop(generation)
             self._has_freed = True
@@ -201,7 +207,7 @@ class WorkerLoop:
         try:
             catalogue = self._matcher.catalogues.of(task.generation)
             slow = self._finished.pop(task_id, None)
-            matched = self._match_or_park(task, catalogue) if slow is None else self._collect(task, slow)
+            matched = self._match_or_park(task, catalogue) if slow is None else self._collect(slow)
             if matched is None:
                 self._send(wire.TaskParked(task_id))
                 return
@@ -217,8 +223,10 @@ class WorkerLoop:
         if type(task.source) is not wire.ShardResults:
             counters.add("tasks", 1)
             counters.add("events", len(matched.offsets) - 1)
-        if time.monotonic() >= self._count_at_s:
+        if (now_s := time.monotonic()) >= self._count_at_s:
             self._count_busy()
+            if now_s >= self._costs.due_at_s:
+                self._report_costs()
 
     def _match_or_park(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
         try:
@@ -228,9 +236,12 @@ class WorkerLoop:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
             work = partial(self._match_in_fork, task, catalogue)
-            self._parked[task.task_id] = SlowTask(work, str(step), self._setup.batch_deadline_s)
+            deadline_s = self._setup.batch_deadline_s
+            cause = DeadlineCause(self._matcher, task, str(step), deadline_s)
+            self._parked[task.task_id] = SlowTask(work, cause, deadline_s)
             return None
         finally:
+            self._costs.unreported = task
             self._swap.note_batch(catalogue.name, self._matcher.counts, task.version)
 
     def _match_in_fork(self, task: wire.Task, catalogue: Catalogue) -> bytes:
@@ -243,15 +254,8 @@ class WorkerLoop:
         offsets, rows, *rest = msgspec.structs.astuple(found)
         return msgspec.msgpack.encode([offsets.tobytes(), rows.astype(np.int32).tobytes(), *rest])
 
-    def _collect(self, task: wire.Task, slow: SlowTask) -> Matched:
-        try:
-            found = msgspec.msgpack.decode(slow.result())
-        except LimitError as error:
-            # The pattern may be another tenant's.
-            if self._matcher.has_tenants(task) and not self._matcher.patterns(task).uses(error.seen):
-                log.warning("refused a batch: %s", error)
-                error.seen, error.remedy = None, f"The cluster's log names the cause. {error.remedy}"
-            raise
+    def _collect(self, slow: SlowTask) -> Matched:
+        found = msgspec.msgpack.decode(slow.result())
         if isinstance(found, dict):
             raise error_from_dict(found)
         offsets, rows, *rest = found
@@ -276,6 +280,10 @@ class WorkerLoop:
         if size_bytes < len(rest):
             self._unsent[task_id] = slot_idx, rest[size_bytes:]
         return size_bytes, size_bytes < len(rest)
+
+    def _report_costs(self) -> None:
+        if (report := self._costs.take(self._matcher)) is not None:
+            self._send(report)
 
     def _count_busy(self) -> None:
         """Update the CPU time counter. Reading the clock takes microseconds, so callers throttle this."""

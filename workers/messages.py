@@ -199,6 +199,18 @@ class Observed(_Message, tag="observed", frozen=True):
     work: list[int]
 
 
+class Costs(_Message, tag="costs", frozen=True):
+    """Worker: the rows of a catalogue segment that cost most in `event_count` events, and their total times.
+
+    It replaces the worker's previous report.
+    """
+
+    catalogue_segment: str
+    event_count: int
+    rows: list[int]
+    ns: list[float]
+
+
 class TaskFailed(_Message, tag="failed", frozen=True):
     """Worker: the whole batch failed."""
 
@@ -233,6 +245,7 @@ FromWorker: TypeAlias = (
     | Scanned
     | Page
     | Observed
+    | Costs
     | TaskFailed
     | TaskParked
     | TaskReady

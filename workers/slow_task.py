@@ -7,39 +7,23 @@ fork needs no set-up, and the memory that its searches take goes with it.
 from __future__ import annotations
 
 import logging
-import mmap
 import os
 import signal
 from collections.abc import Callable
 from typing import NoReturn
 
-from pubsub_cluster.base.deadline import Watch
-from pubsub_cluster.base.errors import BusyError, ClusterError, LimitError
+from pubsub_cluster.base.errors import BusyError, ClusterError
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
+from pubsub_cluster.workers.deadline_cause import DeadlineCause
 
-NAME_LENGTH_MAX = 1_000
 READ_BYTES = 1 << 20
 log = logging.getLogger("pubsub_cluster.worker")
-
-
-class _CurrentStep(Watch):
-    """Keeps the name of the running step in memory that the parent shares."""
-
-    def __init__(self) -> None:
-        self._page = mmap.mmap(-1, 4 * NAME_LENGTH_MAX + 1)
-
-    def step(self, name: str, worst_s: float) -> None:
-        text = name[:NAME_LENGTH_MAX].encode() + b"\xff"  # UTF-8 never contains this byte
-        self._page[: len(text)] = text
-
-    def name(self) -> str:
-        return self._page[:].partition(b"\xff")[0].decode(errors="replace")
 
 
 class SlowTask:
     """Runs `work` in a low-priority fork for at most `deadline_s` of CPU time.
 
-    `name` is the step that made the task slow. Call `read` whenever `descriptor` is readable.
+    `cause` watches its steps. Call `read` whenever `descriptor` is readable.
 
     Raises
     ------
@@ -47,11 +31,10 @@ class SlowTask:
         No process can be started now.
     """
 
-    def __init__(self, work: Callable[[], bytes], name: str, deadline_s: float) -> None:
+    def __init__(self, work: Callable[[], bytes], cause: DeadlineCause, deadline_s: float) -> None:
         self._deadline_s = deadline_s
         self._parts: list[bytes] = []
-        self._step = _CurrentStep()
-        self._step.step(name, 0.0)
+        self._cause = cause
         parent_pid = os.getpid()
         self.descriptor, writer = os.pipe()
         try:
@@ -86,14 +69,7 @@ class SlowTask:
         os.close(self.descriptor)
         status = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
         if status == -signal.SIGPROF:
-            raise LimitError(
-                "the batch passed its deadline while testing a pattern or a check",
-                seen=self._step.name(),
-                limit=f"{self._deadline_s:g} s of CPU time",
-                remedy="Simplify the subscription, publish fewer events or shorter texts and arrays, "
-                "or raise batch_deadline_s.",
-                limit_name="batch_deadline_s",
-            )
+            raise self._cause.error()
         if status:
             remedy = "See the log, and publish the batch again under a new id."
             raise ClusterError("the process for a slow batch failed", seen=status, remedy=remedy)
@@ -112,7 +88,7 @@ class SlowTask:
                 signal.signal(signal.SIGPROF, signal.SIG_DFL)
                 signal.setitimer(signal.ITIMER_PROF, self._deadline_s)
                 # The exit closes the pipe, so the worker does not wait while memory is freed.
-                with self._step, open(writer, "wb", closefd=False) as pipe:
+                with self._cause, open(writer, "wb", closefd=False) as pipe:
                     pipe.write(work())
                 os._exit(0)
         except Exception:

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import OutOfTime
@@ -25,6 +26,7 @@ from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.matching.costs import MeasuredCosts
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
@@ -119,14 +121,24 @@ class TaskMatcher:
             )
         return matched
 
+    def costs(self, task: wire.Task) -> MeasuredCosts:
+        """Return what each row has cost so far in the task's generation; other matchers measure nothing."""
+        if not self._has_layouts:
+            return MeasuredCosts(0, 0, np.zeros(0, np.int32), np.zeros(0))
+        return self.engine.costs(task.generation, CatalogueCounts(*task.counts), task.version)
+
     def patterns(self, task: wire.Task) -> PatternUse:
         """Return the patterns of the visible subscriptions of the task's tenant."""
+        reader = self.catalogues.of(task.generation).reader
+        return PatternUse(reader, CatalogueCounts(*task.counts), self.own_rows(task))
+
+    def own_rows(self, task: wire.Task) -> npt.NDArray[np.bool_]:
+        """Return for every row whether it is visible and belongs to the task's tenant."""
         catalogue, counts = self.catalogues.of(task.generation), CatalogueCounts(*task.counts)
         tenants = catalogue.visibility.tenants
         tenants.follow(counts.owners)
         is_own = np.isin(tenants.of(np.arange(counts.rows)), event_tenants(self._payload(task)[0]))
-        is_visible = catalogue.visibility.mask(counts, task.version, task.now_us)
-        return PatternUse(catalogue.reader, counts, is_own & is_visible)
+        return is_own & catalogue.visibility.mask(counts, task.version, task.now_us)
 
     def has_tenants(self, task: wire.Task) -> bool:
         """Return whether a named tenant has subscriptions, or events in this task."""

@@ -6,12 +6,22 @@ from datetime import timedelta
 from typing import Any
 
 from pubsub_cluster.cli.output.queue_text import age
-from pubsub_cluster.cli.output.render import counted, fields, printable, shorten, size, table, terminal_width
+from pubsub_cluster.cli.output.render import (
+    counted,
+    fields,
+    number,
+    printable,
+    shorten,
+    size,
+    table,
+    terminal_width,
+)
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.protocol.health import health
 
 LINES_MAX = 23  # leaves a 24-line terminal one for the prompt
 WORKER_HEADERS = ("worker", "pid", "shard", "state", "events", "restarts")
+COSTLIEST_SHOWN, ID_WIDTH_MAX = 3, 40
 FOOTER = "Counters are totals since the start. Details: --all"
 
 
@@ -77,6 +87,7 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
         **({"listen": status["listen"]} if status.get("listen") else {}),
         "cluster": f"pid {status['pid']}, engine {status['engine']}, {shape}",
         "subscriptions": f"{status['subscriptions']:,} ({index})",
+        **({"costliest": _costliest(costly)} if (costly := status.get("costliest_subscriptions")) else {}),
         "events": f"{count['events_matched']:,} processed, {count['events_refused']:,} refused, {matches}",
         "fallback_events": status.get("fallback_events"),
         "batches": f"{count['batches_answered']:,} answered, {count['batches_refused']:,} refused, "
@@ -89,6 +100,14 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
         "restarts": f"workers {count['worker_restarts']:,}, tuner {count['tuner_restarts']:,}",
         "memory": f"{private} private, {shared} shared",
     }
+
+
+def _costliest(subscriptions: list[dict[str, Any]]) -> str:
+    shown = subscriptions[:COSTLIEST_SHOWN]
+    return "µs per event: " + ", ".join(
+        f"{shorten(printable(one['id']), ID_WIDTH_MAX)} {number(one['ns_per_event'] / 1_000)}"
+        for one in shown
+    )
 
 
 def _queues(totals: dict[str, Any]) -> str:

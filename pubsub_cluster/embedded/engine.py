@@ -354,6 +354,25 @@ class Engine:
             self._matcher.rebuild(partition_count)
             return self.generation
 
+    def costliest(self, top: int = 10) -> list[dict[str, Any]]:
+        """Return ``id owner ns_per_event`` of the subscriptions whose tests took most time, costliest first.
+
+        It counts patterns, comparisons of two attributes and checks, on the events since the index was last
+        built. A small, new engine has no index yet and returns nothing; `rebuild` gives it one.
+        """
+        if type(top) is not int or top < 1:
+            raise CallerError("`top` must be a positive integer", seen=top)
+        with self._locks.state:
+            found, reader = self._matcher.costliest(top), self._table.reader
+            return [
+                {
+                    "id": reader.subscription_id(row),
+                    "owner": reader.owner_name(int(reader.columns.owner[row])),
+                    "ns_per_event": round(ns, 1),
+                }
+                for row, ns in found
+            ]
+
     # -- listing -----------------------------------------------------------------------------------
 
     def __len__(self) -> int:

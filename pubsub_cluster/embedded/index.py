@@ -100,6 +100,15 @@ class Index:
         self._counts, self._version = table.registry.catalogue.counts(), table.registry.version
         self._reader = table.reader
 
+    def costliest(self, count: int) -> list[tuple[int, float]]:
+        """Return the costliest live rows since the last build, with their nanoseconds per event."""
+        registry = self._table.registry
+        if self._reader is not self._table.reader:  # the rows have other numbers now
+            return []
+        costs = self._matcher.costs(ATTACHED, registry.catalogue.counts(), registry.version)
+        ns = costs.ns[:count] / max(costs.event_count, 1)
+        return list(zip(costs.rows[:count].tolist(), ns.tolist(), strict=True))
+
     def match(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload; raises `LimitError` for too many matches."""
         self._refresh()

@@ -70,6 +70,10 @@ class Matcher:
             self._recover_from(error)
             raise
 
+    def costliest(self, count: int) -> list[tuple[int, float]]:
+        """As `Index.costliest`; the interpreter measures nothing."""
+        return [] if self._index is None else self._index.costliest(count)
+
     def match_batch(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload."""
         if self._is_sample_due():

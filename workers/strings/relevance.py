@@ -29,7 +29,8 @@ class PatternUse:
     ) -> None:
         self._catalogue, columns = catalogue, catalogue.columns
         starts = columns.literal_start[columns.clause_start[: counts.rows + 1] >> 1]
-        literals = columns.literal[starts[0] : starts[-1]][rows.repeat(np.diff(starts))]
+        self._literals = literals = columns.literal[starts[0] : starts[-1]][rows.repeat(np.diff(starts))]
+        self._rows, self._sizes = np.flatnonzero(rows), np.diff(starts)[rows]
         self._is_used = np.zeros(counts.predicates, np.bool_)
         self._is_used[literals[literals >= 0] >> 1] = True
         self._is_pattern = np.isin(columns.predicate_operator[: counts.predicates], _OPERATORS)
@@ -40,10 +41,14 @@ class PatternUse:
         found = frozenset(self._predicates(~self._is_used))
         return found and found.difference(self._predicates(self._is_used))  # one may be stored twice
 
-    def uses(self, start: str) -> bool:
-        """Return whether one of the rows has a pattern that begins with `start`."""
-        patterns = (predicate.constants[0][1] for predicate in self._predicates(self._is_used))
-        return any(isinstance(one, bytes) and one.startswith(start.encode()) for one in patterns)
+    def row_with(self, pattern: str, length_max: int) -> int | None:
+        """Return the first of the rows with a pattern whose first `length_max` characters are these."""
+        for number in np.flatnonzero(self._is_used & self._is_pattern).tolist():
+            found = self._catalogue.predicate(number).constants[0][1]
+            if isinstance(found, bytes) and found.decode()[:length_max] == pattern:
+                at = (self._literals >> 1 == number).argmax()
+                return int(self._rows[self._sizes.cumsum().searchsorted(at, "right")])
+        return None
 
     def _predicates(self, chosen: npt.NDArray[np.bool_]) -> Iterable[Predicate]:
         return map(self._catalogue.predicate, np.flatnonzero(chosen & self._is_pattern).tolist())

@@ -683,6 +683,11 @@ export interface components {
         ClusterStatus: {
             /** Cluster Id */
             cluster_id: string;
+            /**
+             * Costliest Subscriptions
+             * @default []
+             */
+            costliest_subscriptions?: components["schemas"]["CostlySubscription"][];
             /** Counters */
             counters: {
                 [key: string]: number;
@@ -724,6 +729,23 @@ export interface components {
             match_count: number;
             /** Text */
             text: string;
+        };
+        /**
+         * CostlySubscription
+         * @description A subscription whose patterns, comparisons and checks take much time.
+         */
+        CostlySubscription: {
+            /** Id */
+            id: string;
+            /**
+             * Ns Per Event
+             * @description Averaged over all events since the last rebuild of the index.
+             */
+            ns_per_event: number;
+            /** Owner */
+            owner: string;
+            /** Tenant */
+            tenant: string;
         };
         /**
          * Counted
@@ -1192,7 +1214,7 @@ export interface components {
             conditions: components["schemas"]["Condition"][];
             /**
              * Cost Ns
-             * @description The estimated matching time per event.
+             * @description The modelled time of the index look-up alone; not the matching time.
              */
             cost_ns: number;
             /**
@@ -1942,6 +1964,11 @@ export interface components {
          * @description The status for a named tenant. Further members are diagnostic and may change.
          */
         TenantStatus: {
+            /**
+             * Costliest Subscriptions
+             * @default []
+             */
+            costliest_subscriptions?: components["schemas"]["CostlySubscription"][];
             delivery_queues: components["schemas"]["QueueTotals"];
             /** Quotas */
             quotas: {

@@ -192,6 +192,15 @@ class QueueTotals(_Report):
     oldest_age_s: float | None
 
 
+class CostlySubscription(BaseModel):
+    """A subscription whose patterns, comparisons and checks take much time."""
+
+    id: str
+    owner: str
+    tenant: str
+    ns_per_event: float = Field(description="Averaged over all events since the last rebuild of the index.")
+
+
 class ClusterStatus(_Report):
     """The status for the default tenant. Further members are diagnostic and may change."""
 
@@ -207,6 +216,7 @@ class ClusterStatus(_Report):
     counters: dict[str, int]
     workers: list[WorkerStatus]
     delivery_queues: QueueTotals
+    costliest_subscriptions: list[CostlySubscription] = []
 
 
 class TenantStatus(_Report):
@@ -217,6 +227,7 @@ class TenantStatus(_Report):
     quotas: dict[str, float | None]
     usage: dict[str, float | None]
     delivery_queues: QueueTotals
+    costliest_subscriptions: list[CostlySubscription] = []
 
 
 class Tuner(_Report):

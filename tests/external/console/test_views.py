@@ -9,6 +9,7 @@ import pytest
 from pubsub_cluster import Cluster
 from pubsub_cluster.gateway.login_links import new_login_link
 from tests.external.servers import free_ports
+from tests.support.clusters import next_generation
 
 pytestmark = pytest.mark.integration
 MARKUP = "<b>bold</b> & <img alt=x>"
@@ -58,6 +59,18 @@ def test_each_view_of_a_new_cluster_says_why_it_is_empty(page, visit, expect, sc
     page.get_by_label("Theme").select_option("dark")
     page.reload()
     expect(page.locator("html")).to_have_css("color-scheme", "dark")
+
+
+def test_the_overview_names_the_costliest_subscriptions(page, visit, client, expect, screenshot):
+    client.subscribe("s = 1 AND t MATCHES '[a-m][a-z]{30}[0-9]'", id=MARKUP)
+    client.subscribe("s = 1 AND ALL v (@ > 0)", id="positive")
+    next_generation(client)
+    client.publish([{"s": 1, "t": f"{'abc' * 200}{number}", "v": [1] * 200} for number in range(100)])
+    visit("Overview")
+    row = page.get_by_role("row").filter(has_text=MARKUP)
+    expect(row).to_contain_text("µs")
+    row.scroll_into_view_if_needed()
+    screenshot("costliest")
 
 
 def test_the_editor_works_by_keyboard_and_previews(page, visit, client, expect, screenshot):

@@ -1,4 +1,5 @@
-// Health, throughput, latency and the load of each worker. A named tenant sees its traffic and quotas.
+// Health, throughput, latency the load of each worker and the costliest subscriptions.
+// A named tenant sees its own traffic, quotas and subscriptions.
 
 import { poll } from "../api.js";
 import {
@@ -41,6 +42,11 @@ export function overview({ identity, signal }) {
   const [throughput, latency] = [throughputChart(signal), latencyChart(signal)];
   const [problems, warnings, verdict, tiles] = [slot(), slot(), element("div.row"), element("div.tiles")];
   const details = identity.tenant === "default" ? clusterDetails(timeline) : tenantDetails();
+  const costliest = new Table([
+    ["Subscription", (one) => element("code.clamp", one.id)],
+    ["Owner", (one) => element("span.clamp", one.owner)],
+    ["Time per event", (one) => bar(one.share, rounded(one.ns_per_event / 1000, " µs")), "wide"],
+  ]);
   const span = select(
     { ariaLabel: "Period", onchange: draw },
     { 60: "Last minute", 300: "Last 5 minutes", 900: "Last 15 minutes" },
@@ -64,6 +70,11 @@ export function overview({ identity, signal }) {
     }
     fill(tiles, headlineFigures(status, timeline));
     details.update(status);
+    const costly = status.costliest_subscriptions;
+    costliest.show(
+      costly.map((one) => ({ ...one, share: one.ns_per_event / (costly[0].ns_per_event || 1) })),
+      emptyState("Nothing measured", "Subscriptions appear here once their patterns or checks have run."),
+    );
     draw();
   });
 
@@ -78,6 +89,7 @@ export function overview({ identity, signal }) {
       card("Latency", "Milliseconds to match a request", latency.node),
     ),
     details.node,
+    card("Costliest subscriptions", "Time in patterns, comparisons and checks", costliest.node),
   ];
 }
 
