@@ -21,12 +21,12 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info
 from pubsub_cluster.system.memory import release_memory
-from pubsub_cluster.tuner.model.access import program_access
+from pubsub_cluster.tuner.model.access import program_clauses
 from pubsub_cluster.tuner.model.configuration import Configuration, check_configuration
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.model.entries import Bools
 from pubsub_cluster.tuner.model.programs import step_programs
-from pubsub_cluster.tuner.model.source import Source
+from pubsub_cluster.tuner.model.source import Clauses, Source
 from pubsub_cluster.tuner.model.tables import (
     find_lookup,
     map_cells,
@@ -34,9 +34,10 @@ from pubsub_cluster.tuner.model.tables import (
     radices,
 )
 from pubsub_cluster.tuner.model.work import BuildInput, prepare
-from pubsub_cluster.tuner.packing.clusters import BlobWriter, Sections, pack_entries, partition_clusters
-from pubsub_cluster.tuner.packing.pack import TablePacker, residual_order, slot_entries
+from pubsub_cluster.tuner.packing.clusters import BlobWriter, Sections, partition_clusters
+from pubsub_cluster.tuner.packing.pack import TablePacker, residual_order
 from pubsub_cluster.tuner.packing.placement import clauses_by_table, literal_costs, place_clauses
+from pubsub_cluster.tuner.packing.slots import pack_slots
 from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
@@ -187,7 +188,7 @@ def _index(
     }
     row_many = np.where(row_once, np.uint8(MANY_KEYS), np.uint8(MANY_CLAUSES))
     row_many *= rows.again
-    return _Indexed(columns, row_many, packer.entry_count_max(clusters), blob.has_fronts)
+    return _Indexed(columns, row_many, blob.entry_count_max, blob.has_fronts)
 
 
 class _Table(NamedTuple):
@@ -236,9 +237,11 @@ def _pack(
         release_memory()
     mine = by_table.pop()
     row = work.source.rows_of(mine)
-    entries = slot_entries(work.clauses(mine), row, ways, order, _program_slots(work), row_once)
-    rows.add(entries.target[entries.target >= 0])
-    return packer, pack_entries(entries, predicates, False, blob)
+    clauses, program = _with_programs(work.clauses(mine), work)
+    is_only = np.append(row_once[row], np.zeros(len(program), bool))
+    slots = pack_slots(clauses, np.append(row, ~program), is_only, (predicates, ways, order), blob)
+    rows.add(np.append(row, row[slots.is_repeated[: len(row)]]))
+    return packer, slots.clusters
 
 
 class RowTally:
@@ -279,16 +282,15 @@ def _starts(counts: list[int]) -> I4:
     return np.cumsum([0, *counts]).astype(np.int32)
 
 
-def _program_slots(work: BuildInput) -> list[tuple[list[int], int]]:
-    """Return the slots of every program's access set."""
-    found = []
-    codes, ways = work.program_code.tolist(), work.ways
-    starts = work.source.program_start.tolist()
-    for program, (first, stop) in enumerate(itertools.pairwise(starts)):
-        access = program_access(codes[first:stop], ways)
-        mine = {ways.always_slot}
-        if access is not None:
-            slots = [ways.slot[ways.slot_start[p] : ways.slot_start[p + 1]].tolist() for p in access]
-            mine = {slot for predicate_slots in slots for slot in predicate_slots}
-        found.append((sorted(mine), program))
-    return found
+def _with_programs(clauses: Clauses, work: BuildInput) -> tuple[Clauses, I4]:
+    """Append the clauses under which programs are filed; also return the program of each of those."""
+    codes, starts = work.program_code.tolist(), work.source.program_start.tolist()
+    found = [program_clauses(codes[first:stop], work.ways) for first, stop in itertools.pairwise(starts)]
+    program = np.repeat(np.arange(len(found), dtype=np.int32), [len(mine) for mine in found])
+    if not found:
+        return clauses, program
+    added = [clause for mine in found for clause in mine]
+    size = np.append(np.diff(clauses.start), np.fromiter(map(len, added), np.int64))
+    literal = np.append(clauses.literal, np.fromiter(itertools.chain.from_iterable(added), np.int32))
+    owner = np.repeat(np.arange(len(size), dtype=np.int32), size)
+    return Clauses(np.append(0, np.cumsum(size)), literal, owner), program

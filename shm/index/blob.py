@@ -43,6 +43,18 @@ With SORTED, entries ascend by the column's first number, so the candidates form
 entries share the first label `common` and no first labels are stored; likewise for LAST. With both flags
 there is no `common`. Last labels are stored as MAX - last so that both bounds use ``<=``. The data is
 zero-padded to whole words.
+
+A *directory* can take the place of a section, as the last item of a chain. It is a forest of nodes in
+depth-first order, whose leaves point to single sections elsewhere in the blob:
+
+    HEAD_DIRECTORY | nodes | 0
+    node: k | words to the node after its subtree | words to its section, 0 unless a leaf | k bounds
+    bound: attribute << BOUND_SHIFT | SPANNED | OUTSIDE, first label, last label
+
+An entry below a node can match only if the event passes all of the node's bounds. A bound passes if one of
+the attribute's labels is in the interval (a missing attribute has label 0), or with OUTSIDE if none is. With
+SPANNED it is enough that one label is at least the first and another at most the last, because the values
+[1, 9] satisfy ``a >= 4 AND a < 6``.
 """
 
 from __future__ import annotations
@@ -63,6 +75,9 @@ HEAD_NARROW = 1 << 16
 FLAG_SHIFT, UNIFORM_SHIFT, INTERVAL_SHIFT, TEST_SHIFT = 17, 21, 24, 29
 FLAG_MASK, UNIFORM_MASK, INTERVAL_MASK, TEST_MASK = 15, 7, 31, 3
 HEAD_FRONT = -(1 << 31)
+HEAD_DIRECTORY = HEAD_FRONT
+"""The whole head of a directory. It cannot be mistaken for a section, which has at least one entry."""
+
 HEAD_NOT_SIMPLE = (
     HEAD_LONG
     | HEAD_LABELS
@@ -85,6 +100,9 @@ FRONT_ONES = 0x0101010101010101
 COLUMN_WIDE, COLUMN_FIRST, COLUMN_LAST, COLUMN_SORTED, COLUMN_SHIFT = 1, 2, 4, 8, 4
 HALF_BITS = 16
 BYTE_MAX, HALF_MAX = (1 << 8) - 1, (1 << HALF_BITS) - 1
+
+NODE_SKIP, NODE_SECTION, NODE_WORDS, BOUND_WORDS = 1, 2, 3, 3
+BOUND_OUTSIDE, BOUND_SPANNED, BOUND_SHIFT = 1, 2, 2
 
 TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX = 1, 2, 4
 """Bits of `table_mode`: the key indexes the table directly; distinct accesses may share a key; all parts but

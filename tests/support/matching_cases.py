@@ -78,10 +78,11 @@ class Case:
         expressions: Sequence[object],
         schema: Schema = EMPTY_SCHEMA,
         limits: Limits = DEFAULT_LIMITS,
+        row_count_max: int = 16_384,
     ) -> None:
         self.schema = schema
         self.limits = limits
-        self.writer = CatalogueWriter.in_memory(16_384)
+        self.writer = CatalogueWriter.in_memory(row_count_max)
         self.reader = CatalogueReader.of(self.writer)
         self.add(expressions)
 

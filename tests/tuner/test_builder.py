@@ -17,7 +17,6 @@ from pubsub_cluster.shm.index.layout import LayoutArrays, attach_layout, layout_
 from pubsub_cluster.shm.segments.segment import current_owner
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.model.configuration import EMPTY_CONFIGURATION
-from pubsub_cluster.tuner.model.predicates import SPREAD_MAX
 from pubsub_cluster.tuner.packing.clusters import CLUSTER_ENTRIES_MAX
 from pubsub_cluster.tuner.statistics.selectivity import EventSample, encode_entries
 from pubsub_cluster.workers.encoding.encoder import Encoder
@@ -60,14 +59,14 @@ def test_clause_is_indexed_by_its_rarest_equality() -> None:
     assert sorted(len(residuals) for mine in slots_of(layout).values() for _, residuals in mine) == [1, 1]
 
 
-def test_only_small_sets_are_indexed_by_member() -> None:
-    """A small set is found under each member; a large one once, under "present", and stays a residual."""
-    small = {"attr": "a", "op": "in", "value": list(range(3))}
-    large = {"attr": "b", "op": "in", "value": list(range(SPREAD_MAX + 1))}
-    layout = build(Case([small, large]))
+def test_lists_of_any_length_are_indexed_by_member() -> None:
+    """A list is found under each member, and is no residual."""
+    short = {"attr": "a", "op": "in", "value": list(range(3))}
+    long = {"attr": "b", "op": "in", "value": list(range(500))}
+    layout = build(Case([short, long]))
     entries = [entry for mine in slots_of(layout).values() for entry in mine]
-    assert sorted((target, len(residuals)) for target, residuals in entries) == [(0, 0)] * 3 + [(1, 1)]
-    assert layout.row_many.tolist() == [1, 0]
+    assert sorted((target, len(residuals)) for target, residuals in entries) == [(0, 0)] * 3 + [(1, 0)] * 500
+    assert layout.row_many.tolist() == [1, 1]
 
 
 def test_tautologies_are_always_checked_and_contradictions_omitted() -> None:
@@ -101,8 +100,8 @@ def test_ranges_of_one_attribute_use_uniform_columns(value_count: int) -> None:
     heads = layout.cluster_blob[layout.cluster_start]
     # One of the forty ranges of "b" may hold a single label, and so be an access predicate.
     found = heads[(heads & form.ENTRY_MASK) >= 39] >> form.UNIFORM_SHIFT & form.UNIFORM_MASK
-    assert set(found.tolist()) == ({2} if value_count == 40 else {1, 2})
-    assert (heads & form.HEAD_ONCE).all()
+    assert set(found.tolist()) == {2}
+    assert (heads[heads != form.HEAD_DIRECTORY] & form.HEAD_ONCE).all()
     engine = MatchEngine(catalogue.reader)
     engine.attach_layout(1, layout)
     events = [

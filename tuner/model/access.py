@@ -1,12 +1,14 @@
 """Chooses access paths, so that a clause is checked only for events that might match it.
 
-Each predicate has one *access path*: the slot of its point (equality), of its members (a small set), of its
+Each predicate has one *access path*: the slot of its point (equality), of its members (a list), of its
 bit, or else the "present" slot of its attribute. A clause uses the least probable path (the papers' nu) among
 its positive literals, unless a table is more selective (`tuner.model.tables`). A clause without a path is
-always checked. The access literal is dropped from the residuals if its slot implies it.
+always checked. The access literal is dropped from the residuals if its slot implies it. A list counts as more
+probable than it is, by the price of its members' entries (`tuner.model.copies`).
 
 A Boolean program uses an *access set*: literals of which at least one must hold. AND takes its cheapest
-child's set and OR takes the union.
+child's set and OR takes the union. Each literal is filed together with the ranges that must hold beside it,
+so that those can be searched like the ranges of a clause.
 """
 
 from __future__ import annotations
@@ -19,10 +21,19 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8, expand_slices
 from pubsub_cluster.shm.index.code_space import CodeSpaces
+from pubsub_cluster.tuner.model.copies import priced_nu
 from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.statistics.selectivity import LabelStatistics
 
 NO_ACCESS = np.inf
+
+MEMBERS_MET_MAX = 2.0
+"""A list is tested instead of looked up if an event's array is expected to have more of its members than
+this. It nearly always holds then, and each member would lead to the same clauses again.
+"""
+
+PROGRAM_RANGES_MAX = 4
+"""The most ranges that are filed with one literal of a program's access set."""
 
 
 class AccessPaths(NamedTuple):
@@ -34,11 +45,15 @@ class AccessPaths(NamedTuple):
         Probability that the predicate holds for an event.
     cost : float64[P]
         Probability that an event triggers the path.
+    price : float64[P]
+        `cost`, raised by the memory that the path of a list takes.
     slot_start : int64[P+1]
     slot : int64[]
         Slots of each predicate's path.
     is_implied : bool[P]
         The slot implies the predicate.
+    is_range : bool[P]
+        As in `Predicates`.
     slot_probability : float64[S]
     slot_attribute : int32[S]
         -1 for bits and the "always" slot.
@@ -46,9 +61,11 @@ class AccessPaths(NamedTuple):
 
     probability: F8
     cost: F8
+    price: F8
     slot_start: I8
     slot: I8
     is_implied: npt.NDArray[np.bool_]
+    is_range: npt.NDArray[np.bool_]
     slot_probability: F8
     slot_attribute: I4
 
@@ -57,6 +74,12 @@ class AccessPaths(NamedTuple):
         """The slot that every event opens."""
         return len(self.slot_probability) - 1
 
+    def slots_of(self, predicate: I8) -> tuple[I8, I8]:
+        """Return the slots of some predicates' paths, and how many each has."""
+        first = self.slot_start[predicate]
+        count = self.slot_start[predicate + 1] - first
+        return self.slot[expand_slices(first, count)], count
+
 
 def find_access_paths(
     spaces: CodeSpaces, predicates: Predicates, statistics: LabelStatistics, bit_probability: F8
@@ -64,11 +87,14 @@ def find_access_paths(
     """Compute every predicate's access path, given the probability of each bit."""
     attribute, lo, hi = predicates.attribute, predicates.lo, predicates.hi
     attribute_count, count = spaces.attribute_count, len(attribute)
-    probability = _probabilities(spaces, predicates, statistics)
+    met = _values_met(spaces, predicates, statistics)
+    present = np.append(statistics.present, 1.0)[attribute]
+    probability = np.clip(met, 0.0, present)
     probability[predicates.point_count : predicates.slotted_count] = bit_probability
     is_bit = attribute < 0
     is_label = ~is_bit & (predicates.reference < 0) & (lo == hi)
-    sets = np.flatnonzero(predicates.is_set)
+    is_list = predicates.is_set & (met <= MEMBERS_MET_MAX * present)
+    sets = np.flatnonzero(is_list)
     member, member_count = predicates.members(sets)
 
     width = np.ones(count, np.int64)
@@ -79,10 +105,12 @@ def find_access_paths(
     single = np.where(is_bit, np.arange(count), predicates.slotted_count + attribute)
     single[is_label] = predicates.point_at(attribute[is_label], lo[is_label])
     slot[slot_start[:-1]] = single
-    slot[np.repeat(predicates.is_set, width)] = member
+    slot[np.repeat(is_list, width)] = member
 
-    narrow = is_bit | is_label | predicates.is_set
-    cost = np.where(narrow, probability, np.append(statistics.present, 1.0)[attribute])
+    narrow = is_bit | is_label | is_list
+    cost = np.where(narrow, probability, present)
+    price, members = cost.copy(), predicates.members_per_use[sets]
+    price[sets] = priced_nu(cost[sets], np.maximum(members, 1.0), members, predicates.clause_count)
     slot_probability = np.concatenate(
         (probability[: predicates.slotted_count], statistics.present, np.ones(1))
     )
@@ -93,22 +121,24 @@ def find_access_paths(
     return AccessPaths(
         probability,
         cost,
+        price,
         slot_start,
         slot,
         narrow | predicates.is_exists,
+        predicates.is_range,
         slot_probability,
         slot_attribute,
     )
 
 
-def _probabilities(spaces: CodeSpaces, predicates: Predicates, statistics: LabelStatistics) -> F8:
-    """Estimate how often each predicate holds; several values of an attribute are separate chances."""
+def _values_met(spaces: CodeSpaces, predicates: Predicates, statistics: LabelStatistics) -> F8:
+    """Estimate how many of an event's values satisfy each predicate."""
     attribute, lo, hi, reference = predicates[2:6]
-    up_to = np.concatenate((np.zeros(1), np.cumsum(statistics.label)))
+    up_to = predicates.probability_below
     base = np.append(spaces.label_start[:-1], 0)[attribute]  # -1 picks the appended 0
     is_bit = attribute < 0
     lo_slot, hi_slot = np.where(is_bit, 0, base + lo), np.where(is_bit, -1, base + np.maximum(hi, lo - 1))
-    interval = up_to[hi_slot + 1] - up_to[lo_slot]
+    interval: F8 = up_to[hi_slot + 1] - up_to[lo_slot]
 
     has_set = np.flatnonzero(reference >= 0)
     sets = reference[has_set] >> 1
@@ -121,9 +151,7 @@ def _probabilities(spaces: CodeSpaces, predicates: Predicates, statistics: Label
     )[sets]
     is_except = (reference[has_set] & 1) == 1
     interval[has_set] = np.where(is_except, interval[has_set] - members, members)
-    present = np.append(statistics.present, 1.0)[attribute]
-    probability: F8 = np.clip(interval, 0.0, present)
-    return probability
+    return interval
 
 
 def choose_access(clause_start: I8, literal: I4, ways: AccessPaths) -> I8:
@@ -132,34 +160,17 @@ def choose_access(clause_start: I8, literal: I4, ways: AccessPaths) -> I8:
     Parameters
     ----------
     clause_start : int64[n+1]
-        Literals of each clause; every clause has at least one.
+        Literals of each clause.
     literal : int32[]
     """
-    cost = np.where(literal & 1, NO_ACCESS, ways.cost[literal >> 1])
-    least = np.minimum.reduceat(cost, clause_start[:-1]) if len(clause_start) > 1 else np.zeros(0)
     count = np.diff(clause_start)
-    position = np.arange(len(literal), dtype=np.int64)
-    candidate = np.where(cost == np.repeat(least, count), position, len(literal))
-    chosen = np.minimum.reduceat(candidate, clause_start[:-1]) if len(clause_start) > 1 else position
-    return np.where(least == NO_ACCESS, -1, chosen).astype(np.int64)
-
-
-def slots_of(clause_start: I8, literal: I4, ways: AccessPaths) -> tuple[I8, I8, I8]:
-    """Return the position of each clause's access literal (-1: none), the slots, and how many each has."""
-    count = np.diff(clause_start)
-    access = np.full(len(count), -1, np.int64)
     filled = np.flatnonzero(count)
-    filled_start = np.concatenate((np.zeros(1, np.int64), np.cumsum(count[filled])))
-    access[filled] = choose_access(filled_start, literal, ways)
-    has_access = access >= 0
-    predicate = literal[access[has_access]] >> 1
-    slot_count = np.ones(len(count), np.int64)
-    slot_count[has_access] = np.diff(ways.slot_start)[predicate]
-    slot = np.full(int(slot_count.sum()), ways.always_slot, np.int64)
-    slot[np.repeat(has_access, slot_count)] = ways.slot[
-        expand_slices(ways.slot_start[predicate], slot_count[has_access])
-    ]
-    return access, slot, slot_count
+    price = np.where(literal & 1, NO_ACCESS, ways.price[literal >> 1])
+    least = np.minimum.reduceat(price, clause_start[filled])
+    candidate = np.where(price == np.repeat(least, count[filled]), np.arange(len(literal)), len(literal))
+    access = np.full(len(count), -1, np.int64)
+    access[filled] = np.where(least == NO_ACCESS, -1, np.minimum.reduceat(candidate, clause_start[filled]))
+    return access
 
 
 def program_access(program: Sequence[int], ways: AccessPaths) -> frozenset[int] | None:
@@ -170,21 +181,64 @@ def program_access(program: Sequence[int], ways: AccessPaths) -> frozenset[int] 
     program : sequence of int
         Postfix code over the layout's predicates.
     """
-    stack: list[tuple[float, frozenset[int] | None]] = []
+    clauses = program_clauses(program, ways)
+    return frozenset(clause[0] >> 1 for clause in clauses) if all(clauses) else None
+
+
+def program_clauses(program: Sequence[int], ways: AccessPaths) -> list[tuple[int, ...]]:
+    """Return clauses of which at least one holds whenever the program does.
+
+    Each starts with a literal of the access set. Without an access set there is one empty clause.
+    """
+    stack: list[_Access] = []
     for code in program:
+        if code >= 0 and code & 1:
+            stack.append(_ALWAYS)
+            continue
         if code >= 0:
-            predicate = code >> 1
-            known = (NO_ACCESS, None) if code & 1 else (float(ways.cost[predicate]), frozenset((predicate,)))
-            stack.append(known)
+            is_range = ways.is_range[code >> 1]
+            cost = float((ways.probability if is_range else ways.cost)[code >> 1])
+            stack.append(_Access(cost, [(code,)], (code,) if is_range else (), bool(is_range)))
             continue
         operand_count = -code >> 1
         operands = stack[len(stack) - operand_count :]
         del stack[len(stack) - operand_count :]
         if code & 1 == 0:
-            stack.append(min(operands, key=lambda operand: operand[0]))
-        elif any(access is None for _, access in operands):
-            stack.append((NO_ACCESS, None))
+            stack.append(_conjunction(operands))
+        elif any(operand.cost == NO_ACCESS for operand in operands):
+            stack.append(_ALWAYS)
         else:
-            union = frozenset().union(*(access for _, access in operands if access is not None))
-            stack.append((sum(cost for cost, _ in operands), union))
-    return stack[0][1]
+            union = [clause for operand in operands for clause in operand.clauses]
+            is_searched = all(operand.is_searched for operand in operands)
+            stack.append(_Access(sum(operand.cost for operand in operands), union, (), is_searched))
+    return sorted(set(stack[0].clauses))
+
+
+class _Access(NamedTuple):
+    """The clauses of a part of a program, how often they hold, and ranges that the whole part implies."""
+
+    cost: float
+    clauses: list[tuple[int, ...]]
+    ranges: tuple[int, ...]
+    is_searched: bool  # every clause has a range
+
+
+_ALWAYS = _Access(NO_ACCESS, [()], (), False)
+
+
+def _conjunction(operands: list[_Access]) -> _Access:
+    """Take the cheapest operand's clauses, and add the ranges of the others."""
+    best, *others = sorted(operands, key=lambda operand: operand.cost)
+    ranges = tuple(literal for operand in others for literal in operand.ranges)[:PROGRAM_RANGES_MAX]
+    added = [ranges]
+    choices = [one for one in others if one.is_searched and len(one.clauses) > 1]
+    if choices and len(best.clauses) == 1:  # such as a = 1 AND (b > 5 OR c > 7)
+        added = [clause + ranges for clause in choices[0].clauses]
+    if added == [()]:
+        return best
+    clauses = [
+        tuple(dict.fromkeys(clause + more))[: 1 + PROGRAM_RANGES_MAX]
+        for clause in best.clauses
+        for more in added
+    ]
+    return _Access(best.cost, clauses, best.ranges + ranges, True)

@@ -1,6 +1,6 @@
 """The configuration of a layout (its hash tables) and the input for choosing one.
 
-A *table* is keyed by one to six attributes, each *by label* (an equality, or a small set registered under
+A *table* is keyed by one to six attributes, each *by label* (an equality, or a list registered under
 each member) or *by cell*. *Slots* (single labels, bits, "present", always) are the papers' single-attribute
 tables. Every configuration has them, so they are not listed (RR-4089, section 3.2.3).
 
@@ -80,7 +80,7 @@ class Problem(NamedTuple):
     predicate_is_flag : bool[P]
         Checked by a byte load: points, bits, and what else has a flag.
     predicate_member_count : int32[P]
-        Labels under which it is registered by label: 1 for points, the members of a small set, otherwise 0.
+        Labels under which it is registered by label: 1 for points, the members of a list, otherwise 0.
     predicate_lo, predicate_hi : int32[P]
     predicate_probability : float64[P]
         Probability that it holds for an event.

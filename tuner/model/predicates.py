@@ -1,8 +1,8 @@
 """Numbers a layout's predicates and assigns their flags and column types.
 
 The order is: *points* (single labels) by attribute and label, bits, other flagged tests
-(`tuner.model.flags`), then the rest by attribute and interval. Members of small sets are also points, so that
-a set can be found under each member. A point with no catalogue predicate has catalogue number -1.
+(`tuner.model.flags`), then the rest by attribute and interval. Members of sets are also points, so that a
+set can be found under each member. A point with no catalogue predicate has catalogue number -1.
 """
 
 from __future__ import annotations
@@ -12,12 +12,10 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import F8, I4, I8, expand_slices
+from pubsub_cluster.base.arrays import F4, F8, I4, I8, expand_slices
 from pubsub_cluster.shm.index.code_space import FALSE_LABEL, TEST_WIDTH, CodeSpaces, LabelTests
+from pubsub_cluster.tuner.model.copies import members_per_use
 from pubsub_cluster.tuner.model.flags import FlagLists, choose_flagged, list_flags
-
-SPREAD_MAX = 32
-"""A set of up to this many members is registered under each of them."""
 
 INLINE_MIN = 256
 """From this many intervals per attribute they are inlined in the blob, to avoid cache misses."""
@@ -48,12 +46,22 @@ class Predicates(NamedTuple):
     flag_lists : FlagLists
         Under which labels those hold.
     is_set : bool[P]
-        A small set, registered under each of its members.
+        A set with members, which can be registered under each of them.
+    is_range : bool[P]
+        An interval of several labels, other than "exists".
     is_exists, is_impossible : bool[P]
     column : int8[P]
         FLAG_COLUMN, INTERVAL_COLUMN or TEST_COLUMN.
     label_count : int64[A]
     set_start, set_label : int32[]
+    members_per_use : float32[P]
+        See `tuner.model.copies`.
+    clause_count : int
+        Of the catalogue.
+    probability_below : float64[L+1]
+        The sum of the probabilities of all earlier label slots.
+    is_sampled : bool[A]
+        The probabilities come from events. Otherwise all labels of the attribute are equally likely.
     """
 
     test: I4
@@ -69,12 +77,17 @@ class Predicates(NamedTuple):
     flagged_count: int
     flag_lists: FlagLists
     is_set: Bools
+    is_range: Bools
     is_exists: Bools
     is_impossible: Bools
     column: npt.NDArray[np.int8]
     label_count: I8
     set_start: I4
     set_label: I4
+    members_per_use: F4
+    clause_count: int
+    probability_below: F8
+    is_sampled: Bools
 
     @property
     def point_count(self) -> int:
@@ -97,7 +110,7 @@ class Predicates(NamedTuple):
         return points
 
     def members(self, sets: I8) -> tuple[I8, I8]:
-        """Return the points of the members of small sets, and how many each has."""
+        """Return the points of the members of sets, and how many each has."""
         start = self.set_start[:-1][self.reference[sets] >> 1]
         count = np.diff(self.set_start)[self.reference[sets] >> 1].astype(np.int64)
         label = self.set_label[expand_slices(start, count)].astype(np.int64)
@@ -128,7 +141,7 @@ def number_predicates(
         Number of each test.
     """
     own = tests.test.reshape(-1, TEST_WIDTH)
-    extra = _missing_points(own, tests)
+    extra = _missing_points(own, tests, spaces)
     test = np.concatenate((own, extra))
     attribute, lo, hi, reference = test.astype(np.int64).T
     is_point = _first_points(attribute, lo, hi, reference)
@@ -164,6 +177,7 @@ def number_predicates(
     bit_count, flagged_count = len(tests.bit_predicate), int(np.count_nonzero(is_flagged))
     flagged_stop = point_count + bit_count + flagged_count
     column[:flagged_stop] = FLAG_COLUMN
+    member_count, first_label = _member_counts(reference, tests), spaces.label_start[:-1]
     predicates = Predicates(
         test,
         known,
@@ -177,21 +191,26 @@ def number_predicates(
         bit_count,
         flagged_count,
         list_flags(test, tests, point_count + bit_count, flagged_stop, spaces),
-        _small_sets(reference, tests),
+        member_count > 0,
+        ~is_bit & (reference < 0) & (lo < hi) & ~is_exists,
         is_exists,
         ~is_bit & (lo > hi),
         column,
         label_count.astype(np.int64),
         tests.set_start,
         tests.set_label,
+        members_per_use(member_count, uses[order]),
+        clause_count,
+        np.append(0.0, np.cumsum(label)),
+        np.minimum.reduceat(label, first_label) < np.maximum.reduceat(label, first_label),
     )
     return predicates, number[: len(own)]
 
 
-def _small_sets(reference: I8, tests: LabelTests) -> Bools:
+def _member_counts(reference: I8, tests: LabelTests) -> I8:
+    """Return the number of members of each test that is a set, and 0 for the others."""
     count = np.append(np.diff(tests.set_start), 0)[reference >> 1]  # -1 picks the appended 0
-    found: Bools = (reference >= 0) & ((reference & 1) == 0) & (count > 0) & (count <= SPREAD_MAX)
-    return found
+    return np.where((reference & 1) == 0, count, 0).astype(np.int64)
 
 
 def _first_points(attribute: I8, lo: I8, hi: I8, reference: I8) -> Bools:
@@ -206,17 +225,20 @@ def _first_points(attribute: I8, lo: I8, hi: I8, reference: I8) -> Bools:
     return is_point
 
 
-def _missing_points(test: I4, tests: LabelTests) -> I4:
-    """Return tests of the members of small sets that no predicate stands for."""
+def _missing_points(test: I4, tests: LabelTests, spaces: CodeSpaces) -> I4:
+    """Return tests of the members of sets that no predicate stands for."""
     reference = test[:, 3].astype(np.int64)
-    sets = np.flatnonzero(_small_sets(reference, tests))
+    count = _member_counts(reference, tests)
+    sets = np.flatnonzero(count)
     if not len(sets):
         return np.zeros((0, TEST_WIDTH), np.int32)
-    count = np.diff(tests.set_start)[reference[sets] >> 1]
-    label = tests.set_label[expand_slices(tests.set_start[reference[sets] >> 1], count)].astype(np.int64)
-    wanted = np.unique((np.repeat(test[sets, 0], count).astype(np.int64) << 32) | label)
-    points = test[(test[:, 0] >= 0) & (reference < 0) & (test[:, 1] == test[:, 2])].astype(np.int64)
-    missing = np.setdiff1d(wanted, (points[:, 0] << 32) | points[:, 1], assume_unique=False)
-    label = missing & 0xFFFFFFFF
-    found: I4 = np.stack((missing >> 32, label, label, np.full(len(missing), -1)), axis=1).astype(np.int32)
+    member = tests.set_label[expand_slices(tests.set_start[reference[sets] >> 1], count[sets])]
+    is_missing = np.zeros(int(spaces.label_start[-1]), bool)
+    is_missing[np.repeat(spaces.label_start[test[sets, 0]], count[sets]) + member] = True
+    points = test[(test[:, 0] >= 0) & (reference < 0) & (test[:, 1] == test[:, 2])]
+    is_missing[spaces.label_start[points[:, 0]] + points[:, 1]] = False
+    missing = np.flatnonzero(is_missing)
+    attribute = np.searchsorted(spaces.label_start, missing, side="right") - 1
+    label = missing - spaces.label_start[attribute]
+    found: I4 = np.stack((attribute, label, label, np.full(len(missing), -1)), axis=1).astype(np.int32)
     return found

@@ -68,8 +68,9 @@ def _numbered(
     gathered = computed.added_to(gathered, used)
     spaces, tests = build_code_spaces(gathered)
     statistics = computed.statistics(spaces, names, events)
+    filed_count = source.clause_count + len(source.program_row)
     predicates, own_number = number_predicates(
-        spaces, tests, gathered.predicate_id, use_count[used], source.clause_count, statistics.label
+        spaces, tests, gathered.predicate_id, use_count[used], filed_count, statistics.label
     )
     number = np.zeros(computed.predicate_stop, np.int32)
     number[used] = own_number

@@ -1,8 +1,9 @@
 """Packs entries that share a slot or key into blob sections (format: `shm.index.blob`).
 
 Entries are sorted by key and residual shape, and each run becomes sections of bounded size. Large runs are
-also sorted by their residuals so that the kernel tests a shared literal once (`section_formats`). The slots'
-clusters are balanced by expected cost across partitions, the units assigned to shards.
+also sorted by their residuals so that the kernel tests a shared literal once (`section_formats`), and their
+entries with ranges move to the leaves of search trees (`trees`). The slots' clusters are balanced by expected
+cost across partitions, the units assigned to shards.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.tuner.model.entries import Bools, Entries, distinct_of, shape_counts
 from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.packing.columns import SectionEntries, write_uniform
+from pubsub_cluster.tuner.packing.directories import plan_directories, write_directories
 from pubsub_cluster.tuner.packing.prefilters import write_prefilters
 from pubsub_cluster.tuner.packing.section_formats import (
     SORTED_ENTRIES_MIN,
@@ -25,6 +27,7 @@ from pubsub_cluster.tuner.packing.section_formats import (
     write_columns,
     write_runs,
 )
+from pubsub_cluster.tuner.packing.trees import Forest, plan_trees
 
 CLUSTER_ENTRIES_MAX = 2_040
 SORTED_COLUMNS_MAX = 4
@@ -36,21 +39,22 @@ HEAVY_SHARE = 50
 
 
 class Sections(NamedTuple):
-    """Packed sections, in order of their keys.
+    """Packed sections and directories, in order of their keys; the sections below a directory are not listed.
 
     Attributes
     ----------
     key : int64[s]
     start : int64[s]
         Word of the whole blob.
-    entry_count : int64[s]
+    candidates : float64[s]
+        The entries of a section; for a directory, the nodes and entries that an event is expected to examine.
     entry : int64[s]
         One of the entries of each.
     """
 
     key: I8
     start: I8
-    entry_count: I8
+    candidates: F8
     entry: I8
 
 
@@ -67,6 +71,7 @@ class BlobWriter:
         self._words = _aligned_words(capacity_words)
         self.size = 0
         self.has_fronts = False
+        self.entry_count_max = 0
 
     def take(self, count: int) -> int:
         """Allocate `count` words and return their offset."""
@@ -125,14 +130,17 @@ def pack_entries(
     entries : Entries
     predicates : Predicates
     is_chained : bool
-        Link consecutive sections of the same key with `HEAD_MORE`.
+        Link the sections and the directory of each key with `HEAD_MORE`.
     blob : BlobWriter
     """
     order, new_group = _sorted_groups(entries)
     count = len(order)
     if count == 0:
         none = np.zeros(0, np.int64)
-        return Sections(none, none, none, none)
+        return Sections(none, none, np.zeros(0), none)
+    forest = plan_trees(entries, order, np.flatnonzero(new_group), predicates)
+    if forest is not None:
+        order, new_group = _leaves_last(forest, order, new_group)
     group_begin = np.flatnonzero(new_group)
     group_size = np.diff(np.append(group_begin, count))
     _sort_large_groups(entries, order, group_begin, group_size)
@@ -141,16 +149,27 @@ def pack_entries(
     begin = np.flatnonzero(within % CLUSTER_ENTRIES_MAX == 0)
     shares = SectionEntries(order, begin, np.diff(np.append(begin, count)))
     key = entries.key[order[begin]]
-    form_of = plan_formats(entries, shares, predicates, key)
+    listed = len(begin) - (0 if forest is None else int(forest.nodes.is_leaf.sum()))
+    chain = np.append(key[:listed], -1 - np.arange(len(begin) - listed))  # each leaf stands alone
+    form_of = plan_formats(entries, shares, predicates, chain)
     digits = None if entries.digits is None else entries.digits[order[begin]]
     digit_words = 0 if digits is None else 1 + digits.shape[1]
     words = form_of.words(1 + digit_words) + 1 + 4 * form_of.is_long + digit_words + shares.size
-    start = blob.place(words, form_of.is_front)
+    blob.entry_count_max = max(blob.entry_count_max, int(shares.size.max()))
+    if forest is None:
+        start = blob.place(words, form_of.is_front)
+        sections = Sections(key, start, shares.size.astype(np.float64), order[begin])
+        is_section = np.ones(len(key), bool)
+    else:
+        start, sections, is_section = _place_with_directories(
+            forest, entries, shares, (words, form_of.is_front), is_chained, blob
+        )
 
     head = form_of.head(shares.size) | (form.HEAD_LABELS if digit_words else 0)
     head |= np.where(np.logical_and.reduceat(entries.once[order], begin), form.HEAD_ONCE, 0)
     if is_chained:
-        head[:-1] |= np.where(key[1:] == key[:-1], form.HEAD_MORE, 0)
+        has_more = np.diff(sections.key, append=-1) == 0
+        head[:listed] |= np.where(has_more[is_section], form.HEAD_MORE, 0)
     out = blob.words
     out[start] = head.astype(np.int32)
     at = start + 1
@@ -166,7 +185,46 @@ def pack_entries(
     at = write_runs(out, at, form_of.run_count, form_of.first_literal, begin, shares.size)
     at = write_uniform(out, at, form_of.uniform, shares, entries.residual, form_of.first_range, predicates)
     write_columns(out, at, form_of, shares, entries, predicates)
-    return Sections(key, start, shares.size, order[begin])
+    return sections
+
+
+def _leaves_last(forest: Forest, order: I8, new_group: Bools) -> tuple[I8, Bools]:
+    """Move the entries of trees behind all others, and make each leaf a group."""
+    stays = np.ones(len(order), bool)
+    stays[forest.position] = False
+    new_leaf = np.zeros(len(forest.position), bool)
+    new_leaf[forest.nodes.begin[forest.nodes.is_leaf]] = True
+    new_group = np.diff(np.cumsum(new_group)[stays], prepend=0) != 0
+    return np.append(order[stays], order[forest.position]), np.append(new_group, new_leaf)
+
+
+def _place_with_directories(
+    forest: Forest,
+    entries: Entries,
+    shares: SectionEntries,
+    sizes: tuple[I8, Bools],
+    is_chained: bool,
+    blob: BlobWriter,
+) -> tuple[I8, Sections, Bools]:
+    """Allocate each key's sections and then its directories, and all leaves last. Write the directories.
+
+    `sizes` are the arguments of `BlobWriter.place` for the sections. Returns the start of every section, the
+    listed sections and directories, and which of those are sections.
+    """
+    words, is_front = sizes
+    listed = len(words) - int(forest.nodes.is_leaf.sum())
+    in_trees = shares.order[-len(forest.position) :]
+    directories = plan_directories(forest.nodes, entries.key[in_trees[forest.nodes.begin]], is_chained)
+    first_entry = in_trees[directories.nodes.begin[directories.first]]
+    entry = shares.order[shares.begin[:listed]]
+    at = np.searchsorted(entries.key[entry], entries.key[first_entry], side="right")
+    start = blob.place(np.insert(words, at, directories.words), np.insert(is_front, at, False))
+    is_section = np.insert(np.ones(len(words), bool), at, False)
+    stop = listed + len(at)
+    write_directories(blob.words, start[~is_section], directories, start[stop:])
+    entry = np.insert(entry, at, first_entry)
+    candidates = np.insert(shares.size[:listed].astype(np.float64), at, directories.candidates)
+    return start[is_section], Sections(entries.key[entry], start[:stop], candidates, entry), is_section[:stop]
 
 
 def _sorted_groups(entries: Entries) -> tuple[I8, npt.NDArray[np.bool_]]:
@@ -232,7 +290,7 @@ def partition_clusters(clusters: Sections, slot_probability: F8, partition_cost:
     cost : float64[P]
     """
     return balance_partitions(
-        slot_probability[clusters.key] * (CLUSTER_NS + ENTRY_NS * clusters.entry_count), partition_cost
+        slot_probability[clusters.key] * (CLUSTER_NS + ENTRY_NS * clusters.candidates), partition_cost
     )
 
 

@@ -1,4 +1,4 @@
-"""Packs placed clauses into a layout's table areas, slot clusters and blob.
+"""Packs placed clauses into a layout's table areas and blob.
 
 Tables are packed one at a time, so only one table's clauses are in memory.
 """
@@ -13,7 +13,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.shm.index import blob as form
 from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, TABLE_SAME_PREFIX
-from pubsub_cluster.tuner.model.access import AccessPaths, slots_of
+from pubsub_cluster.tuner.model.access import AccessPaths
 from pubsub_cluster.tuner.model.entries import Bools, Entries, shape_code
 from pubsub_cluster.tuner.model.predicates import FLAG_COLUMN, INTERVAL_COLUMN, TEST_COLUMN, Predicates
 from pubsub_cluster.tuner.model.source import Clauses
@@ -168,7 +168,6 @@ class TablePacker:
         self._multipliers: list[int] = []
         self._offsets: list[int] = []
         self._prefix: list[int] | None = None
-        self._entry_count_max = 0
         self.partition_cost = np.zeros(partition_count)
 
     def add(self, clauses: Clauses, row: I4, codes: list[int], radix: list[int]) -> I4:
@@ -197,7 +196,6 @@ class TablePacker:
         sections = pack_entries(entries, self._known[0], True, self.blob)
         chance = probability[sections.entry]
         del entries, probability
-        self._entry_count_max = self.entry_count_max(sections)
         new = np.ones(len(sections.key), bool)
         new[1:] = sections.key[1:] != sections.key[:-1]
         key, position = sections.key[new], sections.start[new]
@@ -237,10 +235,6 @@ class TablePacker:
         """Return the multipliers of all parts."""
         return np.array(self._multipliers, np.int64)
 
-    def entry_count_max(self, sections: Sections) -> int:
-        """Return the entries of the largest section, of tables and of `sections`."""
-        return max(self._entry_count_max, int(sections.entry_count.max(initial=0)))
-
     def _entries(
         self,
         clauses: Clauses,
@@ -273,45 +267,7 @@ class TablePacker:
         """Add a table's expected cost to its partitions; return all of it."""
         count = len(self.partition_cost)
         partition = form.partition_of(len(self._rows), form.mix_key(sections.key), count)
-        expected = probability * (CLUSTER_NS + ENTRY_NS * sections.entry_count)
+        expected = probability * (CLUSTER_NS + ENTRY_NS * sections.candidates)
         cost = np.bincount(partition, expected, minlength=count)
         self.partition_cost += cost
         return float(cost.sum())
-
-
-def slot_entries(
-    clauses: Clauses,
-    row: I4,
-    ways: AccessPaths,
-    order: ResidualOrder,
-    programs: list[tuple[list[int], int]],
-    row_once: Bools,
-) -> Entries:
-    """Return the entries of clauses placed in slots, and of programs.
-
-    Parameters
-    ----------
-    clauses : Clauses
-    row : int32[m]
-    ways : AccessPaths
-    order : ResidualOrder
-    programs : list of (slots, program)
-    row_once : bool[R]
-        Rows of one clause.
-    """
-    access, slot, slot_count = slots_of(clauses.start, clauses.literal, ways)
-    has_access = access >= 0
-    is_residual = np.ones(len(clauses.literal), bool)
-    is_residual[access[has_access]] = ~ways.is_implied[clauses.literal[access[has_access]] >> 1]
-    residual, start, shape = make_residuals(clauses, is_residual, None, order)
-    program_slot = np.array([slot for slots, _ in programs for slot in slots], np.int64)
-    target = np.array([~program for slots, program in programs for _ in slots], np.int32)
-    zeros = np.zeros(len(target), np.int64)
-    return Entries(
-        np.concatenate((slot, program_slot)),
-        np.concatenate((np.repeat(row, slot_count), target)).astype(np.int32),
-        np.concatenate((np.repeat(start, slot_count), zeros)),
-        np.concatenate((np.repeat(shape, slot_count), zeros)),
-        residual,
-        np.concatenate((np.repeat(row_once[row] & (slot_count == 1), slot_count), zeros > 0)),
-    )

@@ -1,7 +1,8 @@
 """Places every clause in its most selective table or slot.
 
-Selectivity is the papers' nu: the product of the probabilities of the looked-up literals. Clauses are
-processed in cache-sized blocks, as a matrix of key parts by clauses, so a table's nu is a product of rows.
+Selectivity is the papers' nu: the product of the probabilities of the looked-up literals, raised by the price
+of the copies that lists need (`tuner.model.copies`). Clauses are processed in cache-sized blocks, as a matrix
+of key parts by clauses, so a table's nu is a product of rows.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F4, I4, I8
 from pubsub_cluster.tuner.model.access import AccessPaths
-from pubsub_cluster.tuner.model.predicates import SPREAD_MAX, Predicates
+from pubsub_cluster.tuner.model.copies import priced_nu
+from pubsub_cluster.tuner.model.predicates import Predicates
 from pubsub_cluster.tuner.model.source import Clauses
 from pubsub_cluster.tuner.model.tables import NO_LOOKUP, Lookup
 
@@ -43,6 +45,9 @@ class LiteralCosts(NamedTuple):
         Keys by label; None where all have one.
     is_impossible : bool[2P] or None
         None where all are possible.
+    members_per_use : float32[P]
+    clause_count : int
+        As in `Predicates`.
     """
 
     tables: list[list[int]]
@@ -52,6 +57,8 @@ class LiteralCosts(NamedTuple):
     slot_cost: F4
     members: F4 | None
     is_impossible: npt.NDArray[np.bool_] | None
+    members_per_use: F4
+    clause_count: int
 
 
 def literal_costs(
@@ -84,9 +91,11 @@ def literal_costs(
         len(wanted) + 1,
         (rows[0].astype(np.int32), rows[1].astype(np.int32)),
         (costs[0], costs[1]),
-        _by_literal(ways.cost.astype(np.float32), everything, 1.0),
+        _by_literal(ways.price.astype(np.float32), everything, 1.0),
         _by_literal(lookup.member_count.astype(np.float32), everything, 1.0) if has_sets else None,
         _by_literal(is_impossible, everything, False) if is_impossible.any() else None,
+        predicates.members_per_use,
+        predicates.clause_count,
     )
 
 
@@ -141,6 +150,8 @@ def assign_block(clauses: Clauses, prices: LiteralCosts, matrix: F4 | None = Non
     cost, members = _lay_out(
         clauses, prices, np.empty(scratch, np.float32) if matrix is None else matrix[:scratch]
     )
+    if members is not None:
+        listed = np.bincount(clauses.owner, prices.members_per_use[literal >> 1], count)
     held: dict[int, I8] = {}
     for number, parts in enumerate(prices.tables):
         for part in parts:
@@ -153,13 +164,13 @@ def assign_block(clauses: Clauses, prices: LiteralCosts, matrix: F4 | None = Non
         product = cost[rarest][rows]
         for part in others:
             product *= cost[part][rows]
-        is_better = product < best[rows]
+        better = np.flatnonzero(product < best[rows])
         if members is not None:
-            copies = members[rarest][rows]
-            for part in others:
-                copies *= members[part][rows]
-            is_better &= copies <= SPREAD_MAX
-        better = np.flatnonzero(is_better)
+            able = rows[better]
+            copies = np.prod([members[part][able] for part in parts], axis=0, dtype=np.float64)
+            price = priced_nu(product[better], copies, listed[able], prices.clause_count)
+            product[better] = np.minimum(price, best[able])
+            better = better[product[better] < best[able]]
         chosen = rows[better]
         best[chosen] = product[better]
         table[chosen] = number

@@ -75,7 +75,7 @@ def make_problem(
     """Return the greedy's view of some clauses."""
     is_interval = (predicates.attribute >= 0) & (predicates.reference < 0) & ~predicates.is_impossible
     is_point = is_interval & (predicates.lo == predicates.hi)
-    members = np.where(predicates.is_set, np.diff(ways.slot_start), is_point)
+    members = np.where(predicates.is_set, np.diff(ways.slot_start) * ways.is_implied, is_point)
     return Problem(
         attribute_count=spaces.attribute_count,
         predicate_attribute=predicates.attribute.astype(np.int32),

@@ -21,10 +21,8 @@ import numpy as np
 from pubsub_cluster.base.arrays import F4, F8, I4, I8, U1, expand_slices
 from pubsub_cluster.tuner.model.configuration import Bools, Problem, TableSchema
 from pubsub_cluster.tuner.model.constants import CostConstants
+from pubsub_cluster.tuner.model.copies import members_per_use, priced_nu
 from pubsub_cluster.tuner.model.slices import Cells
-
-COPIES_MAX = 32
-"""Entries of one clause in one table at most (products of the members of its sets)."""
 
 NU_LEAST = 1e-9
 USES_LEAST = 4
@@ -134,8 +132,10 @@ class AccessCosts(NamedTuple):
     ----------
     nu : float64[2, P]
         By label, by cell; 0: not possible.
-    copies : uint8[P]
+    copies : float32[P]
         Labels under which the predicate is registered by label.
+    members : float32[P]
+        By `members_per_use`.
     cell : int32[P]
     slot_nu : float64[P]
         Of the slot that leads to it.
@@ -148,7 +148,8 @@ class AccessCosts(NamedTuple):
     """
 
     nu: F8
-    copies: U1
+    copies: F4
+    members: F4
     cell: I4
     slot_nu: F8
     slot_implies: Bools
@@ -165,7 +166,7 @@ class Block(NamedTuple):
     nu : float32[W, n]
     literal : int32[W, n]
         Index within the clause's literals; only where nu > 0.
-    copies : uint8[W, n] or None
+    copies : float32[W, n] or None
         None when no set is registered under several labels.
     row_count : int64[W]
         Clauses with nu > 0.
@@ -181,12 +182,16 @@ class Block(NamedTuple):
         Minus the logarithm of the share of clauses of the same shape that have ranges of the same attributes.
     cost : float64[n]
         Of the best slot, per event, nanoseconds.
+    members : float64[n]
+        The sum of `members_per_use` over the clause's lists.
+    catalogue_clauses : float
+        Clauses of the whole catalogue.
     """
 
     clause: I8
     nu: F4
     literal: I4
-    copies: U1 | None
+    copies: F4 | None
     row_count: I8
     literal_count: F8
     flag_count: F8
@@ -195,6 +200,8 @@ class Block(NamedTuple):
     passing: F8
     unlike: F8
     cost: F8
+    members: F8
+    catalogue_clauses: float
 
 
 class Fit(NamedTuple):
@@ -206,13 +213,13 @@ class Fit(NamedTuple):
         Their numbers in the block.
     nu : float64[m]
         Product of the parts, as if they were independent.
-    copies : int64[m]
+    copies : float64[m]
         Entries of each in the table.
     """
 
     column: I8
     nu: F8
-    copies: I8
+    copies: F8
 
 
 class TableModel(NamedTuple):
@@ -250,12 +257,14 @@ def find_access_costs(problem: Problem, cells: Cells) -> AccessCosts:
     attribute = problem.predicate_attribute
     spread = problem.predicate_member_count
     is_possible = (problem.predicate_lo <= problem.predicate_hi) | (attribute < 0)
-    by_label = (attribute >= 0) & (spread >= 1) & (spread <= COPIES_MAX) & is_possible
+    by_label = (attribute >= 0) & (spread >= 1) & is_possible
     present = np.append(problem.present, 1.0)[attribute]
     implies = by_label | (attribute < 0)
+    uses = np.bincount(problem.literal >> 1, minlength=len(spread)) if (spread > 1).any() else 1
     return AccessCosts(
         np.stack((np.where(by_label, probability, 0.0), cells.probability)),
-        np.clip(spread, 1, COPIES_MAX).astype(np.uint8),
+        np.maximum(spread, 1).astype(np.float32),
+        members_per_use(spread, np.where(uses > 1, uses * problem.weight, 1)),
         cells.cell,
         np.where(implies, probability, present),
         implies,
@@ -356,7 +365,7 @@ def make_block(
     at_literal = np.zeros((len(rows), len(clause)), np.int32)
     copies = None
     if np.any(ways.copies > 1):
-        copies = np.ones((len(rows), len(clause)), np.uint8)
+        copies = np.ones((len(rows), len(clause)), np.float32)
     within = np.arange(len(literal)) - np.repeat(np.cumsum(count) - count, count)
     for mode in (0, 1):
         usable = positive & (ways.nu[mode][predicate] > 0.0)
@@ -376,13 +385,15 @@ def make_block(
         )
     row_count = np.count_nonzero(nu, axis=1).astype(np.int64)
     counts = literal_count, flags, words
-    return Block(clause, nu, at_literal, copies, row_count, *counts, tests_max, passing, unlike, cost)
+    members: F8 = np.bincount(column, ways.members[predicate], len(clause)).astype(np.float64)
+    sizes = members, problem.clause_count * problem.weight
+    return Block(clause, nu, at_literal, copies, row_count, *counts, tests_max, passing, unlike, cost, *sizes)
 
 
 def _write_least(
     nu: F4,
     at_literal: I4,
-    copies: U1 | None,
+    copies: F4 | None,
     ways: AccessCosts,
     row: I4,
     column: I8,
@@ -420,17 +431,15 @@ def fit_table(block: Block, rows: Sequence[int]) -> Fit:
             held = np.flatnonzero(factor)
             if len(held) < len(column):
                 column, nu = column[held], nu[held]
-    copies = np.ones(len(column), np.int64)
+    copies = np.ones(len(column))
     if block.copies is not None:
         for row in rows:
             copies *= block.copies[row][column]
-        few = copies <= COPIES_MAX
-        column, nu, copies = column[few], nu[few], copies[few]
     return Fit(column, nu, copies)
 
 
 def table_cost(block: Block, fit: Fit, label_count: int, model: TableModel, constants: CostConstants) -> F8:
-    """Return nu * checking of every clause of a fit, nanoseconds per event.
+    """Return nu * checking of every clause of a fit, nanoseconds per event, with the price of its copies.
 
     Parameters
     ----------
@@ -438,7 +447,10 @@ def table_cost(block: Block, fit: Fit, label_count: int, model: TableModel, cons
         Attributes of the schema by label, whose literals are no residuals.
     """
     entry_ns = checking_of(block, fit.column, label_count, model.load, constants)
-    return np.asarray(np.minimum(fit.nu * model.joint, 1.0) * entry_ns)
+    nu = np.minimum(fit.nu * model.joint, 1.0)
+    if block.copies is not None:
+        nu = priced_nu(nu, fit.copies, block.members[fit.column], block.catalogue_clauses)
+    return np.asarray(nu * entry_ns)
 
 
 def checking_of(block: Block, column: I8, label_count: int, load: float, constants: CostConstants) -> F8:

@@ -27,7 +27,7 @@ from pubsub_cluster.tuner.model.configuration import (
     TableSchema,
 )
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
-from pubsub_cluster.tuner.model.predicates import SPREAD_MAX
+from pubsub_cluster.tuner.model.copies import SHARING_SLOWDOWN_MAX, memory_factor
 from pubsub_cluster.tuner.model.source import BLOCK_CLAUSES, gather
 from pubsub_cluster.tuner.model.tables import NO_LOOKUP, find_lookup, map_cells
 from pubsub_cluster.tuner.model.work import BuildInput
@@ -331,7 +331,11 @@ def _atoms_of(work: BuildInput, attribute_count: int) -> _Atoms:
     predicates = work.predicates
     no_cells = map_cells(work.spaces, predicates, EMPTY_CONFIGURATION, work.statistics.label)
     lookup = find_lookup(predicates, work.ways, no_cells)
-    usable = (lookup.cost[BY_LABEL] < NO_LOOKUP) & (lookup.member_count <= SPREAD_MAX)
+    usable = lookup.cost[BY_LABEL] < NO_LOOKUP
+    # The dynamic algorithm ignores memory, so it must not plan on lists that are too costly to copy.
+    lists = np.flatnonzero(lookup.member_count > 1)
+    sizes = lookup.member_count[lists], predicates.members_per_use[lists], predicates.clause_count
+    usable[lists] &= memory_factor(*sizes) <= SHARING_SLOWDOWN_MAX
     mine = np.flatnonzero(usable & (predicates.catalogue >= 0))
     at = predicates.catalogue[mine]
     count = work.predicate_count

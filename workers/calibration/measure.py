@@ -186,7 +186,7 @@ def _section_ns(random: np.random.Generator, blob: Any) -> float:
     none = np.zeros(0, np.int32)
     tests = Tests(none, np.zeros(1, np.int32), none)
     label = random.integers(SECTION_LABELS // 4, SECTION_LABELS // 2, WAYS).astype(np.int32)
-    facts = EventFacts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8))
+    facts = EventFacts(label, np.zeros(2 * WAYS, np.int64), *np.zeros((2, 0), np.uint8))
     mark = np.zeros(MANY + 64, np.int64)
     kept = Survivors(np.zeros(MANY + 64, np.int32), mark.view(np.uint8), mark)
     start = random.permutation(len(blob))[:SECTIONS_MAX].astype(np.int64) * blob.shape[1]

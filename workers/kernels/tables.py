@@ -29,6 +29,9 @@ Index = uintp
 SEVERAL = -1
 """In `label_of`: the attribute has several values."""
 
+SEEN_SIZE = 1 << 14
+"""Bytes of the filter over an event's arrays. With 200 values, about one in 80 other labels passes it."""
+
 NO_DIGIT, SEVERAL_DIGITS = -1, -2
 PAIR_HOLDS, PAIR_FAILS = (1, 256) if sys.byteorder == "little" else (256, 1)
 PENDING_MAX = 256
@@ -167,7 +170,7 @@ class EventTables(NamedTuple):
 
     entry_start: I8  # [n+1]
     entry_attribute: I4  # grouped within an event
-    entry_label: I4  # distinct within an event and attribute
+    entry_label: I4  # distinct and ascending within an event and attribute
     bit_start: I8  # [n+1]
     bit: I4
 
@@ -178,6 +181,7 @@ class EventFacts(NamedTuple):
     label_of: I4  # [A]: 0 missing, SEVERAL, or the label
     several: I8  # [2A]: first and last + 1 entry of an attribute with several values
     flag: U1  # [2F]: by literal of a predicate with a flag: holds
+    seen: U1  # [SEEN_SIZE]: 1 at the `seen_at` of each label of an attribute with several values
 
 
 class Digits(NamedTuple):

@@ -11,7 +11,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, code_shifts
+from pubsub_cluster.shm.index.blob import HEAD_DIRECTORY, TABLE_DIRECT, TABLE_INEXACT, code_shifts
 from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, frozen
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.computed import ComputedAttributes
@@ -29,6 +29,7 @@ from pubsub_cluster.workers.kernels.tables import (
     CURSOR_AND_EVENTS,
     NO_DIGIT,
     PENDING_MAX,
+    SEEN_SIZE,
     TABLE_GROUPS,
     Digits,
     EventFacts,
@@ -77,12 +78,20 @@ def match_tables(layout: LayoutView, partition_mine: U1) -> MatchTables:
         blobs=blobs_of(frozen(layout.cluster_blob)),
         row_many=frozen(layout.row_many),
         many_max=int(layout.row_many.max(initial=0)),
-        has_labels=4 * layout.flag_count < len(layout.predicate_test),
+        has_labels=_needs_labels(layout),
         has_fronts=layout.has_fronts,
         label_shift=frozen(code_shifts(np.diff(layout.label_start))),
         is_exact=not (layout.table_mode & TABLE_INEXACT).any(),
         partition_mine=kernel_input(partition_mine, np.uint8),
     )
+
+
+def _needs_labels(layout: LayoutView) -> bool:
+    """Return whether the kernel reads labels: for a test without a flag, or in a directory."""
+    if 4 * layout.flag_count < len(layout.predicate_test):
+        return True
+    # All ranges have flags. No word of the blob is less than the head of a directory.
+    return len(layout.flag_test) > 0 and int(layout.cluster_blob.min(initial=0)) == HEAD_DIRECTORY
 
 
 def match_scratch(layout: LayoutView) -> Scratch:
@@ -93,7 +102,12 @@ def match_scratch(layout: LayoutView) -> Scratch:
     mark = np.zeros(layout.cluster_entries_max // 8 * 8 + 8, np.uint8)
     pending = [np.zeros(PENDING_MAX, np.int64) for _ in range(6)]
     return Scratch(
-        facts=EventFacts(np.zeros(attribute_count, np.int32), np.zeros(2 * attribute_count, np.int64), flag),
+        facts=EventFacts(
+            np.zeros(attribute_count, np.int32),
+            np.zeros(2 * attribute_count, np.int64),
+            flag,
+            np.zeros(SEEN_SIZE, np.uint8),
+        ),
         flag_pair=flag.view(np.uint16),
         digits=Digits(
             np.full(2 * attribute_count, NO_DIGIT, np.int32),

@@ -78,8 +78,9 @@ def observe_events(tables: Any, events: Any) -> tuple[list[int], list[int]]:
         for sort, found in enumerate((_table_places(labels, tables), by_slots)):
             places[sort] += len(found)
             for position, _ in found:
-                sections = unpack_sections(tables.blobs.word, position)
-                candidates[sort] += sum(len(entries) for _, entries in sections)
+                tested: list[int] = []
+                sections = unpack_sections(tables.blobs.word, position, labels, tested)
+                candidates[sort] += len(tested) + sum(len(entries) for _, entries in sections)
     return places, candidates
 
 
@@ -174,16 +175,21 @@ def _rows_at(
 
 
 def unpack_sections(
-    blob: Any, position: int
+    blob: Any, position: int, labels: dict[int, list[int]] | None = None, tested: list[int] | None = None
 ) -> list[tuple[tuple[int, ...] | None, list[tuple[int, list[Any]]]]]:
     """Return digits (None: any) and entries of every section of a chain.
 
     An entry is (target, residuals); a residual is a literal or (2 * attribute + negated, first, last label).
+    With an event's `labels`, directories are searched, and the nodes that this tests are added to `tested`.
+    The reference matcher passes none, so it also checks the entries that the kernel skips.
     """
     sections = []
     more = True
     while more:
         head = int(blob[position])
+        if head == form.HEAD_DIRECTORY:
+            leaves = _leaves(blob, position + 1, labels, [] if tested is None else tested)
+            return sections + [section for leaf in leaves for section in unpack_sections(blob, leaf)]
         more = bool(head & form.HEAD_MORE)
         count = head & form.ENTRY_MASK
         shifts = (form.FLAG_SHIFT, form.UNIFORM_SHIFT, form.INTERVAL_SHIFT, form.TEST_SHIFT)
@@ -229,6 +235,29 @@ def unpack_sections(
         targets = take(count)
         sections.append((digits, [(targets[e], [c[e] for c in columns]) for e in range(count)]))
     return sections
+
+
+def _leaves(blob: Any, node: int, labels: dict[int, list[int]] | None, tested: list[int]) -> list[int]:
+    """Return the sections of a directory that an event opens; all of them without `labels`."""
+    found = []
+    while blob[node]:
+        tested.append(node)
+        count, skip, section = blob[node : node + form.NODE_WORDS].tolist()
+        stop = node + form.NODE_WORDS + form.BOUND_WORDS * count
+        bounds = blob[node + form.NODE_WORDS : stop].reshape(-1, form.BOUND_WORDS).tolist()
+        if labels is not None and not all(_bound_holds(*bound, labels) for bound in bounds):
+            node += skip
+            continue
+        found += [node + section] if section else []
+        node = stop
+    return found
+
+
+def _bound_holds(code: int, lo: int, hi: int, labels: dict[int, list[int]]) -> bool:
+    mine = labels.get(code >> form.BOUND_SHIFT, [0])
+    if code & form.BOUND_SPANNED:
+        return lo <= max(mine) and min(mine) <= hi
+    return any(lo <= label <= hi for label in mine) != bool(code & form.BOUND_OUTSIDE)
 
 
 def _uniform_column(count: int, take: Any) -> list[tuple[int, int, int]]:

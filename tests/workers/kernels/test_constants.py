@@ -116,7 +116,7 @@ def check(word: np.ndarray, label: np.ndarray) -> int:
     blobs = blobs_of(word)
     given = (
         LabelTests(none, np.zeros(1, np.int32), none),
-        EventFacts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8)),
+        EventFacts(label, np.zeros(2 * WAYS, np.int64), np.zeros(0, np.uint8), np.zeros(0, np.uint8)),
         none,
     )
     kept = Survivors(np.zeros(48, np.int32), mark.view(np.uint8), mark)

@@ -70,7 +70,7 @@ def test_match_events_agrees_with_the_reference(case: Any, mine: list[int], room
             event, stamp = stop, stamp + event_count
         results.append((found, steps))
     assert results[0] == results[1]
-    assert not scratch.facts.label_of.any()
+    assert not scratch.facts.label_of.any() and not scratch.facts.seen.any()
     assert not scratch.facts.flag[0::2].any() and scratch.facts.flag[1::2].all()
 
 

@@ -28,8 +28,8 @@ from pubsub_cluster.shm.index.blob import (
 )
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.matching.arguments import LiteralInputs, SectionShape
-from pubsub_cluster.workers.kernels.matching.scatter import has_option, option_count_of, option_of
-from pubsub_cluster.workers.kernels.matching.uniform import any_inside, uniform_hold
+from pubsub_cluster.workers.kernels.matching.scatter import has_option, option_count_of, option_of, seen_at
+from pubsub_cluster.workers.kernels.matching.uniform import any_inside, first_from, uniform_hold
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import (
     SEVERAL,
@@ -42,6 +42,9 @@ from pubsub_cluster.workers.kernels.tables import (
     Survivors,
     Tests,
 )
+
+SEARCH_LOADS = 16
+"""A binary search in a set takes about as long as looking this many members up in `EventFacts.seen`."""
 
 
 @leaf
@@ -65,6 +68,32 @@ def label_passes(label: int, test: I4, at: int, set_start: I4, set_label: I4) ->
     return member == ((reference & 1) == 0)
 
 
+@routine
+def any_passes(at: int, first: int, stop: int, tests: Tests, seen: U1, entry_label: I4) -> bool:
+    """Return whether one of the ascending ``entry_label[first:stop]`` passes the test at word `at`."""
+    test, set_start, set_label = tests
+    lo, hi, reference = int64(test[at + 1]), int64(test[at + 2]), test[at + 3]
+    if reference < 0:
+        return any_inside(lo, hi, first, stop, entry_label)
+    if (reference & 1) == 0:
+        first_member, member_stop = set_start[reference >> 1], set_start[(reference >> 1) + 1]
+        if member_stop - first_member < SEARCH_LOADS * (stop - first):
+            attribute = test[at]
+            for member in range(first_member, member_stop):
+                label = int64(set_label[Index(member)])
+                if seen[seen_at(attribute, label)] != 0 and any_inside(
+                    label, label, first, stop, entry_label
+                ):
+                    return True
+            return False
+    for entry in range(first_from(lo, first, stop, entry_label), stop):
+        if entry_label[entry] > hi:
+            break
+        if label_passes(entry_label[entry], test, at, set_start, set_label):
+            return True
+    return False
+
+
 @leaf
 def literal_holds(literal: int, tests: Tests, facts: EventFacts, entry_label: I4) -> bool:
     """Return whether a literal holds for the event in scratch."""
@@ -77,10 +106,8 @@ def literal_holds(literal: int, tests: Tests, facts: EventFacts, entry_label: I4
     label = facts.label_of[attribute]
     if label != SEVERAL:
         return label_passes(label, test, at, tests.set_start, tests.set_label) != negated
-    for entry in range(facts.several[2 * attribute], facts.several[2 * attribute + 1]):
-        if label_passes(entry_label[entry], test, at, tests.set_start, tests.set_label):
-            return not negated
-    return negated
+    first, stop = facts.several[2 * attribute], facts.several[2 * attribute + 1]
+    return any_passes(int64(at), first, stop, tests, facts.seen, entry_label) != negated
 
 
 @leaf

@@ -5,7 +5,8 @@ Each stage runs over all tables of an event, so that independent cache misses ov
 1. Write the event's digits (`scatter`).
 2. Compute the keys and prefetch their table entries (`probe`).
 3. Read the entries, add the clusters of slots, and prefetch all clusters (`probe`).
-4. Write labels and flags, check the clusters (`check`) and output the rows (`emit`).
+4. Write labels and flags, search directories (`directory`), check sections (`check`) and output the
+   rows (`emit`).
 
 Two events are in flight: stages 1 and 2 of the next event run between stages 3 and 4 of this one. Per-event
 stamps ensure that a row is emitted, and a program evaluated, at most once.
@@ -19,6 +20,7 @@ from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,
     FLAG_SHIFT,
+    HEAD_DIRECTORY,
     HEAD_LABELS,
     HEAD_LONG,
     HEAD_MORE,
@@ -42,6 +44,7 @@ from pubsub_cluster.workers.kernels.matching.arguments import (
     SlotTables,
 )
 from pubsub_cluster.workers.kernels.matching.check import check_flags, check_section, digits_match
+from pubsub_cluster.workers.kernels.matching.directory import NO_NODE, next_section
 from pubsub_cluster.workers.kernels.matching.emit import (
     emit_column,
     emit_columns,
@@ -133,13 +136,25 @@ def check_clusters(
     blob, survivor, facts = blobs.word, kept.survivor, inputs.facts
     all_once = emitter.once_from > MANY_CLAUSES and emitter.programs.program_row.shape[0] == 0
     deferred = int64(0)
-    for number in range(pending):
-        start = clusters.blob_at[Index(number)]
-        if prefetch_ahead and number + AHEAD < pending:
-            prefetch_prefilter(clusters.blob_at[Index(number + AHEAD)], blob)
+    number, node = int64(-1), int64(NO_NODE)
+    while True:
+        if node == NO_NODE:
+            number += 1
+            if number >= pending:
+                break
+            start = clusters.blob_at[Index(number)]
+            if prefetch_ahead and number + AHEAD < pending:
+                prefetch_prefilter(clusters.blob_at[Index(number + AHEAD)], blob)
+        else:
+            start, node, _ = next_section(node, blob, facts, inputs.entry_label)
+            if node == NO_NODE:
+                continue
         while True:
             head = blob[Index(start)]
             if head < 0:
+                if head == HEAD_DIRECTORY:
+                    node = start + 1
+                    break
                 before, offsets = deferred, prefilter_offsets(start, head, blob)
                 deferred = defer_candidates(offsets, head, blobs, prefilters, deferred)
                 if (head & HEAD_LABELS) != 0 and deferred > before:
@@ -235,7 +250,7 @@ def write_facts(
         if pair == PAIR_HOLDS:
             write_labels(span, entries.attribute, entries.label, facts)
         else:
-            clear_labels(span, entries.attribute, facts.label_of)
+            clear_labels(span, entries.attribute, entries.label, facts)
         if has_fronts:
             if pair == PAIR_HOLDS:
                 write_prefilters(span, entries.attribute, entries.label, label_shift, prefilters)

@@ -1,6 +1,8 @@
 """Counts the work of matching: keys probed, clusters visited and candidates in them.
 
-Runs the probing stages of `match` but checks no entry. Workers sample a few events with it periodically.
+Runs the probing stages of `match` and searches directories, but checks no entry. The candidates are the
+entries of the sections that `match` would check, plus the directory nodes that it would test. Workers sample
+a few events with it periodically.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from pubsub_cluster.shm.index.blob import (
     ENTRY_MASK,
     FLAG_MASK,
     FLAG_SHIFT,
+    HEAD_DIRECTORY,
     HEAD_LABELS,
     HEAD_LONG,
     HEAD_MORE,
@@ -33,13 +36,20 @@ from pubsub_cluster.workers.kernels.matching.arguments import (
     SlotTables,
 )
 from pubsub_cluster.workers.kernels.matching.check import interval_words
+from pubsub_cluster.workers.kernels.matching.directory import NO_NODE, next_section
 from pubsub_cluster.workers.kernels.matching.prefilter import prefilter_offsets
 from pubsub_cluster.workers.kernels.matching.probe import collect_probes, collect_slots, resolve_probes
-from pubsub_cluster.workers.kernels.matching.scatter import clear_digits, write_digits
+from pubsub_cluster.workers.kernels.matching.scatter import (
+    clear_digits,
+    clear_labels,
+    write_digits,
+    write_labels,
+)
 from pubsub_cluster.workers.kernels.matching.uniform import uniform_parts
 from pubsub_cluster.workers.kernels.scalars import boolean, int64
 from pubsub_cluster.workers.kernels.tables import (
     CURSOR_SIZE,
+    EventFacts,
     EventTables,
     MatchTables,
     PendingClusters,
@@ -79,10 +89,10 @@ def targets_of(start: int, blob: I4) -> int:
 
 
 @routine
-def candidates_at(start: int, blob: I4) -> int:
-    """Return the number of entries in all sections of a cluster."""
+def candidates_at(start: int, blob: I4, facts: EventFacts, entry_label: I4) -> int:
+    """Return the entries of the sections that the event opens in a cluster, plus the nodes that it tests."""
     total = int64(0)
-    while True:
+    while blob[start] != HEAD_DIRECTORY:
         head = blob[start]
         total += head & ENTRY_MASK
         if (head & HEAD_MORE) == 0:
@@ -90,6 +100,13 @@ def candidates_at(start: int, blob: I4) -> int:
         start = targets_of(start, blob) + (head & ENTRY_MASK)
         if head < 0:
             start += -start & (LINE_WORDS - 1)
+    node = start + 1
+    while node != NO_NODE:
+        start, node, tested = next_section(node, blob, facts, entry_label)
+        total += tested
+        if node != NO_NODE:
+            total += blob[start] & ENTRY_MASK
+    return total
 
 
 @leaf
@@ -107,12 +124,14 @@ def table_of_item(item: int, direct_area: I8, direct_table: I4) -> int:
 
 
 @leaf
-def count_clusters(line: int, first: int, stop: int, seen: tuple[PendingClusters, I4], work: I8) -> None:
+def count_clusters(
+    line: int, first: int, stop: int, seen: tuple[PendingClusters, I4, EventFacts, I4], work: I8
+) -> None:
     """Add the pending clusters [first, stop) to row `line` of `work`."""
-    clusters, blob = seen
+    clusters, blob, facts, entry_label = seen
     for number in range(first, stop):
         work[line, PLACES] += 1
-        work[line, CANDIDATES] += candidates_at(clusters.blob_at[number], blob)
+        work[line, CANDIDATES] += candidates_at(clusters.blob_at[number], blob, facts, entry_label)
 
 
 @kernel
@@ -143,10 +162,12 @@ def observe_events(
         tables.parts, areas, tables.attribute_table, tables.table_attribute, points.attribute_point
     )
     slot_tables = SlotTables(tables.slots, points, blob)
-    seen = clusters, blob
+    seen = clusters, blob, scratch.facts, entries.label
     for event in range(stop):
         clear_digits(event - 1, entries, tables.part_codes, digits.digit_of)
         write_digits(event, points, tables.slices, entries, (scratch.event_points, int64(0)), digits)
+        span = entries.start[event], entries.start[event + 1]
+        write_labels(span, entries.attribute, entries.label, scratch.facts)
         for at in range(CURSOR_SIZE):
             cursor[at] = 0
         tables_done = never
@@ -176,3 +197,4 @@ def observe_events(
                 event, int64(0), slot_tables, events, cursor, clusters, owned, slot_options
             )
             count_clusters(int64(slots), int64(0), pending, seen, work)
+        clear_labels(span, entries.attribute, entries.label, scratch.facts)

@@ -12,6 +12,7 @@ from pubsub_cluster.workers.kernels.matching.arguments import EventEntries
 from pubsub_cluster.workers.kernels.scalars import int32, int64
 from pubsub_cluster.workers.kernels.tables import (
     NO_DIGIT,
+    SEEN_SIZE,
     SEVERAL,
     SEVERAL_DIGITS,
     Digits,
@@ -165,6 +166,12 @@ def clear_digits(event: int, entries: EventEntries, part_codes: I4, digit_of: I4
 
 
 @leaf
+def seen_at(attribute: int, label: int) -> int:
+    """Return a label's position in `EventFacts.seen`. Only every second label is a constant."""
+    return Index((int64(label >> 1) + 1_021 * int64(attribute)) & (SEEN_SIZE - 1))
+
+
+@leaf
 def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, facts: EventFacts) -> None:
     """Write the labels of the entries of `span` into scratch."""
     first, stop = span
@@ -175,6 +182,8 @@ def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, fa
         if attribute == previous:
             if facts.label_of[Index(attribute)] != SEVERAL:
                 facts.several[Index(2 * attribute)] = entry - 1
+                facts.seen[seen_at(attribute, entry_label[Index(entry - 1)])] = 1
+            facts.seen[seen_at(attribute, label)] = 1
             facts.several[Index(2 * attribute + 1)] = entry + 1
             label = int32(SEVERAL)
         facts.label_of[Index(attribute)] = label
@@ -182,11 +191,15 @@ def write_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, fa
 
 
 @leaf
-def clear_labels(span: tuple[int, int], entry_attribute: I4, label_of: I4) -> None:
+def clear_labels(span: tuple[int, int], entry_attribute: I4, entry_label: I4, facts: EventFacts) -> None:
     """Undo `write_labels`."""
     first, stop = span
     for entry in range(first, stop):
-        label_of[Index(entry_attribute[Index(entry)])] = 0
+        attribute = entry_attribute[Index(entry)]
+        if facts.label_of[Index(attribute)] == SEVERAL:
+            for value in range(entry, facts.several[Index(2 * attribute + 1)]):
+                facts.seen[seen_at(attribute, entry_label[Index(value)])] = 0
+        facts.label_of[Index(attribute)] = 0
 
 
 @leaf

@@ -27,13 +27,23 @@ WORDS_PREFETCHED, PREFETCH_WORDS_MAX = 32, 512
 """The words of a section that probing has already prefetched, and the most to prefetch here."""
 
 
+@leaf
+def first_from(label: int, first: int, stop: int, labels: I4) -> int:
+    """Return the position of the first of the ascending ``labels[first:stop]`` that is at least `label`."""
+    at, count = int64(first), int64(stop - first)
+    while count > 0:
+        half = count >> 1
+        is_below = labels[Index(at + half)] < label
+        at += (count - half) if is_below else 0
+        count = half
+    return at
+
+
 @kernel
 def any_inside(lo: int, hi: int, first: int, stop: int, entry_label: I4) -> bool:
-    """Return whether one of the labels of entries [first, stop) is in an interval."""
-    found = False
-    for entry in range(first, stop):
-        found |= lo <= entry_label[entry] <= hi
-    return found
+    """Return whether one of the labels of entries [first, stop), which ascend, is in an interval."""
+    at = first_from(lo, first, stop, entry_label)
+    return bool(at < stop and entry_label[at] <= hi)
 
 
 @kernel
