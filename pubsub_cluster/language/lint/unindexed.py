@@ -12,8 +12,10 @@ from typing import Final, NamedTuple, cast
 
 from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, expression_of_shape
 from pubsub_cluster.language.expression import (
+    COMPARISONS,
     And,
     Arithmetic,
+    Atom,
     Comparison,
     Expression,
     Is,
@@ -74,10 +76,10 @@ TWO_VALUES: Final = Unindexed(
     "Compare with a constant, as in a - b > 0, or add an equality with AND.",
 )
 NESTED_TERM: Final = Unindexed(
-    "arithmetic inside OR, NOT or ANY",
-    "price * quantity > 1000 OR urgent = TRUE",
-    "Arithmetic and NUMBER are indexed only outside OR, NOT and ANY.",
-    "Make each OR branch a subscription of its own, or add an equality with AND.",
+    "arithmetic inside NOT or ANY",
+    "ANY items (price * qty > 1000)",
+    "Arithmetic and NUMBER are indexed only outside NOT and ANY.",
+    "Add a plain condition on the element, or an equality with AND.",
 )
 EVERY_ELEMENT: Final = Unindexed(
     "ALL",
@@ -101,6 +103,7 @@ _ANY_TEXT: Final = frozenset(
     {("like", b"*"), ("like", b"?*"), *(("matches", one) for one in (b"", b".", b".*", b".+", b"^.*$"))}
 )
 _GLOB_LITERAL: Final = re.compile(rb"\w{3}")
+_KEY_OPERATORS: Final = COMPARISONS - {Operator.NE} | {Operator.IN, Operator.BETWEEN}
 _KEY_KINDS: Final = frozenset({PredicateKind.RANGE, PredicateKind.SET})
 
 
@@ -140,7 +143,7 @@ def unindexed_by(form: NormalForm) -> Unindexed | None:
 def _of_check(shape: Predicate) -> _Offer:
     """Judge a check by its shape, which similar subscriptions share; the constants do not matter."""
     check = expression_of_shape(shape, lambda: 0)
-    if any(map(_is_threshold, check.children if isinstance(check, And) else (check,))):
+    if _has_thresholds(check):
         return _KEY, None
     return _NOTHING, next(_causes_in(check, False), None)
 
@@ -183,6 +186,19 @@ def _of_literal(predicates: Sequence[Predicate], literal: int) -> _Offer:
     if len(cast(bytes, predicate.constants[0][1])) > PATTERN_BYTES_MAX or needles_of(predicate).needles:
         return _KEY, None
     return _NOTHING, PATTERN
+
+
+def _has_thresholds(node: Expression) -> bool:
+    """Return whether every way for a check to hold has a threshold on a term, or a plain key beside one."""
+    if isinstance(node, And):
+        return any(map(_has_thresholds, node.children))
+    if not isinstance(node, Or):
+        return _is_threshold(node)
+    others = [child for child in node.children if not _has_thresholds(child)]
+    are_keys = [
+        isinstance(one, Atom) and one.other is None and one.operator in _KEY_OPERATORS for one in others
+    ]
+    return len(others) < len(node.children) and all(are_keys)
 
 
 def _is_threshold(node: Expression) -> bool:

@@ -1,0 +1,184 @@
+"""Ten times the rules, at the same matches, do at most three times the work, for every operator.
+
+Each operator is crossed with its positions in a rule, and with small and large constants. A rule is made for
+a *key*, and an event has the value of one key. Keys are skewed, and their range grows with the catalogue, so
+the matches stay the same. Work is the candidates that the index examines plus the tests that are run.
+"""
+
+import itertools
+from random import Random
+
+import msgspec
+import pytest
+
+from pubsub_cluster import Engine
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.language.lint.unindexed import UNINDEXED
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES
+from pubsub_cluster.workers.matching.engine import MatchEngine
+
+SMALL, LARGE = 150, 1_500
+EVENT_COUNT = 100
+WORK_MIN = 40
+"""Per event. Below this, the builder rightly does not bother."""
+
+
+def word(key):
+    return "w" + "".join("bdfgkmnprt"[int(digit)] + "o" for digit in f"{key:05}")
+
+
+def common(size):
+    """Text that all rules and events share."""
+    return "shop/" * size
+
+
+def text(key, size):
+    return {"v": f"{common(size)}{word(key)}/{common(size)}"}
+
+
+def members(key, size, write):
+    return ", ".join(write(key + 100_000 * more) for more in range(2 + 5 * size))
+
+
+def number(key, size):
+    return {"v": key, "u": 2}
+
+
+def low(key, size):
+    """A value that passes only the lowest thresholds."""
+    return {"v": size * (key % 2) / 32, "u": 2}
+
+
+TEXT_OPERATORS = {
+    "=": lambda k, s: f"v = '{common(s)}{word(k)}/{common(s)}'",
+    "in": lambda k, s: f"v IN ({members(k, s, lambda one: repr(text(one, s)['v']))})",
+    "prefix": lambda k, s: f"v PREFIX '{common(s)}{word(k)}'",
+    "suffix": lambda k, s: f"v SUFFIX '{word(k)}/{common(s)}'",
+    "contains": lambda k, s: f"v CONTAINS '{common(s)}{word(k)}'",
+    "words": lambda k, s: f"v CONTAINS WORDS '{common(s)}{word(k)}'",
+    "like": lambda k, s: f"v LIKE '{common(s)}*{word(k)}*/'",
+    "regex": lambda k, s: f"v MATCHES '^{common(s)}.*{word(k)}.'",
+    "regex choice": lambda k, s: f"v MATCHES '/.*({word(k)}|{word(k + 100_000)}).*|{word(k)}x'",
+}
+MODIFIERS = ["", " IGNORE CASE", " IGNORE ACCENTS"]
+OPERATORS = {
+    f"{name}{modifier}": (lambda k, s, rule=rule, modifier=modifier: rule(k, s) + modifier, text)
+    for (name, rule), modifier in itertools.product(TEXT_OPERATORS.items(), MODIFIERS)
+} | {
+    "stemmed": (lambda k, s: f"v CONTAINS WORDS '{word(k)}' STEMMED 'english'", text),
+    "number =": (lambda k, s: f"v = {k}", number),
+    "number in": (lambda k, s: f"v IN ({members(k, s, str)})", number),
+    "between": (lambda k, s: f"v BETWEEN {k} AND {k + s}", number),
+    "threshold": (lambda k, s: f"v > {k / s}", low),
+    "network": (
+        lambda k, s: f"v IN_NETWORK '10.{k >> 8}.{k & 255}.0/{24 if s > 1 else 32}'",
+        lambda k, s: {"v": f"10.{k >> 8}.{k & 255}.0"},
+    ),
+    "within": (
+        lambda k, s: f"POINT(v, u) WITHIN {100 * s} m OF ({k % 40}, {k // 40})",
+        lambda k, s: {"v": k % 40, "u": k // 40},
+    ),
+    "term >": (lambda k, s: f"v * u > {k / s}", low),
+    "term =": (lambda k, s: f"v * u = {2 * k}", number),
+    "cast": (lambda k, s: f"NUMBER(v) = {k}", lambda k, s: {"v": str(k)}),
+}
+POSITIONS = {
+    "alone": "{test}",
+    "beside an equality": "service = {service} AND {test}",
+    "in OR": "{test} OR service = {service}",
+    "beside NOT": "{test} AND NOT level = 'debug'",
+    "in ANY": "ANY items ({test} AND NOT state = 'sent')",
+}
+TERMS = ("term >", "term =", "cast")
+EXCEPTIONS = {(operator, "in ANY"): "arithmetic inside NOT or ANY" for operator in TERMS}
+"""The combinations above that are in the manual's table, by the name of their row."""
+
+
+def skewed(random, size):
+    return int(size / 100 * (101 ** random.random() - 1))
+
+
+def work_per_event(rules, make_event):
+    """Match events against a tuned layout, check some answers, and return the work."""
+    writer, reader = CatalogueWriter.in_memory(200 * len(rules)), ExpressionReader(EMPTY_SCHEMA)
+    forms = [reader.form_of(msgspec.json.encode(rule)) for rule in rules]
+    writer.append_many([NewRow(at + 1, str(at), None, form) for at, form in enumerate(forms)])
+    catalogue, counts = CatalogueReader.of(writer), writer.counts()
+    sample = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)
+    for _ in range(2 * EVENT_COUNT):
+        sample.add_document("json", msgspec.json.encode(make_event()))
+    engine = MatchEngine(catalogue)
+    engine.attach_layout(1, build_layout(catalogue, counts, 0, sample.decoded(catalogue, counts), 1))
+    events = [make_event() for _ in range(EVENT_COUNT)]
+    batch = engine.read(*payload_from_documents("json", list(map(msgspec.json.encode, events)))[:2], counts)
+    offsets, rows, _ = engine.match_batch(batch, 1, counts)
+    tests = engine.costs(1, counts, 0).test_count
+    if len(rules) == SMALL:
+        naive = NaiveMatcher()
+        for at, rule in enumerate(rules):
+            naive.subscribe(str(at), parse_text(rule))
+        for at, event in enumerate(events[:10]):
+            assert sorted(rows[offsets[at] : offsets[at + 1]]) == list(map(int, naive.match(event)))
+    candidates = engine.observe(batch, 1, EVENT_COUNT).work[:, CANDIDATES].sum()
+    return (candidates + tests) / EVENT_COUNT
+
+
+def catalogue_work(make_test, make_values, position, size, rule_count):
+    random = Random(f"{position} {size} {rule_count}")
+    # Beside an equality, the test's own values need not be selective.
+    key_count = 20 if position == "beside an equality" else rule_count
+
+    def rule():
+        test = make_test(skewed(random, key_count), size)
+        return POSITIONS[position].format(test=test, service=skewed(random, rule_count))
+
+    def event():
+        values = make_values(skewed(random, key_count), size)
+        values = {"items": [{**values, "state": "late"}]} if position == "in ANY" else values
+        return {**values, "service": skewed(random, rule_count), "level": "info"}
+
+    return work_per_event([rule() for _ in range(rule_count)], event)
+
+
+def grows(*arguments):
+    return catalogue_work(*arguments, LARGE) > 3 * max(catalogue_work(*arguments, SMALL), WORK_MIN)
+
+
+def warning_of(rule):
+    warnings = Engine().subscribe(rule).warnings
+    return next((one.message for one in warnings if one.code == "unindexed"), None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("operator", OPERATORS)
+def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(operator):
+    make_test, make_values = OPERATORS[operator]
+    rows = {one.name: one for one in UNINDEXED}
+    for position, size in itertools.product(POSITIONS, (1, 8)):
+        row = rows.get(EXCEPTIONS.get((operator, position)))
+        assert grows(make_test, make_values, position, size) == (row is not None), (position, size)
+        warning = warning_of(POSITIONS[position].format(test=make_test(1, size), service=1))
+        assert warning == (row and row.finding().message), position
+
+
+@pytest.mark.parametrize("row", UNINDEXED, ids=lambda row: row.name)
+def test_an_equality_makes_each_unindexed_condition_cheap(row):
+    values = {"status": "bad", "code": "12345", "price": 9, "limit": 1, "items": [{"price": 101, "qty": 99}]}
+    assert not grows(lambda k, s: f"({row.example})", lambda k, s: values, "beside an equality", 1)
+
+
+@pytest.mark.parametrize(
+    "test",
+    ["ANY lines (state = 'late' AND days > 3)", "ALL lines (days > 3)", "a > b", "m MATCHES '[0-9]{4}'"],
+)
+def test_a_failing_test_that_many_rules_share_runs_once(test):
+    event = {"kind": 1, "lines": [{"state": "late", "days": 1}, {"days": 9}], "a": 1, "b": 2, "m": "12-34"}
+    assert work_per_event([f"kind = 1 AND {test}"] * LARGE, lambda: event) < WORK_MIN
