@@ -47,7 +47,7 @@ class EncodedBatch(NamedTuple):
     entry_start : int64[n+1]
     entry_attribute, entry_label : int32[]
         May have unused items at the end. Within an event grouped by attribute, attributes
-        ascending; labels of one attribute are distinct.
+        ascending; labels of one attribute are distinct and ascend.
     bit_start : int64[n+1]
     bit : int32[]
         Bits that are set. May have unused items at the end.
