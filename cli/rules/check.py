@@ -35,7 +35,6 @@ from pubsub_cluster.cli.inputs import (
 )
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.language.dialects import item_fields
-from pubsub_cluster.language.lint.findings import COST_CODE
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -89,6 +88,7 @@ def check(
       pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
+    from pubsub_cluster.language.lint.findings import COST_CODE
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.readers import Reader
 
