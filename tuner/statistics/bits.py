@@ -123,7 +123,9 @@ def _chances(members: list[Needles], texts: _Texts, reading: Reading, is_folded:
     anchored = (TEXT_START + (fold(text) if is_folded else text).encode() + TEXT_STOP for text in rewritten)
     hits = count_needles(list(guesses), list(zip(anchored, texts.times.values(), strict=True)))
     weight = math.sqrt(texts.event_count)
-    chances = (hits + weight * np.fromiter(guesses.values(), np.float64)) / (texts.event_count + weight)
+    # The sample shows whether a needle is common. The guess only has to rank the rare ones.
+    prior = np.minimum(np.fromiter(guesses.values(), np.float64), UNKNOWN_PROBABILITY)
+    chances = (hits + weight * prior) / (texts.event_count + weight)
     return dict(zip(guesses, chances.tolist(), strict=True))
 
 
