@@ -253,4 +253,4 @@ def test_address_parsing_agrees_with_the_standard_library(text: str) -> None:
         expected = [bit for bit, version in enumerate((4, 6)) if address.version == version]
     assert text_search.Networks([(0, "0.0.0.0/0"), (1, "::/0")]).bits_of(text.encode()) == expected
     host = [(2, text)] if expected else []
-    assert text_search.Networks(host).bits_of(text) == [2] * len(host)
+    assert text_search.Networks(host).bits_of(text.encode()) == [2] * len(host)
