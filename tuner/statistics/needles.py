@@ -7,11 +7,14 @@ eight bytes of a long needle, so it gives an upper bound. The most frequent are 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
+from itertools import compress
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
+from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP
 
 WINDOW_BYTES = 8
 EXACT_BYTES_MAX = 1 << 25
@@ -21,6 +24,17 @@ BYTES_PER_SEARCH = 256
 
 def count_needles(needles: Sequence[bytes], texts: Sequence[tuple[bytes, int]]) -> F8:
     """Return how many texts contain each needle; `texts` has each text with the times that it occurs."""
+    # A needle with both anchors, such as a member of a list, is in a text only by being all of it.
+    is_whole = np.array([needle[:1] + needle[-1:] == TEXT_START + TEXT_STOP for needle in needles], bool)
+    whole: Counter[bytes] = Counter()
+    for text, times in texts:
+        whole[text] += times
+    hits = np.array([whole[needle] for needle in needles], np.float64)
+    hits[~is_whole] = _count_inside(list(compress(needles, ~is_whole)), texts)
+    return hits
+
+
+def _count_inside(needles: Sequence[bytes], texts: Sequence[tuple[bytes, int]]) -> F8:
     if not needles or not texts:
         return np.zeros(len(needles))
     exact_max = EXACT_BYTES_MAX // sum(len(text) + BYTES_PER_SEARCH for text, _ in texts)
