@@ -7,6 +7,7 @@ import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pyarrow as pa
@@ -16,7 +17,9 @@ import pytest
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.shm.files.layout_folder import map_part
 from tests.pipeline.folders import write_folder
+from tests.support.mixed_catalogue import assert_has_every_method, mixed_events, mixed_rules, naive_matches
 
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
@@ -86,6 +89,17 @@ def test_every_input_route_agrees_with_the_naive_matcher(spark: SparkSession, pl
     assert pairs(match_events(documents, place / "layout", ids=True, json="body")) == expected
     rows = match(frame, place / "layout", owners=True).where("owner = 'ann'").collect()
     assert {row["handle"] for row in rows} == {1, 3}
+
+
+def test_deferred_predicates_and_computed_attributes_agree(spark: SparkSession, tmp_path: Path) -> None:
+    rules, events = mixed_rules(Random(0)), mixed_events(Random(1), 30)
+    made = write_folder(tmp_path / "layout", [{"id": name, "expr": text} for name, text in rules.items()])
+    assert_has_every_method(*map_part(made.paths[0]))
+    columns = {name: [event.get(name) for event in events] for name in set().union(*events)}
+    pq.write_table(pa.table({"event_id": range(len(events)), **columns}), tmp_path / "events.parquet")
+    found = match_events(spark.read.parquet(str(tmp_path / "events.parquet")), tmp_path / "layout", ids=True)
+    answers = enumerate(naive_matches(rules, events))
+    assert pairs(found) == [(at, name) for at, names in answers for name in names]
 
 
 def test_matches_and_rejects_are_written_separately(spark: SparkSession, place: Path, tmp_path: Path) -> None:
