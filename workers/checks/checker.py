@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache, partial
-from time import perf_counter_ns
+from time import perf_counter_ns, thread_time
 from typing import NamedTuple
 
 import numpy as np
@@ -40,7 +40,6 @@ from pubsub_cluster.workers.kernels.checks import evaluate as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.rows import NO_SHAPE, CheckSource, KnownChecks, find_checks
 from pubsub_cluster.workers.strings.automata import folding
-from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.strings.words import NO_CLASSES, character_classes
 
 STEPS_MAX = 200_000_000
@@ -48,7 +47,7 @@ STEPS_MAX = 200_000_000
 SLICE_STEPS = 2_000_000
 """Between two looks at the batch's deadline."""
 
-_STEP_NAME = "ANY, ALL, IS, WITHIN or arithmetic"
+STEP_NAME = "ANY, ALL, IS, WITHIN or arithmetic"
 _SCRATCH_BYTES = 1 << 18
 _TESTS_CACHED = 4_096
 _CANDIDATES_KEPT = 1_024
@@ -57,8 +56,8 @@ _find_checks = FixedSignature(find_checks)
 _run_checks = FixedSignature(kernels.run_checks)
 
 
-class _Run(NamedTuple):
-    """The candidates of one batch."""
+class Run(NamedTuple):
+    """The candidates of some events; those of event i start at ``offsets[i]``."""
 
     candidates: op.Candidates
     rows: I8
@@ -110,10 +109,10 @@ class Checker:
             has_check |= has_more
         if not has_check:
             return np.arange(count)
-        run, done = _Run(candidates, rows, offsets, self._reader.read(batch), meter), 0
+        run, done = Run(candidates, rows, offsets, self._reader.read(batch), meter), 0
         self._answers.clear()
         while True:
-            check_deadline(_STEP_NAME)
+            check_deadline(STEP_NAME)
             done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0:
                 return candidates.kept[:kept_count]
@@ -131,30 +130,36 @@ class Checker:
         self._load_word_classes()
         return program
 
-    def run_parts(
-        self, batch: EventBatch, candidates: op.Candidates, offsets: I8, rows: I8, meter: RowMeter
-    ) -> bool:
+    def read(self, batch: EventBatch) -> op.Outline:
+        """Return what the programs assembled so far read of a batch; valid until the next call."""
+        return self._reader.read(batch)
+
+    def run_parts(self, batch: EventBatch, run: Run, term_count: int, until_s: float | None) -> bool:
         """Write the verdicts of programs from `part_program`; return whether all of them are decided.
 
-        Their rows may be removed, or of another tenant. So nothing here may fail the batch: what is too
-        expensive stays undecided, and a batch that has turned out to be slow runs no patterns.
+        Each event has the same programs, of which the first `term_count` are terms. The others may belong to
+        removed rows or to another tenant, so they must not fail the batch, and stay undecided instead:
+
+        - a program that is too expensive;
+        - with `until_s`, those that need a test in Python, and all that are left at that `thread_time`.
         """
-        run, done, is_decided = _Run(candidates, rows, offsets, self._reader.read(batch), meter), 0, True
-        is_slow = skipped.get() is not None
+        program, _, verdict = run.candidates[:3]
+        done, is_decided = 0, True
         self._answers.clear()
         while True:
+            if until_s is not None and thread_time() > until_s:
+                shared = verdict.reshape(len(run.offsets) - 1, -1)[:, term_count:]
+                shared[shared == op.ASKED] = op.UNDECIDED
             done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0 or kept_count == op.UNDECIDED:
                 return is_decided and kept_count >= 0
-            check_deadline(_STEP_NAME)
+            check_deadline(STEP_NAME)
             if kept_count == op.ASKED:
-                self._answers.answer(batch, run.outline, meter, gives_up=is_slow)
+                self._answers.answer(batch, run.outline, run.meter, gives_up=until_s is not None)
                 done = 0
-            elif candidates.verdict[done - 1] == op.TOO_EXPENSIVE:
-                rest = candidates.verdict[done:]
-                rest[(rest == op.ASKED) & (candidates.program[done:] == candidates.program[done - 1])] = (
-                    op.UNDECIDED
-                )
+            elif verdict[done - 1] == op.TOO_EXPENSIVE:
+                rest = verdict[done:]
+                rest[(rest == op.ASKED) & (program[done:] == program[done - 1])] = op.UNDECIDED
                 is_decided = False
 
     def follow_schema(self, batch: EventBatch) -> bool:
@@ -168,7 +173,7 @@ class Checker:
         """Compile or load the kernels."""
         offsets, meter = np.zeros(1, np.int64), RowMeter(self.catalogue)
         self.confirm(batch, offsets, offsets[:0], meter)
-        self._run(_Run(self._candidates, offsets[:0], offsets, self._reader.read(batch), meter), 0, 0)
+        self._run(Run(self._candidates, offsets[:0], offsets, self._reader.read(batch), meter), 0, 0)
 
     def _reset(self, schema: Schema, limits: Limits) -> None:
         self._reader = OutlineReader(schema, limits)
@@ -195,7 +200,7 @@ class Checker:
         self._schema = schema
 
     def _assemble(self, shape: int) -> None:
-        check_deadline(_STEP_NAME)
+        check_deadline(STEP_NAME)
         program, known = self._assembler.add(self.catalogue.predicate(shape)), self._known
         self._load_word_classes()
         at = known.shape.searchsorted(shape)
@@ -207,7 +212,7 @@ class Checker:
         if self._assembler.uses_words and self._scratch.word_classes is NO_CLASSES:
             self._scratch = self._scratch._replace(word_classes=character_classes())
 
-    def _run(self, run: _Run, first: int, steps: int) -> tuple[int, int]:
+    def _run(self, run: Run, first: int, steps: int) -> tuple[int, int]:
         result: tuple[int, int] = _run_checks.call(
             run.candidates,
             run.rows,
@@ -222,15 +227,15 @@ class Checker:
         )
         return result
 
-    def _run_long(self, run: _Run, at: int) -> None:
+    def _run_long(self, run: Run, at: int) -> None:
         """Run one check that does not fit a slice."""
-        check_deadline(_STEP_NAME, worst_s=1.0)
+        check_deadline(STEP_NAME, worst_s=1.0)
         run.candidates.verdict[at] = op.ASKED
         self._run(run._replace(offsets=run.offsets.clip(at, at + 1)), at, STEPS_MAX)
         if run.candidates.verdict[at] == op.TOO_EXPENSIVE:
             raise self._too_expensive(int(run.rows[at]))
 
-    def _decide_rest(self, batch: EventBatch, run: _Run) -> None:
+    def _decide_rest(self, batch: EventBatch, run: Run) -> None:
         program, first_constant, verdict = run.candidates[:3]
         undecided = np.flatnonzero(verdict[: len(run.rows)] == op.UNDECIDED)
         events = run.offsets.searchsorted(undecided, "right") - 1
@@ -242,7 +247,7 @@ class Checker:
             # Shapes that the kernel cannot run at all have no program to tell them apart.
             key = event, program.item(at), first_constant.item(at) if program[at] >= 0 else row
             if key not in known:
-                check_deadline(_STEP_NAME)
+                check_deadline(STEP_NAME)
                 test, started_ns = self._test_of(row), perf_counter_ns()
                 known[key] = event not in refused and test(values_of(event))
                 run.meter.python_ns[row] += perf_counter_ns() - started_ns

@@ -7,6 +7,9 @@ safely be taken to hold.
 from __future__ import annotations
 
 import math
+from functools import lru_cache
+from time import thread_time
+from typing import TypeAlias
 
 import numpy as np
 
@@ -21,7 +24,7 @@ from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, frozen
-from pubsub_cluster.workers.checks.checker import Checker
+from pubsub_cluster.workers.checks.checker import STEP_NAME, Checker, Run
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -29,7 +32,15 @@ from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.computed import add_computed
 from pubsub_cluster.workers.kernels.encoding.lookup import NumberLookup
+from pubsub_cluster.workers.strings.relevance import skipped
 
+BLOCK_VALUES = 1 << 16
+"""Events times items that are evaluated at once. Each value takes about 50 bytes meanwhile."""
+SLOW_BATCH_S = 0.2
+"""The CPU time that a batch with a deadline spends on shared parts, which may be another tenant's."""
+
+_Entries: TypeAlias = tuple[I8, I4, I4]
+"""The start of each event, the attributes and the labels, as in `EncodedBatch`."""
 _add_computed = FixedSignature(add_computed)
 
 
@@ -45,7 +56,7 @@ class ComputedAttributes:
             check_carriers(catalogue.columns, rows)[1]
         ]
         self._parts = []
-        self._terms: dict[int, Term] = {}
+        self._terms: list[Term] = []  # of the first items
         for item, (row, part) in enumerate(zip(rows.tolist(), parts.tolist(), strict=True)):
             form = catalogue.normal_form(row)
             shape = next(each for each in form.predicates if each.text_operator == SHAPE)
@@ -54,7 +65,8 @@ class ComputedAttributes:
                 check = check_of(form)
                 threshold = None if check is None else threshold_of(parts_of(check)[part])
                 assert threshold is not None
-                self._terms[item] = threshold[0]
+                self._terms.append(threshold[0])
+        self._block_events = max(BLOCK_VALUES // max(len(self._parts), 1), 1)
         self._programs: I4 | None = None
         self._tiles: tuple[op.Candidates, I8, I8, I4] | None = None
 
@@ -63,27 +75,54 @@ class ComputedAttributes:
         if self._checker.follow_schema(batch) or self._programs is None:
             self._programs = self._tiles = None  # in case assembling is interrupted
             self._programs = np.array([self._checker.part_program(*part) for part in self._parts], np.int32)
-        candidates, rows, offsets, attribute = self._tiled(self._programs, batch.event_count)
-        candidates.verdict.fill(op.ASKED)
-        values: tuple[np.ndarray, ...] = (
-            offsets,
-            attribute,
-            candidates.verdict,
-            candidates.whole,
-            candidates.part,
+        outline, count = self._checker.read(batch), batch.event_count
+        until_s = None if skipped.get() is None else thread_time() + SLOW_BATCH_S
+        if count <= self._block_events:
+            start, attribute, label = self._entries(encoded[1:4], batch, 0, outline, until_s)
+        else:
+            start, attribute, label = self._entries_in_blocks(encoded, batch, outline, until_s)
+        return EncodedBatch(
+            count, frozen(start), frozen(attribute), frozen(label), encoded.bit_start, encoded.bit
         )
-        if not self._checker.run_parts(batch, candidates, offsets, rows, self.meter) and self._terms:
-            values = self._with_exact_terms(batch, *values)
-        size = len(encoded.entry_label) + len(values[1])
-        out = np.empty(batch.event_count + 1, np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
-        _add_computed.call(encoded[1:4], values, self._numbers, out)
-        start, attributes, labels = frozen(out[0]), frozen(out[1]), frozen(out[2])
-        return EncodedBatch(batch.event_count, start, attributes, labels, encoded.bit_start, encoded.bit)
 
-    def _tiled(self, programs: I4, event_count: int) -> tuple[op.Candidates, I8, I8, I4]:
+    def _entries_in_blocks(
+        self, encoded: EncodedBatch, batch: EventBatch, outline: op.Outline, until_s: float | None
+    ) -> _Entries:
+        sizes, attributes, labels = [np.zeros(1, np.int64)], [], []
+        for first in range(0, batch.event_count, self._block_events):
+            check_deadline(STEP_NAME)
+            stop = first + self._block_events
+            block = outline._replace(
+                event_first=outline.event_first[first:stop], event_stop=outline.event_stop[first:stop]
+            )
+            entries = encoded.entry_start[first : stop + 1], encoded.entry_attribute, encoded.entry_label
+            start, attribute, label = self._entries(entries, batch, first, block, until_s)
+            sizes.append(np.diff(start))
+            attributes.append(attribute[: start[-1]].copy())  # a view would keep the unused items alive
+            labels.append(label[: start[-1]].copy())
+        return np.concatenate(sizes).cumsum(), np.concatenate(attributes), np.concatenate(labels)
+
+    def _entries(
+        self, entries: _Entries, batch: EventBatch, first: int, outline: op.Outline, until_s: float | None
+    ) -> _Entries:
+        """Return `entries` and the computed ones, for the events of `outline`, which start at `first`."""
+        event_count = len(entries[0]) - 1
+        candidates, rows, offsets, attribute = self._tiled(event_count)
+        candidates.verdict.fill(op.ASKED)
+        values: tuple[np.ndarray, ...] = offsets, attribute, candidates.verdict, *candidates[4:]
+        run = Run(candidates, rows, offsets, outline, self.meter)
+        if not self._checker.run_parts(batch, run, len(self._terms), until_s) and self._terms:
+            values = self._with_exact_terms(batch, first, *values)
+        size = entries[0].item(-1) - entries[0].item(0) + len(values[1])
+        out = np.empty(event_count + 1, np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
+        _add_computed.call(entries, values, self._numbers, out)
+        return out
+
+    def _tiled(self, event_count: int) -> tuple[op.Candidates, I8, I8, I4]:
         """Return every item as a candidate of every event, with rows, offsets and attributes."""
         if self._tiles is None or len(self._tiles[2]) != event_count + 1:
-            count = len(programs)
+            programs, count = self._programs, len(self._parts)
+            assert programs is not None
             # The value of a shared part is the number of its item. The kernel overwrites those of terms.
             columns: list[np.ndarray] = [
                 programs,
@@ -99,22 +138,19 @@ class ComputedAttributes:
         return self._tiles
 
     def _with_exact_terms(
-        self, batch: EventBatch, offsets: I8, *columns: np.ndarray
+        self, batch: EventBatch, first_event: int, offsets: I8, *columns: np.ndarray
     ) -> tuple[np.ndarray, ...]:
         """Replace each term that the kernel left undecided by its values, of which there may be several."""
         verdict, count = columns[1], len(self._parts)
+        is_open = (verdict == op.UNDECIDED) | (verdict == op.TOO_EXPENSIVE)
+        tree = lru_cache(1)(lambda event: tree_of(batch.values_of(event)))
         keys: dict[int, list[tuple[int, float]]] = {}
-        for at in np.flatnonzero((verdict == op.UNDECIDED) | (verdict == op.TOO_EXPENSIVE)).tolist():
-            event, item = divmod(at, count)
-            if item in self._terms:
-                check_deadline("arithmetic")
-                is_refused = event in batch.refused
-                found = (
-                    []
-                    if is_refused
-                    else term_values(self._terms[item], tree_of(batch.values_of(event)), None)
-                )
-                keys[at] = sorted({number_key(near) for value in found for near in _nearest(value)})
+        for number, item in np.argwhere(is_open.reshape(-1, count)[:, : len(self._terms)]).tolist():
+            check_deadline("arithmetic")
+            event = first_event + number
+            found = [] if event in batch.refused else term_values(self._terms[item], tree(event), None)
+            exact = {number_key(near) for value in found for near in _nearest(value)}
+            keys[number * count + item] = sorted(exact)
         copies = np.ones(len(verdict), np.int64)
         copies[list(keys)] = list(map(len, keys.values()))
         first = np.append(0, copies.cumsum())

@@ -12,6 +12,7 @@ from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dic
 from pubsub_cluster.tuner.model import computed as computed_choice
 from pubsub_cluster.tuner.model import work
 from pubsub_cluster.workers.checks import answers, checker, deferred
+from pubsub_cluster.workers.checks import computed as computing
 from pubsub_cluster.workers.delta import bitmaps
 from pubsub_cluster.workers.kernels.checks import pairs
 from pubsub_cluster.workers.strings.relevance import skipped
@@ -70,6 +71,7 @@ def test_deferring_any_predicates_keeps_the_answers(monkeypatch, seed, share, cl
 @pytest.mark.parametrize(("seed", "clauses_max"), [(0, 64), (1, 64), (2, 64), (3, 1)])
 def test_computing_all_shared_parts_and_terms_keeps_the_answers(monkeypatch, seed, clauses_max):
     compute_everything(monkeypatch)
+    monkeypatch.setattr(computing, "BLOCK_VALUES", [1, 100, 10_000, 100][seed])
     random = Random(seed)
     terms = ["a + b", "a / c", "NUMBER(b)", "NUMBER(c) % 2", "a[0] * 2"]
     operands = [computed.expression(random, depth=2) for _ in range(8)] + ["a = 1", "b = 'x'", "EXISTS a"] * 3
@@ -111,6 +113,35 @@ def test_a_slow_batch_runs_no_pattern_for_a_shared_part(monkeypatch):
         assert matchers.compare([{"kind": 1, "a": ["x-y"]}, {"kind": 1, "a": ["xy"]}]) == 1
     finally:
         skipped.reset(token)
+
+
+def test_a_slow_batch_stops_evaluating_shared_parts_but_not_terms(monkeypatch):
+    compute_everything(monkeypatch)
+    monkeypatch.setattr(computing, "SLOW_BATCH_S", -1)
+    texts = [f"kind = {kind} AND {test}" for kind in range(3) for test in ("ALL a (@ > 0)", "b * 2 > 3")]
+    matchers = Matchers(texts)
+    token = skipped.set(frozenset())
+    try:
+        assert matchers.compare([{"kind": 7, "a": [1], "b": 2}] * 10) == 0
+        assert matchers.engine.costs(1, matchers.counts, 0).test_count == 10
+        assert matchers.compare([{"kind": 1, "a": [at], "b": at} for at in range(3)]) == 3
+    finally:
+        skipped.reset(token)
+
+
+def test_memory_does_not_grow_with_events_times_shared_parts(monkeypatch):
+    compute_everything(monkeypatch)
+    monkeypatch.setattr(computing, "BLOCK_VALUES", 100)
+    matchers = Matchers([f"{prefix}ALL a (@ > {at})" for at in range(20) for prefix in ("", "b = 1 AND ")])
+    sizes, run_parts = [], checker.Checker.run_parts
+
+    def measured(self, batch, run, *rest):
+        sizes.append(len(run.rows))
+        return run_parts(self, batch, run, *rest)
+
+    monkeypatch.setattr(checker.Checker, "run_parts", measured)
+    assert matchers.compare([{"a": [at]} for at in range(12)]) == 66
+    assert sizes == [100, 100, 40]
 
 
 def test_a_pattern_runs_only_for_rules_that_match_otherwise_and_once_per_text(monkeypatch):
