@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import ipaddress
 import socket
-from collections.abc import Container, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import chain
 from time import perf_counter_ns
@@ -18,10 +19,10 @@ from typing import Any
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.base.deadline import OutOfTime
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
+from pubsub_cluster.language.strings.encoded import compile_encoded, tests_in_use
 from pubsub_cluster.language.strings.needles import Choice, Needles, chances_by_rules, needles_of
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, reading_of
 from pubsub_cluster.shm.index.layout import frozen
@@ -32,6 +33,7 @@ from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.kernels.strings.candidates import TEXT_WORDS, SlowRows, add_results, list_tests
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
@@ -49,8 +51,11 @@ NO_BITS: tuple[I4, I4] = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.in
 CANDIDATE_STEPS = 10
 _PAIRS_MIN = 4_096
 _ROWS_KEPT = 64
+_SORTED_TESTS_MIN = 256
 _select_texts = FixedSignature(kernels.select_texts)
 _find_bits = FixedSignature(kernels.find_bits)
+_list_tests = FixedSignature(list_tests)
+_add_results = FixedSignature(add_results)
 
 
 class _Group:
@@ -173,7 +178,8 @@ class _RowBuffers:
     def __init__(self, size: int) -> None:
         self.size = size
         self.columns = tuple(np.empty(size, dtype) for dtype in ("i4", "i4", "i8", "i8"))
-        self.slow = np.empty(2 * size, np.int32), np.empty(2 * size, np.int32), np.empty(4 * size, np.int64)
+        row, group, number = (np.empty(2 * size, np.int32) for _ in range(3))
+        self.slow = SlowRows(row, group, np.empty(4 * size, np.int64), number)
         self._views: dict[int, list[Any]] = {}
 
     def rows(self, count: int, data: U1) -> TextRows:
@@ -215,14 +221,16 @@ class TextSearch:
         self._predicates = {bit: one for bit, one in predicates if bit in groups[one.attribute].patterns}
         for group in groups.values():
             group.place_patterns(self._predicates, triggers or {})
-        self._tests: dict[int, EncodedTest] = {}
-        self._tests_ns: dict[int, int] = {}
+        self._tests = tests_in_use(self._predicates)  # before the index that this one replaces drops them
+        self._tests_ns: dict[int, int] = defaultdict(int)
+        self._tested_stamps = np.zeros(max(self._predicates, default=-1) + 1, np.int64)
         self.names = [name for name in groups if name is not None]
         self.looks_at_all = None in groups
         self._group_of = {name: number for number, name in enumerate(self.names)}
         ordered = [groups[name] for name in self.names] + ([groups[None]] if self.looks_at_all else [])
         self._any_group = len(ordered) - 1 if self.looks_at_all else kernels.NO_GROUP
-        self._networks = [Networks(group.networks) for group in ordered]
+        has_networks = any(group.networks for group in ordered)
+        self._networks = [Networks(group.networks) for group in ordered] if has_networks else []
         self._groups, automata = _arrays_of(ordered, self._predicates)
         self._automata = build_automata(automata)
         self._stamps = needle_stamps(self._automata)
@@ -274,7 +282,7 @@ class TextSearch:
     def _find(self, rows: TextRows, buffers: _RowBuffers) -> tuple[I4, I4]:
         if self._reading != AS_WRITTEN:
             rows = rewritten(rows, self._reading)
-        slow = self._stamps, *buffers.slow
+        slow = self._stamps, *buffers.slow[:3]
         row, turn, count, slow_count = 0, 0, 0, 0
         while True:
             scalars = (row, turn, count, slow_count, self._any_group, SEED)
@@ -283,62 +291,88 @@ class TextSearch:
             )
             if status == OK:
                 break
-            if count + self._output_max > len(self._out[0]):
-                extra = np.empty(len(self._out[0]) + self._output_max, np.int32)
-                self._use_out(np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))
-            else:
-                size = int(rows.stop[row] - rows.start[row])
-                self._cache.reserve(1, size, self._output_max)
-        event, bit = self._found[0][:count], self._found[1][:count]
-        if slow_count == 0:
-            return event, bit
-        more = self._test(rows, (slow[1][:slow_count], slow[2][:slow_count], slow[3][: 2 * slow_count]), bit)
-        return frozen(np.concatenate((event, more[0]))), frozen(np.concatenate((bit, more[1])))
+            self._make_room(count, self._output_max, int(rows.stop[row] - rows.start[row]))
+        if slow_count:
+            count = self._test(rows, buffers.slow, int(slow_count), count)
+        return self._found[0][:count], self._found[1][:count]
 
     def _use_out(self, event: I4, bit: I4) -> None:
         self._out, self._found = (event, bit), (frozen(event), frozen(bit))
 
-    def _test(self, rows: TextRows, slow: tuple[I4, I4, I8], bit: I4) -> tuple[I4, I4]:
-        """Run the candidates' tests and look up networks, once per distinct string."""
-        data, known_max = rows.data.data, self._groups.known_max.tolist()
-        found: dict[tuple[int, bytes], list[int]] = {}
-        tested: dict[tuple[int, bytes], list[int]] = {}
-        events: list[int] = []
-        bits: list[int] = []
-        texts = (column.take(slow[0]).tolist() for column in (rows.event, rows.start, rows.stop))
-        spans = slow[2].reshape(-1, 2).tolist()
-        for event, start, stop, group, (first, last) in zip(*texts, slow[1].tolist(), spans, strict=True):
-            key = group, bytes(data[start:stop])
-            more = tested.get(key)
-            if more is None:
-                outputs = bit[first:last].tolist()
-                try:
-                    more = tested[key] = self._bits_tested(group, key[1], outputs)
-                except OutOfTime:
-                    self._cache.keep(found)  # so that batches of recurring strings stop being slow
-                    raise
-                if stop - start <= known_max[group]:
-                    found[key] = [one for one in outputs if one >= 0] + more
-            events += [event] * len(more)
-            bits += more
-        self._cache.keep(found)
-        return np.array(events, np.int32), np.array(bits, np.int32)
+    def _make_room(self, count: int, bit_count: int, text_bytes: int) -> None:
+        """Enlarge the output, which has `count` pairs, or else the cache, for one more text."""
+        if count + bit_count > len(self._out[0]):
+            extra = np.empty(len(self._out[0]) + bit_count, np.int32)
+            self._use_out(np.concatenate((self._out[0], extra)), np.concatenate((self._out[1], extra)))
+        else:
+            self._cache.reserve(1, text_bytes, bit_count)
 
-    def _bits_tested(self, group: int, text: bytes, outputs: list[int]) -> list[int]:
-        candidates = list(dict.fromkeys([~one for one in outputs if one < 0]))
+    def _test(self, rows: TextRows, slow: SlowRows, slow_count: int, count: int) -> int:
+        """Test candidates and look up networks, once per distinct string; return the new `count`."""
+        listed = np.empty(TEXT_WORDS * slow_count, np.int64)
+        numbers, bits = np.empty(count, np.int32), np.empty(count, np.int32)
+        out = np.empty(2 << slow_count.bit_length(), np.int32), listed, numbers, bits
+        stamps = self._tested_stamps, self._cache.table.state
+        text_count, test_count = _list_tests.call(rows, slow, (slow_count, SEED), self._out[1], stamps, out)
+        data, words = rows.data.data, listed[: TEXT_WORDS * text_count].tolist()
+        spans = zip(words[0::TEXT_WORDS], words[1::TEXT_WORDS], strict=True)
+        texts = [data[start:stop].tobytes() for start, stop in spans]
+        found: list[int] = []  # the number of a text, then a bit that it sets, and so on
+        if self._networks:
+            for number, group in enumerate(words[2::TEXT_WORDS]):
+                for bit in self._networks[group].bits_of(texts[number]):
+                    found += number, bit
+        waiting = _in_testing_order(numbers[:test_count], bits[:test_count])
         if unused := skipped.get():
-            candidates = [bit for bit in candidates if self._predicates[bit] not in unused]
-        tests, tests_ns, bits = self._tests, self._tests_ns, self._networks[group].bits_of(text)
-        last_ns = perf_counter_ns()
-        for bit in candidates:
-            if bit not in tests:
-                tests[bit] = compile_encoded(self._predicates[bit], is_rewritten=True)
-                last_ns = perf_counter_ns()  # compiling is not a cost of each event
-            if tests[bit](text):
-                bits.append(bit)
-            now_ns = perf_counter_ns()
-            tests_ns[bit], last_ns = tests_ns.get(bit, 0) + now_ns - last_ns, now_ns
-        return bits
+            waiting = (test for test in waiting if self._predicates[test[1]] not in unused)
+        tests, tests_ns, last_ns = self._tests, self._tests_ns, perf_counter_ns()
+        try:
+            for number, bit in waiting:
+                if bit not in tests:
+                    tests[bit] = compile_encoded(self._predicates[bit], is_rewritten=True)
+                    last_ns = perf_counter_ns()  # compiling is not a cost of each event
+                if tests[bit](texts[number]):
+                    found += number, bit
+                now_ns = perf_counter_ns()
+                tests_ns[bit] += now_ns - last_ns
+                last_ns = now_ns
+        except OutOfTime:
+            # Cache the texts that are complete, so that batches of recurring strings stop being slow.
+            complete_count = min([number, *(later for later, _ in waiting)])
+            self._add_results(rows, slow, (slow_count, count, complete_count), found)
+            raise
+        return self._add_results(rows, slow, (slow_count, count, text_count), found)
+
+    def _add_results(
+        self, rows: TextRows, slow: SlowRows, counts: tuple[int, int, int], found: list[int]
+    ) -> int:
+        at, (slow_count, count, text_count) = 0, counts
+        results = (
+            np.array(found, np.int32),
+            np.empty(text_count, np.int32),
+            np.empty(len(found) // 2, np.int32),
+        )
+        while True:
+            scalars = at, slow_count, count, SEED
+            status, at, count, bit_count = _add_results.call(
+                rows, slow, scalars, results, self._groups.known_max, self._cache.table, self._out
+            )
+            if status == OK:
+                return int(count)
+            self._make_room(count, bit_count, int(rows.stop[slow.row[at]] - rows.start[slow.row[at]]))
+
+
+def _in_testing_order(numbers: I4, bits: I4) -> Iterator[tuple[int, int]]:
+    """Return the (text, bit) pairs pattern by pattern, which keeps a pattern's states in the CPU's cache.
+
+    They are sorted within runs of texts (0, 1 to 3, 4 to 15 and so on), so that a search that is interrupted
+    has completed some texts.
+    """
+    if len(bits) >= _SORTED_TESTS_MIN:
+        run = (np.frexp(numbers)[1] + 1) >> 1
+        order = (run.astype(np.int64) << 32 | bits).argsort()
+        numbers, bits = numbers.take(order), bits.take(order)
+    return zip(numbers.tolist(), bits.tolist(), strict=True)
 
 
 def _arrays_of(

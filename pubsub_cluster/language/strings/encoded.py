@@ -7,9 +7,10 @@ no fallback for patterns whose automaton keeps outgrowing its memory, so long te
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import TypeAlias
+from weakref import WeakValueDictionary
 
 import re2
 
@@ -29,18 +30,36 @@ EncodedTest: TypeAlias = Callable[[bytes], bool]
 
 SET_TEXT_BYTES_MAX = 1_024
 
+_in_use: WeakValueDictionary[tuple[str, bool], EncodedTest] = WeakValueDictionary()
+"""Regular expressions that some matcher holds. A new copy would be slow until RE2 has built its states."""
+
 
 def compile_encoded(predicate: Predicate, is_rewritten: bool = False) -> EncodedTest:
     """Return the test of a text predicate that compiles.
 
     With `is_rewritten`, it takes texts that the predicate's `Reading` has rewritten already.
     """
-    constant = predicate.constants[0][1] if predicate.text_operator == "matches" else None
-    if isinstance(constant, bytes) and (is_rewritten or not predicate.ignore_accents):
-        pattern = reading_of(predicate).pattern("matches", constant.decode())
-        return _compile_regex(pattern, predicate.ignore_case)
+    regex = _regex_of(predicate, is_rewritten)
+    if regex is not None:
+        return _in_use.get(regex) or _in_use.setdefault(regex, _compile_regex(*regex))
     test = (compile_rewritten if is_rewritten else compile_text)(predicate)
     return lambda text: test(text.decode())
+
+
+def tests_in_use(predicates: Mapping[int, Predicate]) -> dict[int, EncodedTest]:
+    """Return those tests of rewritten texts that need not be compiled, because another matcher holds them."""
+    if not _in_use:
+        return {}
+    regexes = ((key, _regex_of(predicate, True)) for key, predicate in predicates.items())
+    return {key: test for key, regex in regexes if regex and (test := _in_use.get(regex))}
+
+
+def _regex_of(predicate: Predicate, is_rewritten: bool) -> tuple[str, bool] | None:
+    """Return the pattern and whether it ignores case, if RE2 can test the bytes as they are."""
+    constant = predicate.constants[0][1] if predicate.text_operator == "matches" else None
+    if isinstance(constant, bytes) and (is_rewritten or not predicate.ignore_accents):
+        return reading_of(predicate).pattern("matches", constant.decode()), predicate.ignore_case
+    return None
 
 
 def _compile_regex(pattern: str, ignore_case: bool) -> EncodedTest:
@@ -55,12 +74,13 @@ def _compile_regex(pattern: str, ignore_case: bool) -> EncodedTest:
         patterns.Compile()
     except re2.error:  # too large for this memory
         return lambda text: search()(text.decode())
-    match = patterns.Match
+    # The wrapper's method only encodes strings, and adds a quarter to the time of a test.
+    match = getattr(patterns, "_set", patterns).Match
 
     def holds(text: bytes) -> bool:
         if len(text) > SET_TEXT_BYTES_MAX:
             return search()(text.decode())
         check_deadline(pattern)
-        return match(text) is not None
+        return bool(match(text))
 
     return holds

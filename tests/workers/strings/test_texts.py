@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import ipaddress
 import sys
+import weakref
 
 import numpy as np
 import pytest
@@ -214,6 +216,27 @@ def test_a_text_is_tested_once() -> None:
         assert len(bit) == 201 * 6_000
         assert set(np.diff(start).tolist()) == {201}
     assert len(seen) == 3_000
+
+
+def on_a(operator: str, pattern: str) -> Predicate:
+    constants = ((ValueKind.TEXT, pattern.encode()),)
+    return Predicate(PredicateKind.TEXT, "a", constants=constants, text_operator=operator)
+
+
+def test_a_new_search_takes_over_the_compiled_patterns_of_the_one_it_replaces() -> None:
+    held = [on_a("matches", r"taken\d+over"), on_a("matches", r"taken\d+over")._replace(ignore_case=True)]
+    batch = {"a": [(0, "taken1over"), (1, "TAKEN1OVER")]}
+    old = TextBits(held)
+    check(old, held, batch, 2)
+    tests = [weakref.ref(test) for test in old._searches[0]._tests.values()]
+    new = TextBits(held[::-1])
+    del old
+    gc.collect()
+    assert {test() for test in tests} == set(new._searches[0]._tests.values())
+    check(new, held[::-1], batch, 2)
+    del new
+    gc.collect()
+    assert [test() for test in tests] == [None, None]
 
 
 def test_overlapping_needles_in_a_large_text_are_reported_once() -> None:

@@ -16,6 +16,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.strings.automaton import Automata, Folding, search_text
 from pubsub_cluster.workers.kernels.strings.like import FAILS, HOLDS, NO_PATTERN, confirm_like
+from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A, hash_of, same_tails, word_of
 
 TEXT_COUNT, HEAP_USED, STAMP = 0, 1, 2
@@ -109,8 +110,9 @@ def keep_text(
     data, start, stop = text
     bit, first, last = found
     count, used = table.state[TEXT_COUNT], table.state[HEAP_USED]
-    for at in range(start, stop):
-        table.heap[used + at - start] = data[at]
+    heap, source, target = table.heap, Index(start), Index(used)
+    for at in range(stop - start):  # with unsigned indices, the compiler copies many bytes at a time
+        heap[target + Index(at)] = data[source + Index(at)]
     table.slot[place] = count
     table.group[count] = group
     table.word[count] = word
