@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1, U4
-from pubsub_cluster.language.predicate import PredicateKind, ValueKind
+from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_IGNORE_ACCENTS
-from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, IGNORE_CASE, LO_OPEN
+from pubsub_cluster.shm.index.code_space import IGNORE_CASE
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
@@ -26,16 +26,14 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
 )
 from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
 from pubsub_cluster.workers.kernels.checks.questions import NO_ROW, WHOLE_EVENT, ask, text_verdict
-from pubsub_cluster.workers.kernels.checks.values import Value, constant_at, is_member, order_of, value_at
+from pubsub_cluster.workers.kernels.checks.values import value_at, value_holds
 from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
-from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding
 from pubsub_cluster.workers.kernels.tables import Index
 
-_EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
 _TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
-_TO_VALUE_KIND = int(ValueKind.BOOLEAN) - KIND_BOOLEAN
 
 
 class Rows(NamedTuple):
@@ -96,41 +94,6 @@ def find_deferred(candidates: I8, rows: Rows, verdict: I1) -> int:
     return longest
 
 
-@leaf
-def _is_in_range(value: Value, data: U1, predicate: int, tests: Tests) -> bool:
-    predicates = tests.predicates
-    flags = predicates.predicate_flags[predicate]
-    for end in range(2):
-        if flags & (HAS_HI if end else HAS_LO):
-            whole = (predicates.predicate_hi_whole if end else predicates.predicate_lo_whole)[predicate]
-            part = (predicates.predicate_hi_part if end else predicates.predicate_lo_part)[predicate]
-            bound = (value[0], whole, part, whole)
-            if value[0] == KIND_TEXT:
-                bound = constant_at(tests.constants, whole)
-            order = order_of(value, data, bound, tests.constants.heap)
-            if order == (op.GREATER if end else op.LESS):
-                return False
-            if order == op.EQUAL and flags & (HI_OPEN if end else LO_OPEN):
-                return False
-    return True
-
-
-@leaf
-def _value_holds(value: Value, data: U1, predicate: int, tests: Tests) -> bool:
-    """Test one value on a predicate that labels decide."""
-    predicates = tests.predicates
-    kind = predicates.predicate_kind[predicate]
-    if kind == _EXISTS:
-        return True
-    if kind != _SET and predicates.predicate_value_kind[predicate] != value[0] + _TO_VALUE_KIND:
-        return False
-    if kind == _RANGE:
-        return _is_in_range(value, data, predicate, tests)
-    first = predicates.predicate_constant_start[predicate]
-    stop = first + predicates.predicate_constant_count[predicate]
-    return is_member(value, data, tests.constants, first, stop) == (kind == _SET)
-
-
 @routine
 def _evaluate(
     predicate: int, event: int, asker: int, outline: Outline, tests: Tests, work: Work
@@ -154,7 +117,11 @@ def _evaluate(
                 continue
             value, found = value_at(outline.values, entry), int64(FAILS)
             if kind != _TEXT:
-                found = HOLDS if _value_holds(value, outline.data, predicate, tests) else FAILS
+                found = (
+                    HOLDS
+                    if value_holds(value, outline.data, predicate, predicates, tests.constants)
+                    else FAILS
+                )
             elif value[0] == KIND_TEXT:
                 question = predicates.predicate_constant_start[predicate], ~predicate, entry, asker
                 text, steps = (outline.data, value[1], value[3]), steps + value[3] - value[1]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from pubsub_cluster.base.arrays import U1
-from pubsub_cluster.language.predicate import ValueKind
+from pubsub_cluster.language.predicate import PredicateKind, ValueKind
+from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (
     EQUAL,
@@ -17,7 +18,7 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Scratch,
     Values,
 )
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like
@@ -27,6 +28,7 @@ from pubsub_cluster.workers.kernels.strings.words import GAP, space_words
 Value: TypeAlias = tuple[int, int, float, int]
 """An entry's kind, whole, part and stop."""
 
+_EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
 _TO_ENTRY_KIND = KIND_BOOLEAN - int(ValueKind.BOOLEAN)
 _STAR, _QUESTION_MARK, _BACKSLASH = b"*?\\"
 
@@ -77,6 +79,43 @@ def is_member(value: Value, data: U1, constants: ConstantSource, first: int, sto
         else:
             first = middle + 1
     return False
+
+
+@leaf
+def _is_in_range(
+    value: Value, data: U1, predicate: int, predicates: PredicateSource, constants: ConstantSource
+) -> bool:
+    flags = predicates.predicate_flags[predicate]
+    for end in range(2):
+        if flags & (HAS_HI if end else HAS_LO):
+            whole = (predicates.predicate_hi_whole if end else predicates.predicate_lo_whole)[predicate]
+            part = (predicates.predicate_hi_part if end else predicates.predicate_lo_part)[predicate]
+            bound = (value[0], whole, part, whole)
+            if value[0] == KIND_TEXT:
+                bound = constant_at(constants, whole)
+            order = order_of(value, data, bound, constants.heap)
+            if order == (GREATER if end else LESS):
+                return False
+            if order == EQUAL and flags & (HI_OPEN if end else LO_OPEN):
+                return False
+    return True
+
+
+@leaf
+def value_holds(
+    value: Value, data: U1, predicate: int, predicates: PredicateSource, constants: ConstantSource
+) -> bool:
+    """Test one value on a predicate of the catalogue that is neither a text test nor a comparison."""
+    kind = predicates.predicate_kind[predicate]
+    if kind == _EXISTS:
+        return True
+    if kind != _SET and predicates.predicate_value_kind[predicate] + _TO_ENTRY_KIND != value[0]:
+        return False
+    if kind == _RANGE:
+        return _is_in_range(value, data, predicate, predicates, constants)
+    first = int64(predicates.predicate_constant_start[predicate])
+    stop = first + predicates.predicate_constant_count[predicate]
+    return is_member(value, data, constants, first, stop) == (kind == _SET)
 
 
 @routine

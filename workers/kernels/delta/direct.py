@@ -14,9 +14,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
-from pubsub_cluster.language.predicate import PredicateKind, ValueKind
-from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
+from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.checks.values import value_holds
 from pubsub_cluster.workers.kernels.delta.guards import (
     ALWAYS_MARKED,
     GRAM_BYTES,
@@ -30,8 +30,7 @@ from pubsub_cluster.workers.kernels.delta.guards import (
     passes,
     text_mark,
 )
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
-from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.entries import KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
@@ -46,9 +45,7 @@ BYTES_PER_STEP = 8
 STEPS_LEFT, ASKED = range(2)
 """Items of `Scratch.state`."""
 
-_EXISTS, _RANGE, _SET = int(PredicateKind.EXISTS), int(PredicateKind.RANGE), int(PredicateKind.SET)
 _TEXT, _COMPARE = int(PredicateKind.TEXT), int(PredicateKind.COMPARE)
-_TO_VALUE_KIND = int(ValueKind.BOOLEAN) - KIND_BOOLEAN  # both list the kinds in one order
 
 
 class Events(NamedTuple):
@@ -76,70 +73,6 @@ class Scratch(NamedTuple):
     marked: U1  # [MARKS]
     guard: I8  # by row from `base_row` on; 0 until it is read
     base_row: int
-
-
-@leaf
-def compare(events: Events, entry: int, whole: int, part: float, size: int, heap: U1) -> tuple[int, int]:
-    """Compare a value with a constant of its kind; return a number with the order's sign, and the steps."""
-    value = events.whole[entry]
-    if events.kind[entry] == KIND_TEXT:
-        length = events.stop[entry] - value
-        at, shared = 0, min(length, size)
-        while at < shared and events.data[value + at] == heap[whole + at]:
-            at += 1
-        order = length - size
-        if at < shared:
-            order = -1 if events.data[value + at] < heap[whole + at] else 1
-        return order, 1 + at // BYTES_PER_STEP
-    if value != whole:
-        return -1 if value < whole else 1, 1
-    if events.kind[entry] == KIND_NUMBER and events.part[entry] != part:
-        return -1 if events.part[entry] < part else 1, 1
-    return 0, 1
-
-
-@leaf
-def is_in_range(
-    predicate: int,
-    predicates: PredicateSource,
-    constants: ConstantSource,
-    events: Events,
-    entry: int,
-    state: I8,
-) -> bool:
-    """Return whether a value of the range's kind lies in it."""
-    flags = predicates.predicate_flags[predicate]
-    for end in range(2):
-        if not flags & (HAS_HI if end else HAS_LO):
-            continue
-        whole = (predicates.predicate_hi_whole if end else predicates.predicate_lo_whole)[predicate]
-        part = (predicates.predicate_hi_part if end else predicates.predicate_lo_part)[predicate]
-        size = 0
-        if events.kind[entry] == KIND_TEXT:
-            whole, size = constants.constant_whole[whole], constants.constant_size[whole]
-        order, steps = compare(events, entry, whole, part, size, constants.heap)
-        state[STEPS_LEFT] -= steps
-        if (order > 0 if end else order < 0) or (order == 0 and flags & (HI_OPEN if end else LO_OPEN)):
-            return False
-    return True
-
-
-@leaf
-def is_member(
-    first: int, count: int, constants: ConstantSource, events: Events, entry: int, state: I8
-) -> bool:
-    """Return whether a value equals one of `count` constants."""
-    for at in range(first, first + count):
-        order, steps = 1, 1
-        if constants.constant_kind[at] == events.kind[entry] + _TO_VALUE_KIND:
-            whole, part = constants.constant_whole[at], constants.constant_part[at]
-            order, steps = compare(events, entry, whole, part, constants.constant_size[at], constants.heap)
-        state[STEPS_LEFT] -= steps
-        if order == 0:
-            return True
-        if state[STEPS_LEFT] < 0:
-            break
-    return False
 
 
 @leaf
@@ -172,21 +105,12 @@ def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, sc
         state[STEPS_LEFT] -= 1
         if not is_any and events.name[entry] != name_of[attribute]:
             continue
-        if kind == _EXISTS:
-            holds = True
-        elif kind == _TEXT:
-            if events.kind[entry] == KIND_TEXT:
-                holds |= ask(predicate, events.whole[entry], events.stop[entry], scratch)
-        elif (
-            kind != _SET and predicates.predicate_value_kind[predicate] != events.kind[entry] + _TO_VALUE_KIND
-        ):
-            continue
-        elif kind == _RANGE:
-            holds = is_in_range(predicate, predicates, constants, events, entry, state)
-        else:
-            start = predicates.predicate_constant_start[predicate]
-            count = predicates.predicate_constant_count[predicate]
-            holds = is_member(start, count, constants, events, entry, state) == (kind == _SET)
+        value = int64(events.kind[entry]), events.whole[entry], events.part[entry], events.stop[entry]
+        if kind != _TEXT:
+            holds = value_holds(value, events.data, predicate, predicates, constants)
+            state[STEPS_LEFT] -= 1 + ((value[3] - value[1]) // BYTES_PER_STEP if value[0] == KIND_TEXT else 0)
+        elif value[0] == KIND_TEXT:
+            holds |= ask(predicate, value[1], value[3], scratch)
     return holds
 
 
