@@ -5,7 +5,9 @@ Without this module, subscribing an unkeyed rule and matching one event takes 4 
 
 from __future__ import annotations
 
+from collections import Counter
 from functools import cache
+from time import perf_counter_ns
 
 import numpy as np
 
@@ -21,6 +23,7 @@ from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import direct as kernels
 from pubsub_cluster.workers.kernels.delta.guards import MARKS, Rules
+from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.relevance import skipped
 
 GAVE_UP = -1
@@ -56,6 +59,8 @@ class DirectRows:
         self._attribute_count = 0
         self._guard_stop = base_row
         self._text_test = cache(lambda predicate: compile_encoded(catalogue.predicate(predicate)))
+        self._test_count = 0
+        self._tests_ns: Counter[int] = Counter()
         self._scratch = kernels.Scratch(
             state=np.zeros(2, np.int64),
             head=np.empty(kernels.BUCKETS, np.int32),
@@ -123,6 +128,10 @@ class DirectRows:
         pairs.advance_to(pair_count)
         return int(left)
 
+    def spent(self) -> Spent:
+        """Return the text tests run so far, and their time by catalogue predicate."""
+        return Spent.of_times(self._tests_ns)._replace(test_count=self._test_count)
+
     def warm_up(self, pairs: Pairs) -> None:
         """Compile or load the kernel."""
         dtypes = "i8", "i8", "i4", "i1", "i8", "f8", "i8", "u1"
@@ -150,6 +159,11 @@ class DirectRows:
         for predicate, start, stop in self._scratch.question[:question_count].tolist():
             if (start, stop) != span:
                 span, text = (start, stop), data[start:stop].tobytes()
-            is_skipped = unused and self._catalogue.predicate(predicate) in unused
-            answers.append(not is_skipped and self._text_test(predicate)(text))
+            if unused and self._catalogue.predicate(predicate) in unused:
+                answers.append(False)
+                continue
+            test, started_ns = self._text_test(predicate), perf_counter_ns()
+            answers.append(test(text))
+            self._tests_ns[predicate] += perf_counter_ns() - started_ns
+        self._test_count += question_count
         self._scratch.answer[:question_count] = answers

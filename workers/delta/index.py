@@ -171,8 +171,8 @@ class DeltaIndex:
             self._steps_until_index = INDEX_STEPS
 
     def spent(self) -> Spent:
-        """Return the tests that the bitmap parts have run, and their time by catalogue predicate."""
-        return Spent.joined([self._spent, *(part.spent() for part in self._parts)])
+        """Return the tests run so far, and their time by catalogue predicate."""
+        return Spent.joined([self._spent, self._direct.spent(), *(part.spent() for part in self._parts)])
 
     def warm_up(self, batch: EventBatch, encoded: EncodedBatch) -> None:
         """Run every kernel of the delta once, on no rows."""

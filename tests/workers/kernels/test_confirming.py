@@ -179,7 +179,8 @@ def test_long_arrays_are_compared_without_trying_every_pair(monkeypatch, share):
     assert matchers.compare([{**each, "c": each} for each in sides]) == 2
 
 
-def test_costs_name_the_rows_whose_tests_ran():
+@pytest.mark.parametrize("generation", [0, 1], ids=["new rows", "layout"])
+def test_costs_name_the_rows_whose_tests_ran(generation):
     texts = [
         "a = 1",
         "m MATCHES 'x\\\\d+y'",
@@ -188,8 +189,8 @@ def test_costs_name_the_rows_whose_tests_ran():
         "m = 'q'",
     ]
     matchers = Matchers(texts)
-    matchers.compare([{"a": 1, "m": f"x{at}y", "b": [0, 2]} for at in range(20)])
-    costs = matchers.engine.costs(1, matchers.counts, 0)
+    matchers.compare([{"a": 1, "m": f"x{at}y", "b": [0, 2]} for at in range(20)], generation=generation)
+    costs = matchers.engine.costs(generation, matchers.counts, 0)
     assert costs.event_count == 20 and costs.test_count >= 40
     assert {1, 2} <= set(costs.rows.tolist()) <= {1, 2, 3}
     assert costs.ns.tolist() == sorted(costs.ns, reverse=True) and costs.ns[-1] > 0
