@@ -9,8 +9,12 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
 
-STEP_NS = 1.0
-"""Kernels count their steps, since reading a clock would take longer than most tests."""
+STEP_NS = 4.0
+"""Kernels count their steps, since reading a clock would take longer than most tests.
+
+A step is an instruction of a check, an entry of an event, or a few bytes that a pattern reads. Depending
+on the test, it takes from half to four times this long.
+"""
 
 
 class Spent(NamedTuple):

@@ -24,7 +24,7 @@ from pubsub_cluster.workers.kernels.checks import deferred as kernels
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.strings.automata import folding
 
-SLICE_STEPS = 20_000_000
+SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
 _STEP_NAME = "LIKE, or a comparison of two attributes"

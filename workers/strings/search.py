@@ -29,6 +29,7 @@ from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
+from pubsub_cluster.workers.kernels.checks.instructions import TEXT_BYTES_PER_STEP
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.parsing.names import Trie
 from pubsub_cluster.workers.kernels.strings import bits as kernels
@@ -255,7 +256,9 @@ class TextSearch:
         looked_at, read_bytes = self._groups.work.reshape(-1, 2).T
         bits = np.flatnonzero(looked_at)
         in_kernel = Spent.of_steps(
-            int(looked_at.sum()), bits, CANDIDATE_STEPS * looked_at[bits] + read_bytes[bits]
+            int(looked_at.sum()),
+            bits,
+            CANDIDATE_STEPS * looked_at[bits] + read_bytes[bits] // TEXT_BYTES_PER_STEP,
         )
         return Spent.joined([in_kernel, Spent.of_times(self._tests_ns)])
 

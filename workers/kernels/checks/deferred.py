@@ -124,7 +124,8 @@ def _evaluate(
                 )
             elif value[0] == KIND_TEXT:
                 question = predicates.predicate_constant_start[predicate], ~predicate, entry, asker
-                text, steps = (outline.data, value[1], value[3]), steps + value[3] - value[1]
+                text = outline.data, value[1], value[3]
+                steps += (value[3] - value[1]) // op.TEXT_BYTES_PER_STEP
                 found = text_verdict(text, question, work.screens, work.questions, tests.folding)
             if found != FAILS:
                 verdict = found

@@ -64,6 +64,8 @@ TEST_COUNT, STEP_COUNT = range(2)
 MEMO_SIZE = 1 << 10
 TEST_STEPS = 20
 """What starting a test costs."""
+TEXT_BYTES_PER_STEP = 4
+"""For patterns outside checks. Inside one, each byte is a step."""
 
 
 class Values(NamedTuple):
