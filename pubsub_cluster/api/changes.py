@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import enum
 import json
+import re
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -73,6 +74,7 @@ class Retained:
 
 
 NOTHING_RETAINED = Retained()
+_NULL_VALUE = re.compile(rb"[:,\[]\s*null")  # which orjson also writes for NaN; not the operator "is null"
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,7 @@ def expression_json(expression: Any) -> bytes:
         except orjson.JSONEncodeError:
             pass
         else:
-            if isinstance(expression, str) or b"null" not in data:
+            if isinstance(expression, str) or b"null" not in data or not _NULL_VALUE.search(data):
                 return data
     if dialect_of(expression):  # null is a value in a pattern, but NaN must not become one
         try:

@@ -24,6 +24,9 @@ MISTAKES = [
         ("stray_word", text)
         for text in ("Alerts", "bike or car", "(a = 'b' || c) AND d > 1", "ANY x (a = 'b' OR c)")
     ],
+    ("path_escape", r"ALL x (a = 'C:\temp')"),
+    ("number_as_string", "ALL x (a > '10')"),
+    ("odd_name", "ALL x (a: = 1)"),
     ("repeated_scope", "ANY tags (tags = 'a')"),
     ("odd_name", "$.price > 100"),
     ("timestamp_as_string", "ts < '2026-03-05 12:00:00'"),

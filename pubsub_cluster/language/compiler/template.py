@@ -16,6 +16,7 @@ from pubsub_cluster.language.compiler.canonical import Literal, canonical_litera
 from pubsub_cluster.language.compiler.normalise import FALSE_NODE, Predicates, never, node_of_codes
 from pubsub_cluster.language.compiler.split import checked_atom, necessary_condition, undecided
 from pubsub_cluster.language.expression import (
+    COMPARISONS,
     And,
     Atom,
     Expression,
@@ -28,7 +29,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.geometry import METERS_PER_UNIT, bounding_box
-from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant
 
@@ -36,6 +37,7 @@ VARIANTS_MAX = 64
 """Arrangements of clauses, and shapes of the check, that one template keeps."""
 MEANINGS_MAX, MEANING_SIZE_MAX = 4_096, 256
 """Atoms that all templates together keep, and the characters of their constant."""
+_PLAIN_OPERATORS = COMPARISONS | {Operator.BETWEEN}
 
 
 class Unsuited(Exception):
@@ -50,13 +52,14 @@ class _Part(NamedTuple):
     lo: int
     hi: int
     in_check: Atom | None  # as it is written there
+    is_plain: bool  # it compares with one constant or two, without modifiers
 
 
 class _Meaning(NamedTuple):
     """What a part compiles to with some constants. All but the literal is for a part of the check."""
 
     literal: Literal | None
-    check: Expression | None = None
+    check: Expression | None = None  # only its shape counts: it may have the constants of another rule
     shape: bytes = b""
     constants: Sequence[Any] = ()
 
@@ -107,6 +110,7 @@ class Template:
             raise Unsuited
         self._arrangements: dict[tuple[int, ...], tuple[list[int], NormalForm]] = {}
         self._shapes: dict[tuple[bytes, ...], tuple[bytes, list[str | None]]] = {}
+        self._ranges: dict[tuple[Any, ...], tuple[Expression, bytes]] = {}
 
     def normal_form(self, given: list[Any]) -> NormalForm:
         """Return the normal form of the rule with these constants; a list of members is a tuple.
@@ -140,7 +144,7 @@ class Template:
         return with_carriers(form, shape, constants, names)
 
     def _meaning(self, number: int, values: list[Any]) -> _Meaning:
-        atom, value_slot, lo, hi, in_check = self._parts[number]
+        atom, value_slot, lo, hi, in_check, is_plain = self._parts[number]
         value = values[value_slot]
         kind = type(value)
         is_kept = lo == hi and kind is not tuple and (kind is not str or len(value) <= MEANING_SIZE_MAX)
@@ -148,10 +152,16 @@ class Template:
         if is_kept and (known := self._meanings.get(key)) is not None:
             return known
         atom = with_constants(atom, value, values[lo], values[hi])
-        check_atom(atom, self._limits)
+        if is_plain:  # the probe has shown that the name, the operator and the constants' types are right
+            for constant in (atom.lo, atom.hi) if value is None else (value,):
+                checked_constant(constant, self._limits)
+        else:
+            check_atom(atom, self._limits)
         literal = canonical_literal(atom, self._schema)
         if in_check is None:
             meaning = _Meaning(literal)
+        elif is_plain and literal is not None and literal.predicate.kind is PredicateKind.RANGE:
+            meaning = self._checked_range(number, in_check, literal)
         else:
             check = checked_atom(with_constants(in_check, value, atom.lo, atom.hi), literal)
             meaning = _Meaning(literal, check, *shape_and_constants(check))
@@ -160,6 +170,18 @@ class Template:
                 self._meanings.clear()
             self._meanings[key] = meaning
         return meaning
+
+    def _checked_range(self, number: int, in_check: Atom, literal: Literal) -> _Meaning:
+        """Return the meaning of a range in the check. Its shape depends only on which ends it has."""
+        _, _, kind, lo, hi, lo_open, hi_open = literal.predicate[:7]
+        key = number, kind, lo is None, hi is None, lo == hi, lo_open, hi_open
+        ends = [hi] if lo is None else [lo] if hi is None or lo == hi else [lo, hi]
+        if ends[0] is not None and (known := self._ranges.get(key)) is not None:
+            return _Meaning(literal, *known, [end.decode() if type(end) is bytes else end for end in ends])
+        check = checked_atom(in_check, literal)
+        shape, constants = shape_and_constants(check)
+        self._ranges[key] = check, shape
+        return _Meaning(literal, check, shape, constants)
 
     def _necessary_form(self, meanings: list[_Meaning]) -> NormalForm:
         """Return the clauses. Without unique attributes, they depend only on which predicates are equal."""
@@ -230,7 +252,10 @@ class Template:
         value, lo, hi = (
             self._none if one is None else self._slot(one) for one in (atom.value, atom.lo, atom.hi)
         )
-        self._parts.append(_Part(atom, value, lo, hi, in_check))
+        is_plain = atom.operator in _PLAIN_OPERATORS and not (
+            atom.other or atom.ignore_case or atom.ignore_accents
+        )
+        self._parts.append(_Part(atom, value, lo, hi, in_check, is_plain))
         self._part_numbers[repr(atom)] = len(self._parts) - 1  # atoms with 1 and with TRUE are equal
         return len(self._parts) - 1
 

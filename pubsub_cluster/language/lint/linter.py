@@ -43,7 +43,7 @@ FINDINGS_MAX = 5
 # The linter runs in the coordinator's event loop, so it checks huge, generated expressions only in part.
 PREDICATES_MAX, NAMES_CHECKED_MAX, TEXT_BYTES_MAX = 512, 64, 32_768
 SPANS_MAX = 4_096  # cached; a span is larger than its predicate
-CLEAN_MAX, CLEAN_CHECKS_MAX = 16_384, 4_096
+CLEAN_MAX, CLEAN_FORMS_MAX = 16_384, 1_024
 CLEAN_SIZE_BYTES_MAX = 1_024
 OUTLINES_MAX = 256
 
@@ -68,7 +68,7 @@ class Linter:
         self._findings: dict[int, Finding] = {}
         self._weak: set[int] = set()  # those that may give the index nothing
         self._clean: set[Predicate] = set()
-        self._clean_checks: set[tuple[Predicate, ...]] = set()  # by their carriers
+        self._clean_forms: dict[bytes, NormalForm] = {}  # by expression; identical rules share one object
         self._outline = lru_cache(OUTLINES_MAX)(_outline)
 
     def check(
@@ -91,8 +91,12 @@ class Linter:
                 found = [finding] if finding else ()
             if form.numbers[0] in self._weak and self._weak.issuperset(form.numbers):
                 found = _with_cost(found, form.normal_form(), expression)
-        else:
+        elif self._clean_forms.get(expression) is not form:
             found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
+            if not found and _is_small(expression):
+                if len(self._clean_forms) >= CLEAN_FORMS_MAX:
+                    self._clean_forms.clear()
+                self._clean_forms[expression] = form
         if (valid_from is not None or valid_until is not None) and self.real_clock:
             return [*found, *rules.window_findings(valid_from, valid_until, time.time_ns() // 1_000)]
         return found
@@ -188,15 +192,16 @@ class Linter:
     def _of_check(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
         carriers = {one.text_operator: one for one in form.predicates}
         atoms, may_repeat_scope = self._outline(carriers[SHAPE])
-        key = carriers[SHAPE], carriers[CONSTANTS]
-        if key not in self._clean_checks:
-            constants = constants_of(carriers[CONSTANTS])
-            if suspects := list(filter(self._is_suspect, _element_predicates(atoms, constants))):
-                yield from self._of_predicates(suspects, expression)
-            elif len(self._clean_checks) < CLEAN_CHECKS_MAX and _is_small(expression):
-                self._clean_checks.add(key)
+        constants = constants_of(carriers[CONSTANTS])
+        atoms = [atom for atom in atoms if not self._is_harmless(atom, constants)]
+        if atoms and (suspects := list(filter(self._is_suspect, _element_predicates(atoms, constants)))):
+            yield from self._of_predicates(suspects, expression)
         if may_repeat_scope and _is_text(expression):
             yield from rules.scope_findings(check_of(form) or And(()), decoded(expression))
+
+    def _is_harmless(self, atom: Atom, constants: list[Any]) -> bool:
+        """Return whether an atom of an outline is one of the usual ones that need not be compiled again."""
+        return type(atom.value) is int and rules.is_harmless(atom, constants[atom.value], self.schema)
 
     def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
         yield from (rules.constant_finding(one, self.schema) for one in suspects)

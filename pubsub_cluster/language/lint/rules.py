@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
-from pubsub_cluster.language.expression import Expression, paths_of, predicates_of
+from pubsub_cluster.language.expression import Atom, Expression, Operator, paths_of, predicates_of
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -95,7 +95,16 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
     return None
 
 
-def has_doubtful_name(predicate: Predicate) -> bool:
+def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
+    """Return True if the atom's test of one constant surely has no `constant_finding` or doubtful name."""
+    if has_doubtful_name(atom):
+        return False
+    if isinstance(constant, str):
+        return atom.operator is Operator.EQ and constant.isprintable()
+    return schema.get(atom.attribute or "") is None
+
+
+def has_doubtful_name(predicate: Predicate | Atom) -> bool:
     """Return whether `name_finding` may find something."""
     name = predicate.attribute or ""
     return predicate.other is not None or name[-1:] == ":" or name[:2] == "$."

@@ -29,6 +29,7 @@ from pubsub_cluster.language.expression import (
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.strings.needles import needles_of
+from pubsub_cluster.language.strings.regex_literals import surely_has_literal
 
 SHAPES_MAX: Final = 256  # cached
 PATTERN_BYTES_MAX: Final = 1_024
@@ -183,9 +184,10 @@ def _of_literal(predicates: Sequence[Predicate], literal: int) -> _Offer:
         return _KEY, None
     if predicate.kind is PredicateKind.EXISTS or (operator, predicate.constants[0][1]) in _ANY_TEXT:
         return _CATCH_ALL, None
-    if len(cast(bytes, predicate.constants[0][1])) > PATTERN_BYTES_MAX or needles_of(predicate).needles:
+    pattern = cast(bytes, predicate.constants[0][1])
+    if len(pattern) > PATTERN_BYTES_MAX or (operator == "matches" and surely_has_literal(pattern.decode())):
         return _KEY, None
-    return _NOTHING, PATTERN
+    return (_KEY, None) if needles_of(predicate).needles else (_NOTHING, PATTERN)
 
 
 def _has_thresholds(node: Expression) -> bool:

@@ -51,6 +51,9 @@ _FLAGS = re.compile(r"\(\?([a-zA-Z-]+)[:)]")
 _PLAIN_MEMBERS = re.compile(r"(?:[^\\^\[-]|\\[ -/:-@\[-`{-~])+")
 _CONTROLS = dict(zip("afnrtv", "\a\f\n\r\t\v", strict=True))
 _ANCHORS = {"^": START, r"\A": START, "$": STOP, r"\z": STOP}
+_SIMPLE_ITEM = r"(?:[^\\\[\](){}|]|\\[^QxpP0-9]|\[\^?[^\\\[\]^]+\]|\([^\\\[()]*\)|\{[0-9,]+\})"
+_WORDS = r"\w\w|\((?:\?:)?\w+(?:\|\w+)*\)(?![*?{(])"
+_has_plain_word = re.compile(rf"(?={_SIMPLE_ITEM}*\Z){_SIMPLE_ITEM}*?(?:{_WORDS})", re.ASCII).match
 
 
 class Literals(NamedTuple):
@@ -78,6 +81,14 @@ def literals_of(pattern: str, ignore_case: bool) -> Literals:
     choices = _useful(whole if isinstance(whole, list) else [whole])
     is_decided = reader.is_exact and choices == [whole]
     return Literals(choices, reader.is_folded, is_decided)
+
+
+def surely_has_literal(pattern: str) -> bool:
+    """Return True for the usual patterns with a word, or a group of words, outside any alternation.
+
+    `literals_of` finds a choice in these, but takes far longer.
+    """
+    return _has_plain_word(pattern) is not None
 
 
 def folds_as_in_re2(char: str) -> bool:

@@ -9,7 +9,13 @@ import re2
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.strings.match import compile_matches
-from pubsub_cluster.language.strings.regex_literals import START, STOP, folds_as_in_re2, literals_of
+from pubsub_cluster.language.strings.regex_literals import (
+    START,
+    STOP,
+    folds_as_in_re2,
+    literals_of,
+    surely_has_literal,
+)
 from pubsub_cluster.language.values import fold
 
 ATOMS = [
@@ -52,6 +58,18 @@ def test_literals_never_lose_a_match_and_decide_only_when_exact(seed):
             if is_decided or not is_found:
                 assert holds(text) == is_found, (pattern, ignore_case, text)
     assert filtered > 30 and decided > 3
+
+
+def test_the_quick_test_accepts_only_patterns_with_a_literal():
+    random = Random(1)
+    usual = [r"\b(one|two)\b", r"(?i)^\S+ took \d{4,} ms"]
+    accepted = list(filter(surely_has_literal, (random_pattern(random, 1) for _ in range(5_000))))
+    assert len(accepted) > 50 and all(map(surely_has_literal, usual))
+    for pattern in accepted + usual:
+        if not literals_of(pattern, False).choices:
+            with pytest.raises(ExpressionError):
+                compile_matches(pattern)
+    assert not any(map(surely_has_literal, ["(one|two)?", r"one|\d", "(one|)", "[one]{10}", r"\x{100}*"]))
 
 
 @pytest.mark.parametrize(
