@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice, takewhile
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -132,6 +133,7 @@ class SetChange:
                 "id": qualified(self._tenant, body["id"]),
                 "owner": qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
             }
+            self._scoped.who.check_owner(names["owner"])
             return self._registry.staging.prepare(body | names, compiled, (self._fields.name, digest))
         except PubSubError:
             return None
@@ -146,7 +148,7 @@ class SetChange:
             elif self._unbatched or not self._stage_batch():
                 self._unbatched = max(0, self._unbatched - 1)
                 digest, body, compiled, _ = self._compiled.popleft()
-                name = body["id"]
+                staging.guard, name = self._scoped.admit, body["id"]
                 self._put(digest, body, compiled)
         except PubSubError as error:
             self._refuse(name, error)
@@ -158,11 +160,15 @@ class SetChange:
     def _stage_batch(self) -> bool:
         """Stage the next rules as far as they are prepared; return whether any was staged."""
         batch = list(filter(None, takewhile(bool, map(_prepared_of, islice(self._compiled, BATCH_RULES)))))
-        changes = self._registry.staging.subscribe_prepared(batch) if batch else []
+        staging, quotas = self._registry.staging, self._scoped.quotas
+        # Of what `ScopedChanges.admit` checks, the owner has passed already.
+        staging.guard = partial(quotas.charge, self._tenant) if quotas.applies_to(self._tenant) else None
+        changes = staging.subscribe_prepared(batch) if batch else []
         self._unbatched = len(batch) - len(changes)
-        for change in changes:
-            self._compiled.popleft()
-            self._add(change, None)
+        self.changes += changes
+        self._size_change += len(changes)
+        for _ in changes:
+            self._checksum_change ^= self._compiled.popleft().digest
         return bool(changes)
 
     def _encode(self, count: int) -> None:

@@ -244,6 +244,16 @@ def test_a_refusal_a_dry_run_and_a_failed_commit_leave_nothing(
     loop.assert_log_agrees()
 
 
+def test_an_account_cannot_add_a_rule_of_another_owner_among_its_own(loop: Loop) -> None:
+    who = Principal(scope=Scope(loop.tenant, "ann"))
+    loop.scoped = ScopedChanges(who, loop.registry, loop.quotas, AuditLog())
+    rules = {name: (digest, {**item, "owner": "ann"}) for name, (digest, item) in first_rules().items()}
+    rules["r20"][1]["owner"] = "bob"
+    (refusal,) = loop.apply(rules)["errors"]
+    assert refusal["id"] == "r20" and "another owner" in str(refusal["error"])
+    assert not loop.registry.live_count
+
+
 def test_a_request_that_is_sent_twice_is_applied_once(loop: Loop) -> None:
     loop.submit(first_rules())
     loop.run(until=lambda: loop.registry.is_holding)
