@@ -133,10 +133,11 @@ class SetChange:
                 "id": qualified(self._tenant, body["id"]),
                 "owner": qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
             }
-            self._scoped.who.check_owner(names["owner"])
-            return self._registry.staging.prepare(body | names, compiled, (self._fields.name, digest))
+            prepared = self._registry.staging.prepare(body | names, compiled, (self._fields.name, digest))
+            self._scoped.who.check_owner(prepared.change.owner)
         except PubSubError:
             return None
+        return prepared
 
     def stage_next(self) -> None:
         """Stage one id or a batch of new ones. Removals come first, to make room within limits and quotas."""
