@@ -123,7 +123,7 @@ class Components:
         self._open_queues()
         self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
-        self.reader_reports = ReaderReports(resources, self.backend, self.tuner)
+        self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)
         self.retained = RetainedService(config, self.backend, self.batches.now_us)
         self._open_background_work(given_schema)
         self._open_handlers()
@@ -159,6 +159,7 @@ class Components:
             store=self.store,
             registry=self.registry,
             scheduler=self.scheduler,
+            clock=self.batches.clock,
             given_schema=given_schema,
             jobs=self._jobs,
             restart=self._restart,

@@ -34,6 +34,7 @@ from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, restr
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.protocol.batch import check_payload
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.expiry import unexpired
 from pubsub_cluster.shm.catalogue.rows import is_removed, window_of
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.index.layout import LAYOUT_INFO, attach_layout
@@ -96,11 +97,13 @@ class _Verification:
         if self._layout is None:
             return
         base_rows, version = self._task.base_counts[0], int(self._layout.info[LAYOUT_INFO.index("version")])
-        removed = is_removed(self._reader.columns, slice(0, base_rows), version)
+        columns = self._reader.columns
+        removed = is_removed(columns, slice(0, base_rows), version)
         covered = np.zeros(base_rows, np.bool_)
         covered[self._layout.row_catalogue] = True
+        missing = np.flatnonzero(~removed & ~covered).astype(np.int32)
         for title, rows in (
-            ("not in the layout", np.flatnonzero(~removed & ~covered)),
+            ("not in the layout", unexpired(columns, self._counts.windows, missing, self._task.clock_us)),
             ("removed but still in the layout", np.flatnonzero(removed & covered)),
         ):
             if len(rows):

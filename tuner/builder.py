@@ -17,6 +17,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
+from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info
@@ -42,6 +43,8 @@ from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 PARTITION_COUNT = 64
+BUILD_S_PER_ROW = 2e-6
+"""The assumed cost of a layout that was loaded, not built."""
 
 
 Chooser = Callable[[BuildInput, CostConstants | None, int | None], Configuration]
@@ -66,6 +69,7 @@ def build_layout(
     configuration: Configuration | Chooser | None = None,
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
+    now_us: int = INT64_MIN,
 ) -> LayoutArrays:
     """Build a layout of all rows below ``counts.rows`` that are not removed at `version`.
 
@@ -88,13 +92,15 @@ def build_layout(
         Cost model constants measured on this machine.
     max_bytes : int, optional
         Size limit for the tables and clusters that the greedy algorithm chooses.
+    now_us : int, optional
+        Rows that have expired by then are left out, so the layout must not be used for an earlier time.
 
     Returns
     -------
     LayoutArrays
         Read-only arrays in private memory.
     """
-    work = prepare(catalogue, counts, version, sample)
+    work = prepare(catalogue, counts, version, sample, now_us)
     source, spaces, tests, predicates = work.source, work.spaces, work.tests, work.predicates
     chosen = _choose(work, configuration, constants, max_bytes)
     indexed = _index(work, chosen, partition_count)

@@ -134,7 +134,7 @@ class ReportsTaken(msgspec.Struct, tag="reports_taken", frozen=True):
 class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     """Coordinator: build `generation` from this catalogue as of (counts, version), merging the delta.
 
-    With an `epoch`, first compact the catalogue, dropping rows removed by `version` or expired by `now_us`.
+    Rows removed by `version` or expired by `now_us` are left out. With an `epoch`, compact the catalogue too.
     With `can_wait`, build at the lowest CPU priority. With `has_drifted`, choose the tables from scratch.
     """
 

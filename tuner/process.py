@@ -240,6 +240,7 @@ class TunerLoop:
                 partition_count=self._setup.partition_count,
                 configuration=functools.partial(self._live.configure, has_drifted=request.has_drifted),
                 constants=self._constants,
+                now_us=request.now_us,
             )
             built_s = time.perf_counter()
             cost: list[float] = arrays.partition_cost.tolist()

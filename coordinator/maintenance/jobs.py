@@ -42,6 +42,7 @@ from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import newest_snapshot, remove_foreign
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
@@ -100,6 +101,7 @@ class MaintenanceService:
     store: ChangeLog
     registry: Registry
     scheduler: Scheduler
+    clock: Clock
     given_schema: Schema  # passed at start; the empty schema accepts whatever is stored
     jobs: dict[int, Job]  # outlives the restart that follows a restore
     restart: Callable[[], None]
@@ -293,7 +295,8 @@ class MaintenanceService:
             generation.number,
             job.sample,
             self._given_schema_json,
-            self.store.marks.clock_us,
+            # An injected clock is not stored, but it decides which rows the layout may lack.
+            self.clock.last_us if job.kind == "verify" else self.store.marks.clock_us,
         )
 
     @fault_point("keeper.message")

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pubsub_cluster.base.errors import error_from_dict
+from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupingInput, GroupManager
@@ -20,10 +21,13 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruc
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
+from pubsub_cluster.coordinator.tuning.rebuild_policy import LOOK_INTERVAL_S
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.shm.catalogue.expiry import expired_share
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import release_memory
@@ -50,6 +54,8 @@ class LayoutBuildService:
 
     def __post_init__(self) -> None:
         self._removed_seen = 0
+        self._built_us = INT64_MIN  # the newest layout lacks the rows that had expired by then
+        self._count_expired_at_s = 0.0
         self.epochs = CatalogueCompactor(
             self.registry, self.scheduler, self._moved, self._failed, self.is_publishing
         )
@@ -111,10 +117,17 @@ class LayoutBuildService:
             return
         if self.resources.config.engine != LAYOUT_ENGINE:  # it has no generations
             return
+        layout = self.scheduler.generations[self.scheduler.current]
+        if layout.number and now_s >= self._count_expired_at_s:
+            self._count_expired_at_s = now_s + LOOK_INTERVAL_S
+            indexed = CatalogueCounts(*layout.base_counts)
+            columns = self.registry.catalogue.columns
+            self.tuner.policy.expired_share = expired_share(columns, indexed, self._built_us, clock_us)
         moment = (self.registry.version, clock_us)
         pending = self.scheduler.pending is not None
         request = self.tuner.fold(self.registry.catalogue, *moment, pending, now_s)
         if request is not None:
+            self._built_us = clock_us
             self.backend.send_tuner(request)
 
     def form_groups(self, now_s: float) -> None:

@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.transport.backend import Backend
 from pubsub_cluster.coordinator.tuning.layout_reports import cost_ratio_of
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.workers.messages import ReaderWork
 
@@ -29,10 +30,11 @@ log = logging.getLogger("pubsub_cluster.coordinator")
 class ReaderReports:
     """Passes readers' times and work to the rebuild policy, and their events to the tuner."""
 
-    def __init__(self, resources: Resources, backend: Backend, tuner: TunerState) -> None:
+    def __init__(self, resources: Resources, backend: Backend, tuner: TunerState, clock: Clock) -> None:
         self._socket = resources.report_socket
         self._backend = backend
         self._tuner = tuner
+        self._clock = clock
         self._read_at_s = 0.0
 
     def tick(self, now_s: float) -> None:
@@ -49,6 +51,7 @@ class ReaderReports:
         for report in reports:
             tuner.policy.measured(report.base_us, report.delta_us)
         if reports:
+            self._clock.at(None)  # as a batch does, so that builds leave out what has expired
             tuner.has_reports = True
             self._backend.send_tuner(wire.SampleReports(reports))
 

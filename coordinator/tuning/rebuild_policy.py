@@ -1,9 +1,9 @@
 """Decides when to build a new layout generation; no I/O.
 
 A build is due when the delta takes a tenth of kernel time and has cost as much as the last build, when the
-delta is large, when a sizeable series of changes ends, when a tenth of the layout's rows are dead, or when
-the event sample has grown or changed enough to make the access predicates stale. Events that have
-become expensive (`EventDrift`) get their build sooner and at normal priority.
+delta is large, when a sizeable series of changes ends, when a tenth of the layout's rows are dead or have
+expired, or when the event sample has grown or changed enough to make the access predicates stale. Events that
+have become expensive (`EventDrift`) get their build sooner and at normal priority.
 
 Waiting until the delta has cost one build is the ski-rental rule: it costs at most twice the optimum. Under
 high churn the delta regrows during the build, so the policy waits several times longer. It still builds
@@ -33,7 +33,7 @@ QUIET_SHARE = 0.01
 SAMPLE_GROWTH = 4.0
 DEAD_SHARE_MAX = 0.10
 BUILD_TIME_FACTOR = 20.0  # building for statistics alone takes at most a twentieth of the tuner's time
-DRIFT_BUILD_TIME_FACTOR = 4.0  # the same when events have become expensive
+DRIFT_BUILD_TIME_FACTOR = 4.0  # the same when events have become expensive, or rows have expired
 CAN_WAIT = frozenset(("asked for", "delta at rest", "better statistics", "new statistics"))
 """Non-urgent reasons; these builds may run more slowly to protect batch latency."""
 SMOOTHING = 0.2
@@ -60,6 +60,8 @@ class RebuildPolicy:
         History of (time, row count).
     look_at_s : float
         Earliest time to reassess an expensive delta.
+    expired_share : float
+        Of the layout's rows, those that have expired since it was built.
     build_s, build_cpu_s : float
         Wall and CPU time of the last build, which runs at low priority.
     """
@@ -79,6 +81,7 @@ class RebuildPolicy:
     build_cpu_s: float = 0.0
     removed_since_build: int = 0
     dead_rows: int = 0
+    expired_share: float = 0.0
     reclaim_from_s: float = 0.0
     asked: bool = False
     samples_count: bool = True
@@ -109,6 +112,7 @@ class RebuildPolicy:
         self.built_sample_count = self.sample_count
         self.sampled_since_build = 0
         self.removed_since_build = 0
+        self.expired_share = 0.0
 
     def published(self, base_rows: int, now_s: float) -> None:
         """A generation that covers `base_rows` is active."""
@@ -153,6 +157,9 @@ class RebuildPolicy:
                 return "delta at rest"
         if self.removed_since_build >= max(DELTA_ROWS_MIN, DEAD_SHARE_MAX * self.base_rows):
             return "dead rows"
+        has_rested = now_s - self.built_at_s >= DRIFT_BUILD_TIME_FACTOR * self.build_cpu_s
+        if self.expired_share >= DEAD_SHARE_MAX and has_rested:
+            return "expired rows"
         return self._statistics_reason(now_s) if self.samples_count and self.base_rows else None
 
     def _statistics_reason(self, now_s: float) -> str | None:

@@ -93,10 +93,10 @@ class Engine:
     ) -> None:
         self._locks = Locks()
         self._table = SubscriptionTable(schema, limits, max(int(rows_max), 1), self._locks)
-        self._matcher = Matcher(self._table, sampling)
+        self._clock = Clock(injected_clock)
+        self._matcher = Matcher(self._table, self._clock, sampling)
         self._table.registry.linter.real_clock = not injected_clock
         self._units = UnitCheck(schema)
-        self._clock = Clock(injected_clock)
         self._has_injected_clock = injected_clock
         self._sampling = sampling
         self._generation_offset = 0
@@ -280,7 +280,8 @@ class Engine:
         if at is not None:
             at = timestamp_of(at)
         with self._locks.state:
-            now_us = self._clock.at(at) if at is None or self._has_injected_clock else at
+            clock_us = self._clock.at(at if self._has_injected_clock else None)
+            now_us = clock_us if at is None or self._has_injected_clock else at
             offsets, rows, refused = self._matcher.match_batch(payload, now_us)
             return Matches(
                 len(offsets) - 1,

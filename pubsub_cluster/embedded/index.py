@@ -9,22 +9,23 @@ from typing import Any, NamedTuple
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.embedded.upkeep import Job, is_large
 from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.protocol.batch import Payload
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
 from pubsub_cluster.system.memory import collection_paused
-from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.builder import BUILD_S_PER_ROW, build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.swap import SLICE_ROWS
 
-BUILD_S_PER_ROW = 2e-6
-"""The assumed cost of a layout that was loaded, not built."""
 ATTACHED = 1
 """Each layout has a `VisibleEngine` of its own, in which this is its generation."""
 
@@ -32,11 +33,15 @@ log = logging.getLogger("pubsub_cluster.engine")
 
 
 class _Built(NamedTuple):
-    """A layout, and the table's `epoch` and `removed_count` when it was built."""
+    """A layout, and the table's `epoch` and `removed_count` when it was built.
+
+    It lacks expired rows, so it is complete only from the time `since_us` on.
+    """
 
     layout: LayoutView
     epoch: int
     removed_count: int
+    since_us: int = INT64_MIN
 
 
 class Index:
@@ -45,6 +50,7 @@ class Index:
     Parameters
     ----------
     table : SubscriptionTable
+    clock : Clock
     sample : PayloadSample
     loaded : LayoutView, optional
         Of the table's first epoch.
@@ -55,9 +61,12 @@ class Index:
         Layouts built so far.
     """
 
-    def __init__(self, table: SubscriptionTable, sample: PayloadSample, loaded: LayoutView | None) -> None:
+    def __init__(
+        self, table: SubscriptionTable, clock: Clock, sample: PayloadSample, loaded: LayoutView | None
+    ) -> None:
         self.generation = 0
-        self._table = table
+        self._table, self._clock = table, clock
+        self._asked_us = INT64_MAX  # the time of the last call, unless that was the clock's
         self._sample = sample
         self._policy = RebuildPolicy()
         self._built: _Built | None = None
@@ -77,8 +86,17 @@ class Index:
         """Index all subscriptions now."""
         self._table.upkeep.run(self._job(self._sample, partition_count))
 
-    def _job(self, sample: PayloadSample, partition_count: int = 1) -> Job:
-        table, build = self._table, _Build(self, sample, partition_count)
+    def _now_us(self) -> int:
+        """Return the time from which the next calls are expected to ask."""
+        return min(self._clock.last_us, self._asked_us)  # a new reading would be too late for this call
+
+    def _expired_share(self) -> float:
+        built = self._built
+        assert built is not None
+        return expired_share(self._table.reader.columns, built.layout.counts, built.since_us, self._now_us())
+
+    def _job(self, sample: PayloadSample, partition_count: int = 1, now_us: int | None = None) -> Job:
+        table, build = self._table, _Build(self, sample, partition_count, now_us)
         snapshot = table.reader, table.registry.catalogue.counts(), table.registry.version
 
         def steps() -> Job:
@@ -111,7 +129,12 @@ class Index:
 
     def match(self, payload: Payload, now_us: int) -> MatchedRows:
         """Match a checked payload; raises `LimitError` for too many matches."""
+        self._asked_us = INT64_MAX if now_us == self._clock.last_us else now_us
         self._refresh()
+        if self._built is not None and now_us < self._built.since_us:
+            self._policy.looked_back()
+            # With all expired rows, because the next call may look further back.
+            self._table.upkeep.run(self._job(self._sample, now_us=INT64_MIN))
         try:
             return self._match(payload, now_us)
         except LimitError:
@@ -140,6 +163,7 @@ class Index:
 
     def match_document_timed(self, format: str, document: bytes, now_us: int, calls: int) -> I8:
         """As `match_document`, and report the time to the policy as that of so many calls."""
+        self._asked_us = INT64_MAX
         self._refresh()
         started_s, self._single.delta_ns = time.thread_time(), 0
         rows = self.match_document(format, document, now_us)
@@ -164,8 +188,9 @@ class Index:
         registry = table.registry
         if self._reader is not table.reader:
             self._reopen()
-        elif not table.upkeep.is_busy and self._policy.asks_for_build(
-            registry.version, self._sample.taken_count
+        elif not table.upkeep.is_busy and (
+            self._policy.asks_for_build(registry.version, self._sample.taken_count)
+            or self._policy.asks_to_drop_expired(self._expired_share)
         ):
             self._build_soon()
         self._counts, self._version = registry.catalogue.counts(), registry.version
@@ -200,8 +225,11 @@ class Index:
 class _Build:
     """The next generation of an index; see `table.NextIndex`."""
 
-    def __init__(self, index: Index, sample: PayloadSample, partition_count: int = 1) -> None:
+    def __init__(
+        self, index: Index, sample: PayloadSample, partition_count: int = 1, now_us: int | None = None
+    ) -> None:
         registry = index._table.registry
+        self._now_us = index._now_us() if now_us is None else now_us
         self._index, self._sample, self._partition_count = index, sample, partition_count
         self._removed_count = registry.removed_count
         self._indexed = registry.version, sample.taken_count, registry.live_count
@@ -211,7 +239,10 @@ class _Build:
         started_s, table = time.thread_time(), self._index._table
         with collection_paused():  # its short-lived objects could set off a full one, which stops callers
             events = self._sample.decoded(reader, counts)
-        self._layout = build_layout(reader, counts, version, events, ATTACHED, self._partition_count)
+        self._layout = build_layout(
+            reader, counts, version, events, ATTACHED, self._partition_count, now_us=self._now_us
+        )
+        self._since_us = last_expiry_us(reader.columns, counts.windows, self._now_us)
         self._matcher = _attached(table, reader, self._layout)
         self._matcher.names(counts, reader)  # which the first match would otherwise register
         self._row_count, self._build_s = counts.rows, time.thread_time() - started_s
@@ -225,7 +256,8 @@ class _Build:
     def install(self) -> list[Any]:
         index = self._index
         replaced = list(vars(index).values())
-        index._use(_Built(self._layout, index._table.epoch, self._removed_count), self._matcher)
+        built = _Built(self._layout, index._table.epoch, self._removed_count, self._since_us)
+        index._use(built, self._matcher)
         index._policy.built(*self._indexed, self._build_s)
         index.generation += 1
         log.debug("indexed %d subscriptions in %.3f s", self._indexed[2], self._build_s)

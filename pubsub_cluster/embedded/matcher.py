@@ -12,6 +12,7 @@ from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import RecentEvents
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 
 if TYPE_CHECKING:
@@ -36,8 +37,8 @@ def keeps_interpreting(spent_s: float) -> bool:
 class Matcher:
     """Finds the catalogue rows that match events. Not thread-safe."""
 
-    def __init__(self, table: SubscriptionTable, sampling: bool) -> None:
-        self._table = table
+    def __init__(self, table: SubscriptionTable, clock: Clock, sampling: bool) -> None:
+        self._table, self._clock = table, clock
         self._sampling = sampling
         self.loaded_layout: LayoutView | None = None
         self.sample = PayloadSample(table.schema, table.limits)
@@ -57,13 +58,14 @@ class Matcher:
         if self._index is None:
             from pubsub_cluster.embedded.index import Index  # imports Numba
 
-            self._index = Index(self._table, self.sample, self.loaded_layout)
+            self._index = Index(self._table, self._clock, self.sample, self.loaded_layout)
             self.loaded_layout = None
             del self._interpreter
         return self._index
 
     def rebuild(self, partition_count: int) -> None:
-        """Index all subscriptions now."""
+        """Index all subscriptions that have not expired."""
+        self._clock.at(None)
         try:
             self._opened_index().rebuild(partition_count)
         except BaseException as error:

@@ -2,12 +2,14 @@
 
 A build takes CPU time from the callers, so it has to pay for itself. It is due after many changes, or once a
 stale index has wasted more time than a build takes. What the first sample of events would gain is unknown,
-and often nothing, so that build waits until matching has taken as long as a build.
+and often nothing, so that build waits until matching has taken as long as a build. So does a build that only
+leaves out expired subscriptions.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from statistics import median
 
 CHANGES_MIN = 1_024
@@ -28,6 +30,7 @@ class RebuildPolicy:
 
     def __init__(self) -> None:
         self._drift_builds = WASTED_BUILDS * DRIFT_BACKOFF
+        self._expiry_builds = 1.0
         self.built(0, 0, 0, 0.0)
 
     def built(self, version: int, sampled: int, rows: int, build_s: float) -> None:
@@ -36,6 +39,7 @@ class RebuildPolicy:
         self._changes_max = max(CHANGES_MIN, CHANGED_SHARE * rows)
         self.build_s = max(build_s, BUILD_S_MIN)
         self._matched_s = self._wasted_s = 0.0
+        self._count_expired_at_s = self._expiry_builds * self.build_s
         # By order of magnitude of the batch size, on which the time per event depends.
         self._windows: dict[int, list[tuple[float, float, int]]] = defaultdict(list)
         self._best_s: dict[int, float] = {}
@@ -55,6 +59,17 @@ class RebuildPolicy:
         best_s = self._best_s[size] = min(typical_s, self._best_s.get(size, typical_s))
         self._matched_s += sum(counts) * typical_s
         self._wasted_s += sum(counts) * max(median(deltas), typical_s - NOISE_FACTOR * best_s)
+
+    def looked_back(self) -> None:
+        """Record that expired subscriptions were needed again; they are then left out ever more rarely."""
+        self._expiry_builds *= DRIFT_BACKOFF
+
+    def asks_to_drop_expired(self, expired_share: Callable[[], float]) -> bool:
+        """Return whether to build now, because that share of the indexed subscriptions has expired."""
+        if self._matched_s < self._count_expired_at_s:
+            return False
+        self._count_expired_at_s = self._matched_s + BUILD_S_MIN
+        return expired_share() >= CHANGED_SHARE
 
     def asks_for_build(self, version: int, sampled: int) -> bool:
         """Return whether to build now."""

@@ -39,12 +39,12 @@ def held(module, name, error=None):
     """Hold a job at a function until the yielded event is set, or until the block ends; then wait for it."""
     function, may_go_on = getattr(module, name), threading.Event()
 
-    def waiting(*arguments):
+    def waiting(*arguments, **options):
         if threading.current_thread() is not threading.main_thread():
             may_go_on.wait(60)
             if error:
                 raise error
-        return function(*arguments)
+        return function(*arguments, **options)
 
     with mock.patch.object(module, name, waiting):
         try:
@@ -181,7 +181,9 @@ def test_a_daemon_starts_no_thread_once_the_main_one_has_ended(is_daemon, monkey
     caller = threading.Thread(target=start_build, args=(engine,), daemon=is_daemon)
     monkeypatch.setattr(threading.main_thread(), "is_alive", lambda: False)
     monkeypatch.setattr(
-        index, "build_layout", lambda *all: builders.append(threading.current_thread()) or build(*all)
+        index,
+        "build_layout",
+        lambda *all, **named: builders.append(threading.current_thread()) or build(*all, **named),
     )
     caller.start()
     caller.join()

@@ -320,7 +320,7 @@ def test_a_drift_in_a_readers_events_is_noticed(
     monkeypatch.setattr(reporter, "COUNT_INTERVAL_NS", 0)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as inbox:
         inbox.bind(str(tmp_data_dir / "reports"))
-        reports = ReaderReports(Mock(report_socket=inbox), Mock(), tuner)
+        reports = ReaderReports(Mock(report_socket=inbox), Mock(), tuner, Mock())
         for second, value in enumerate([0, 0, 0, 0, 1, 1, 1], start=1):
             assert not policy.drift.needs_samples
             tuner.summary["generation"] = index.match_many([{"drift": value, "y": 0}]).generation

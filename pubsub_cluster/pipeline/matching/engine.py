@@ -6,6 +6,7 @@ task carries only a `Selection`.
 
 from __future__ import annotations
 
+import time
 from collections import OrderedDict
 from functools import partial
 from typing import Any, NamedTuple
@@ -15,13 +16,16 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from pubsub_cluster.base.errors import LimitError, PubSubError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import INT64_MIN, Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
+from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
-from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.shm.index.layout import LayoutView
+from pubsub_cluster.tuner.builder import BUILD_S_PER_ROW, build_layout
+from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility
 
@@ -32,6 +36,8 @@ ENGINES_KEPT = 2
 """Engines cached per worker, for jobs with different layout folders that run side by side."""
 
 LIMITS = Limits(events_per_batch_max=EVENTS_PER_CALL_MAX, batch_size_bytes_max=1 << 40)
+EXPIRED_SHARE_MAX = 0.5
+"""A worker builds a layout of its own if more of a part's rows have expired. It is then the smaller one."""
 _GENERATION = 1
 
 
@@ -90,6 +96,8 @@ class PartsEngine:
         at_us : int
             Time at which validity windows are evaluated.
         """
+        for part in self.parts:
+            part.fit_to(events, at_us)
         pieces = [
             piece for number, part in enumerate(self.parts) for piece in part.match(events, 0, at_us, number)
         ]
@@ -129,6 +137,9 @@ class _Part:
         layout = mapped.layout
         if layout is None:
             layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, _GENERATION)
+        self._complete = layout
+        self._since_us = INT64_MIN  # the attached layout lacks the rows that had expired by then
+        self._matched_s = 0.0
         self.counts = layout.counts
         self.version = layout.version
         self.engine = MatchEngine(mapped.catalogue, schema, LIMITS)
@@ -148,6 +159,28 @@ class _Part:
         buffers = pa.py_buffer(offsets.tobytes()), pa.py_buffer(text)
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
+    def fit_to(self, events: Payload, at_us: int) -> None:
+        """Attach a layout that is complete at `at_us`, and that has few expired rows if that pays.
+
+        The stored layout has all rows, because a job may ask for any time.
+        """
+        if at_us < self._since_us:
+            self._attach(self._complete, INT64_MIN)
+        if self._matched_s < BUILD_S_PER_ROW * self.counts.rows:
+            return
+        self._matched_s = 0.0
+        catalogue, counts = self.catalogue, self.counts
+        if expired_share(catalogue.columns, counts, self._since_us, at_us) > EXPIRED_SHARE_MAX:
+            sample = PayloadSample(self.engine.schema, LIMITS)
+            sample.add(events.header, events.buffers)
+            known = sample.decoded(catalogue, counts)
+            layout = build_layout(catalogue, counts, self.version, known, _GENERATION, 1, now_us=at_us)
+            self._attach(layout, last_expiry_us(catalogue.columns, counts.windows, at_us))
+
+    def _attach(self, layout: LayoutView, since_us: int) -> None:
+        self.engine.attach_layout(_GENERATION, layout)
+        self._since_us, self._matched_s = since_us, 0.0
+
     def match(self, events: Payload, first: int, at_us: int, number: int) -> list[BatchMatches]:
         """Match events numbered from `first`, splitting the batch if it has too many matches."""
         count = events.header["event_count"]
@@ -156,6 +189,7 @@ class _Part:
         keep = partial(
             self.visibility.keep, counts=self.counts, version=self.version, now_us=at_us, refused=refused
         )
+        started_s = time.thread_time()
         try:
             offsets, rows, _ = self.engine.match_batch(batch, _GENERATION, self.counts, keep=keep)
         except LimitError:
@@ -166,6 +200,7 @@ class _Part:
                 *self.match(slice_payload(events, 0, half), first, at_us, number),
                 *self.match(slice_payload(events, half, count), first + half, at_us, number),
             ]
+        self._matched_s += time.thread_time() - started_s
         event = np.repeat(np.arange(first, first + count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)

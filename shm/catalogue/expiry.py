@@ -1,0 +1,37 @@
+"""Finds expired rows, which a layout leaves out although they keep their ids."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.limits import INT64_MIN
+from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
+
+WINDOWS_SAMPLED = 16_384
+EXPIRED_ROWS_MIN = 256
+"""Fewer expired rows are not worth a build."""
+
+
+def unexpired(columns: CatalogueColumns, window_count: int, rows: I4, now_us: int) -> I4:
+    """Return those of `rows` whose validity has not ended by `now_us`, in the same order."""
+    expired = columns.window_row[:window_count][columns.window_until[:window_count] <= now_us]
+    return rows[~np.isin(rows, expired)] if len(expired) else rows
+
+
+def last_expiry_us(columns: CatalogueColumns, window_count: int, now_us: int) -> int:
+    """Return when a row last expired, up to `now_us`. A layout built then is complete from that time on."""
+    until = columns.window_until[:window_count]
+    return int(until.max(where=until <= now_us, initial=INT64_MIN))
+
+
+def expired_share(columns: CatalogueColumns, counts: CatalogueCounts, built_us: int, now_us: int) -> float:
+    """Estimate the share of a layout's rows that have expired since it was built; 0 if they are few.
+
+    `counts` is the part of the catalogue that the layout covers. The time that this takes is bounded.
+    """
+    step = counts.windows // WINDOWS_SAMPLED | 1  # odd, because catalogues often alternate kinds of rules
+    until = columns.window_until[: counts.windows : step]
+    left_out = step * int(np.count_nonzero(until <= built_us))
+    expired = step * int(np.count_nonzero(until <= now_us)) - left_out
+    return expired / max(counts.rows - left_out, expired) if expired >= EXPIRED_ROWS_MIN else 0.0
