@@ -167,6 +167,7 @@ class Search(Selection[TableSchema, ChosenTable]):
         self._block, self._weight = sampled.block, sampled.weight
         self._can = (self._block.nu > 0).astype(np.float32)
         self._way_of = {row: way for way, row in sampled.row_of.items()}
+        self._attribute_of = np.array([self._way_of[row] >> 1 for row in range(len(self._way_of))], np.int64)
         self._seen: set[TableSchema] = set()
         self._place()
 
@@ -284,7 +285,8 @@ class Search(Selection[TableSchema, ChosenTable]):
         constants, weight = self._constants, self._weight[column]
         cost = self.cost[column]
         pays = self._can[:, column] @ (cost * weight).astype(np.float32)
-        pays[[row for row, way in self._way_of.items() if any(way >> 1 == one >> 1 for one in ways)]] = 0.0
+        for way in ways:
+            pays[self._attribute_of == way >> 1] = 0.0
         rows = np.flatnonzero(pays > constants.table_ns)
         if not len(rows):
             return
