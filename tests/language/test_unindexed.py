@@ -17,7 +17,7 @@ KEYS = [
     "k CONTAINS WORDS 'red car'", "k LIKE '*/cart/*'", "k MATCHES 'time[a-z]+'", "ANY k (v = 1 AND w != 2)",
     "k WITHIN 5 km OF (52.5, 13.4)", "NOT ALL k (NOT v = 1)", "k[0] = 1",
 ]  # fmt: skip
-CATCH_ALLS = ["a EXISTS", "a EXISTS AND b IS PRESENT", "a LIKE '*'", "a MATCHES '.*'", "a EXISTS OR k = 1"]
+CATCH_ALLS = ["a EXISTS", "a EXISTS AND b EXISTS", "a LIKE '*'", "a MATCHES '.*'", "a EXISTS OR k = 1"]
 FURTHER = {
     unindexed.NEGATION: [
         "NOT a = 1", "a NOT IN (1, 2)", "a != 'x' IGNORE CASE", "NOT a CONTAINS 'x'", "NOT ANY x (a = 1)",
@@ -26,6 +26,7 @@ FURTHER = {
     unindexed.PATTERN: ["a LIKE '???'", "ANY x (a MATCHES '[0-9]+')"],
     unindexed.TWO_VALUES: ["a + 1 > b * 2", "ANY x (a > `b`)"],
     unindexed.NESTED_TERM: ["ANY x (a * 2 > 5)", "NOT a * 2 > 5"],
+    unindexed.STRUCTURE: ["a IS PRESENT", "a IS NULL"],
 }  # fmt: skip
 CASES = [(one, text) for one in UNINDEXED for text in (one.example, *FURTHER.get(one, ()))]
 MANY_CLAUSES = " AND ".join(f"(m{at} != 1 OR n{at} = 1)" for at in range(12))

@@ -22,7 +22,6 @@ from pubsub_cluster.language.expression import (
     Not,
     Operator,
     Or,
-    Presence,
     Quantified,
     Reference,
 )
@@ -225,8 +224,7 @@ def _causes_in(node: Expression, negated: bool) -> Iterator[Unindexed]:
         else:
             yield EVERY_ELEMENT if node.every else NEGATION
     elif isinstance(node, Is):
-        if negated or node.presence is not Presence.PRESENT:  # the catch-all for objects, which lack EXISTS
-            yield STRUCTURE
+        yield STRUCTURE
     elif isinstance(node, Comparison):
         is_unequal = node.operator is Operator.NE
         yield TWO_VALUES if _has_two_terms(node) else NEGATION if is_unequal else NESTED_TERM
