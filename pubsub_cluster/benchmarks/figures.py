@@ -105,7 +105,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
     ),
     "regex": Table(
         "peers",
-        "make peers PEERS_FLAGS='--keep AGENTS'",
+        "make peers PEERS_FLAGS='--keep AGENTS AGENTS-SHORT'",
         {
             "re2-filter, batch": "`re2.Filter`, µs per event",
             "engine / re2-filter, batch": "`Engine` batched / `re2.Filter`",
@@ -150,6 +150,27 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "cluster, memory": "cluster, MiB",
         },
         run_per_row=True,
+    ),
+    "loading-kinds": Table(
+        "loading",
+        _part("loading"),
+        {
+            "text, with": "text form, CPU µs per rule",
+            "text, with / without": "relative to a similar plain rule",
+            "JSON, with": "JSON form, CPU µs per rule",
+            "JSON, with / without": "relative to a similar plain rule",
+        },
+        run_per_row=True,
+    ),
+    "first-apply": Table(
+        "loading",
+        _part("loading"),
+        {
+            "the applying process": "the whole `apply`, ms",
+            "longest wait of a publisher": "longest wait of a publisher, ms",
+            "longest wait of a subscriber": "longest wait of a subscriber, ms",
+            "longest wait for the status": "longest wait for `status`, ms",
+        },
     ),
     "cluster": Table(
         "engine",

@@ -12,7 +12,13 @@ from pubsub_cluster.benchmarks.peers import fetch, regex_driver, rules
 
 SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")
 ENGINE, CLUSTER, RULER, QUAMINA, LUCENE, RE2_FILTER, HYPERSCAN = SYSTEMS
-PEERS = {"WORDS": (LUCENE,), "AGENTS": (RE2_FILTER, HYPERSCAN), "LOGS": (), "ADS": ()}
+PEERS = {
+    "WORDS": (LUCENE,),
+    "AGENTS": (RE2_FILTER, HYPERSCAN),
+    "AGENTS-SHORT": (RE2_FILTER, HYPERSCAN),
+    "LOGS": (),
+    "ADS": (),
+}
 """The peers that have a workload's operators, where these are not event-ruler and quamina."""
 RULER_VARIANTS = tuple(
     f"{RULER}:{options}"

@@ -340,12 +340,13 @@ def log_alerts(rng: Random, count: int) -> Draw:
     return Draw(rules, rule, event)
 
 
-def agents(rng: Random, count: int) -> Draw:
+def agents(rng: Random, count: int, length_max: int = 10_000) -> Draw:
     """The real patterns of uap-core, one per rule, on its user agents. Further rules name invented clients.
 
     A run of five rounds times no user agent twice, because an `Engine` caches what it finds in a string.
     """
     patterns, texts = user_agents()
+    patterns = [pattern for pattern in patterns if len(pattern) <= length_max]
     rng.shuffle(texts)
 
     def rule(number: int) -> Rule:
@@ -367,4 +368,5 @@ WORKLOADS = {
     "ADS": Workload(ads, rules=10_000, events=2_000, singles=500),
     "LOGS": Workload(log_alerts, rules=10_000, events=4_000, singles=1_000),
     "AGENTS": Workload(agents, rules=1_257, events=1_500, singles=500),
+    "AGENTS-SHORT": Workload(functools.partial(agents, length_max=30), rules=337, events=1_500, singles=500),
 }
