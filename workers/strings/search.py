@@ -53,6 +53,7 @@ CANDIDATE_STEPS = 10
 _PAIRS_MIN = 4_096
 _ROWS_KEPT = 64
 _SORTED_TESTS_MIN = 256
+_WORD_BYTES_MIN = 3
 _select_texts = FixedSignature(kernels.select_texts)
 _find_bits = FixedSignature(kernels.find_bits)
 _list_tests = FixedSignature(list_tests)
@@ -91,10 +92,12 @@ class _Group:
             others, trigger = list(needles.choices), triggers.get(bit, -1)
             if len(others) > 1 and not 0 <= trigger < len(others):
                 trigger = needles.rarest(chances().__getitem__)
-            self._report(
-                ~bit, others.pop(trigger if len(others) > 1 else 0) if others else (), needles.is_folded
-            )
+            rarest = others.pop(trigger if len(others) > 1 else 0) if others else ()
+            self._report(~bit, rarest, needles.is_folded)
             if predicates[bit].text_operator != "like":  # which the kernel confirms about as quickly
+                if min(map(len, rarest), default=0) >= _WORD_BYTES_MIN:
+                    # Single bytes such as "." reject few texts, and stop the search from skipping ahead.
+                    others = [choice for choice in others if min(map(len, choice)) > 1]
                 self.required[bit] = others
                 for needle in chain.from_iterable(others):
                     (self.folded if needles.is_folded else self.exact).outputs.setdefault(needle, [])
