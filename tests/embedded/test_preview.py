@@ -43,7 +43,7 @@ def test_the_cause_of_a_miss_is_named(text: str, hint: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "user IS PRESENT",
+        "user IS PRESENT AND price > 0",
         "price * 2 > 200",
         "ip IN_NETWORK '::ffff:10.0.0.0/104'",
         "TRUE",
