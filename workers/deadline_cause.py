@@ -10,14 +10,21 @@ import mmap
 import struct
 import time
 from collections import defaultdict
+from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8
-from pubsub_cluster.base.deadline import Watch
+from pubsub_cluster.base.deadline import CHECK_STEP, DEADLINE_REMEDY, Watch
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import unqualified
+from pubsub_cluster.language.predicate import Predicate, PredicateKind
+from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.workers import messages as wire
+from pubsub_cluster.workers.checks import deferred
+from pubsub_cluster.workers.checks.checker import owner_of
+from pubsub_cluster.workers.reached import first_reached
+from pubsub_cluster.workers.strings import comparisons, word_table
 from pubsub_cluster.workers.tasks import TaskMatcher
 
 NAME_LENGTH_MAX = 1_000
@@ -25,8 +32,16 @@ RANKINGS = 8
 """How often before the deadline the fork looks for its costliest row."""
 DOMINANT_SHARE = 0.5
 _NO_ROW = -1
+_COMPARE = PredicateKind.COMPARE
+_KINDS_OF_TEST = {CHECK_STEP, deferred.STEP_NAME, comparisons.STEP_NAME, word_table.STEP_NAME}
+"""Names of steps that show nothing of any subscription."""
 _NUMBERS = struct.Struct("<dq")
 log = logging.getLogger("pubsub_cluster.worker")
+
+
+class _Culprit(NamedTuple):
+    row: int
+    finding: str  # the rest of a sentence about it
 
 
 class _SharedRecord:
@@ -68,6 +83,10 @@ class DeadlineCause(Watch):
         self._costliest_step, self._costliest_row = _SharedRecord(), _SharedRecord()
         self._running.write(0.0, first_step)
 
+    def __enter__(self) -> None:
+        super().__enter__()
+        self.step(self._name, 0.0)  # rows are ranked from here on, however late the first step comes
+
     def step(self, name: str, worst_s: float) -> None:
         """Charge the time since the last call to the step that it announced."""
         now_s = time.process_time()  # a fork's clock starts at zero
@@ -87,36 +106,79 @@ class DeadlineCause(Watch):
         matcher, task = self._matcher, self._task
         other_s, running, _ = self._running.read()
         spent_s, name = max((self._deadline_s - other_s, running), self._costliest_step.read()[:2])
-        share, row = spent_s / self._deadline_s, matcher.patterns(task).row_with(name, NAME_LENGTH_MAX)
         error = LimitError(
             "the batch passed its deadline while testing a pattern or a check",
             seen=name,
             limit=f"{self._deadline_s:g} s of CPU time",
-            remedy="Simplify the subscription, publish fewer events or shorter texts and arrays, "
-            "or raise batch_deadline_s.",
+            remedy=DEADLINE_REMEDY,
             limit_name="batch_deadline_s",
         )
-        if row is None:
-            if matcher.has_tenants(task):  # the name may be another tenant's pattern
-                log.warning("refused a batch: %s", error)
-                error.seen, error.remedy = None, f"The cluster's log names the step. {error.remedy}"
-            share, _, row = self._costliest_row.read()
-        if row != _NO_ROW:
-            culprit = unqualified(matcher.catalogues.of(task.generation).reader.subscription_id(row))
-            cause = f"Subscription {culprit!r} has the costliest test, with {share:.0%} of all tests' time"
-            rest = "." if share >= DOMINANT_SHARE else "; `status` lists further costly subscriptions."
-            error.remedy = f"{cause}{rest} {error.remedy}"
-            error.fields["subscription_id"] = culprit
+        is_own = name in _KINDS_OF_TEST
+        if (culprit := self._culprit(name, spent_s / self._deadline_s)) is not None:
+            reader = matcher.catalogues.of(task.generation).reader
+            is_own = is_own or any(
+                _has_text(each, name) for each in reader.normal_form(culprit.row).predicates
+            )
+            found_id = unqualified(reader.subscription_id(culprit.row))
+            error.remedy = f"Subscription {found_id!r} {culprit.finding} {error.remedy}"
+            error.fields.update(subscription_id=found_id, subscription_owner=owner_of(reader, culprit.row))
+        # Any other name may be the pattern of another tenant, or of another owner than the one named.
+        if not is_own and (culprit is not None or matcher.has_tenants(task)):
+            log.warning("refused a batch: %s", error)
+            error.seen, error.remedy = None, f"{error.remedy} The cluster's log names the step."
         return error
+
+    def _culprit(self, name: str, step_share: float) -> _Culprit | None:
+        """Return the tenant's row to blame, given the costliest step and its share of the time."""
+        matcher, task = self._matcher, self._task
+        reader = matcher.catalogues.of(task.generation).reader
+        share, _, ranked = self._costliest_row.read()
+        period = ""
+        if ranked == _NO_ROW:  # the fork finished no test, but the worker ran some before it gave up
+            (share, ranked), period = self._costliest_own(self._row_ns()), " since the index was last built"
+        of_ranked = () if ranked == _NO_ROW else reader.normal_form(ranked).predicates
+        # Comparisons that run before the index have one name, and their time is divided among their rows.
+        compared = [each for each in of_ranked if each.kind is _COMPARE and name == comparisons.STEP_NAME]
+
+        def is_shared(predicate: Predicate) -> bool:
+            return predicate in compared if predicate.kind is _COMPARE else _has_text(predicate, name)
+
+        rows = [ranked] if any(map(is_shared, of_ranked)) else []  # it may have the pattern inside a check
+        rows += [row for row in matcher.patterns(task).rows_with(is_shared) if row != ranked]
+        if not rows:
+            return None if ranked == _NO_ROW else _Culprit(ranked, _costliest(share, period))
+        share, period = (min(share * len(rows), 1.0), period) if compared else (step_share, "")
+        row = rows[0] if len(rows) == 1 else first_reached(reader, rows, matcher.events(task), is_shared)
+        if row is None:
+            return _Culprit(rows[0], f"is one of {len(rows):,} that share the costliest test.")
+        return _Culprit(row, _costliest(share, period))
 
     def _rank_rows(self) -> None:
         """Record the tenant's row that has cost most since the first call, and its share of the time."""
-        is_own, costs = self._matcher.own_rows(self._task), self._matcher.costs(self._task)
-        ns = np.zeros(len(is_own))
-        ns[costs.rows] = costs.ns
+        ns = self._row_ns()
         if self._ns_before is None:
             self._ns_before = ns
-            return
-        ns = (ns - self._ns_before).clip(0)
-        if (own := ns * is_own).any():
-            self._costliest_row.write(own.max() / ns.sum(), row=int(own.argmax()))
+        else:
+            share, row = self._costliest_own((ns - self._ns_before).clip(0))
+            self._costliest_row.write(share, row=row)
+
+    def _row_ns(self) -> F8:
+        costs, ns = self._matcher.costs(self._task), np.zeros(CatalogueCounts(*self._task.counts).rows)
+        ns[costs.rows] = costs.ns
+        return ns
+
+    def _costliest_own(self, ns: F8) -> tuple[float, int]:
+        own = ns * self._matcher.own_rows(self._task)
+        return (own.max() / ns.sum(), int(own.argmax())) if own.any() else (0.0, _NO_ROW)
+
+
+def _has_text(predicate: Predicate, name: str) -> bool:
+    """Return whether a step has its name from a constant of this pattern or check."""
+    texts = (constant for _, constant in predicate.constants if isinstance(constant, bytes))
+    return any(text.decode(errors="replace")[:NAME_LENGTH_MAX] == name for text in texts)
+
+
+def _costliest(share: float, period: str) -> str:
+    percent = "less than 1%" if share < 0.01 else f"{share:.0%}"
+    rest = "." if share >= DOMINANT_SHARE else "; `status` lists further costly subscriptions."
+    return f"has the costliest test, with {percent} of all tests' time{period}{rest}"

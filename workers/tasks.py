@@ -19,6 +19,7 @@ from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
+from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -131,6 +132,11 @@ class TaskMatcher:
         """Return the patterns of the visible subscriptions of the task's tenant."""
         reader = self.catalogues.of(task.generation).reader
         return PatternUse(reader, CatalogueCounts(*task.counts), self.own_rows(task))
+
+    def events(self, task: wire.Task) -> RawBatch:
+        """Return the values of the task's events that subscriptions read; valid until the next task."""
+        reader = self.catalogues.of(task.generation).reader
+        return self.engine.read(*self._payload(task), CatalogueCounts(*task.counts), reader).raw
 
     def own_rows(self, task: wire.Task) -> npt.NDArray[np.bool_]:
         """Return for every row whether it is visible and belongs to the task's tenant."""

@@ -17,6 +17,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import BusyError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import Scope, tenant_key
+from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.events.batches import BatchService, plan_of
@@ -192,8 +193,8 @@ class PublishHandler:
         (publication,) = self._close(batch_no)  # a group is divided, never refused
         if isinstance(error, PoisonBatchError):
             save_poison_batch(self.resources, batch_no, publication)
-        if publication.owner is not None and error.fields.get("limit_name") == "matches_per_batch_max":
-            error.seen = None  # it counts other owners' matches
+        if publication.owner is not None:
+            hide_other_owners(error, publication.owner)
         self._answer([(publication, Reply({}, error=error))])
 
     def divided(self, batch_no: int) -> None:

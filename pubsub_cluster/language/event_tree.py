@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from typing import Any, TypeAlias
 
-from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.documents import repair_key
 from pubsub_cluster.language.expression import Path, full_name, relative
 from pubsub_cluster.language.values import Value
@@ -56,7 +56,7 @@ def tree_of_document(value: Any, canonical: Callable[[str, Any], Value], name: s
 
 def members_at(root: Node, path: Path, scope: str | None) -> list[Node]:
     """Return the nodes at a path. A name looks into every element of an array; a position picks one."""
-    check_deadline(str(path[0]))
+    check_deadline(CHECK_STEP)
     members = [root]
     for step in relative(path, scope):
         if isinstance(step, int):
@@ -92,7 +92,7 @@ def element_values(
 
 
 def _values_of(name: str, element: Node) -> DocumentValues:
-    check_deadline(name)
+    check_deadline(CHECK_STEP)
     found: dict[str, list[Value]] = {}
     pending = [(name, element)]
     for name, node in pending:

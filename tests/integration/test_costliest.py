@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster import CallerError, Client, Cluster, Engine, LimitError
+from pubsub_cluster.base.deadline import CHECK_STEP
 from pubsub_cluster.cli.cluster.status_summary import summary
 from tests.support.clusters import next_generation, wait_until
 
@@ -95,4 +96,22 @@ def test_a_deadline_error_names_the_check_that_took_the_time(clients: tuple[Clie
     owner.subscribe(f"ANY v ({wide} OR @ * 2 = -3)", id="secret")
     with pytest.raises(LimitError, match="deadline") as caught:
         other.publish([{"s": 1, "v": [1] * 300}] * 1_000)
-    assert caught.value.fields["subscription_id"] == "wide"
+    assert (caught.value.seen, caught.value.fields["subscription_id"]) == (CHECK_STEP, "wide")
+
+
+def test_a_deadline_error_names_a_subscription_that_needed_the_test_and_hides_it_from_other_owners(
+    cluster: Cluster, clients: tuple[Client, Client]
+) -> None:
+    owner, _ = clients
+    pattern = f"MATCHES '{SLOW}'"
+    unreached = [f"absent {pattern}", *(f"s = {number} AND t {pattern}" for number in range(2, 40))]
+    owner.subscribe_many([*({"expr": expr, "owner": "bob"} for expr in unreached), RULES[2]])
+    seen = {}
+    for name in ("ann", "bob"):
+        token = owner.account_add(name, roles=["publisher"], owner=name)["token"]
+        with cluster.client(token=token, timeout_s=60) as confined, pytest.raises(LimitError) as caught:
+            confined.publish(events(1_000, 3_500))
+        seen[name] = caught.value
+    assert (seen["ann"].seen, seen["ann"].fields["subscription_id"]) == (SLOW, "slow")
+    assert (seen["bob"].seen, seen["bob"].fields) == (None, {"limit_name": "batch_deadline_s"})
+    assert "'slow'" not in str(seen["bob"])

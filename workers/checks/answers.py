@@ -9,6 +9,7 @@ from time import perf_counter_ns
 
 import numpy as np
 
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
@@ -33,6 +34,8 @@ class Answers:
     ----------
     predicate_of : callable
         Returns the predicate of a question, given its constant and its test.
+    step_name : str
+        For `check_deadline`, before a test on a whole event.
 
     Attributes
     ----------
@@ -40,8 +43,8 @@ class Answers:
         For the kernel; valid until the next call.
     """
 
-    def __init__(self, predicate_of: Callable[[int, int], Predicate]) -> None:
-        self._predicate_of = predicate_of
+    def __init__(self, predicate_of: Callable[[int, int], Predicate], step_name: str) -> None:
+        self._predicate_of, self._step_name = predicate_of, step_name
         self._tests: dict[tuple[int, int], EncodedTest] = {}
         self._compiled: dict[Predicate, EncodedTest] = {}  # different checks may have the same test
         self._code, self._pattern = array("q", [0]), bytearray()
@@ -84,6 +87,7 @@ class Answers:
         held, entry, text = [], -1, b""
         for constant, number, position, row in questions:
             if constant == asked.WHOLE_EVENT:
+                check_deadline(self._step_name)
                 started_ns = perf_counter_ns()
                 holds = predicate_holds(self._predicate_of(constant, number), values_of(position))
             else:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import unqualified
@@ -47,7 +47,6 @@ STEPS_MAX = 200_000_000
 SLICE_STEPS = 2_000_000
 """Between two looks at the batch's deadline."""
 
-STEP_NAME = "ANY, ALL, IS, WITHIN or arithmetic"
 _SCRATCH_BYTES = 1 << 18
 _TESTS_CACHED = 4_096
 _CANDIDATES_KEPT = 1_024
@@ -112,7 +111,7 @@ class Checker:
         run, done = Run(candidates, rows, offsets, self._reader.read(batch), meter), 0
         self._answers.clear()
         while True:
-            check_deadline(STEP_NAME)
+            check_deadline(CHECK_STEP)
             done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0:
                 return candidates.kept[:kept_count]
@@ -153,7 +152,7 @@ class Checker:
             done, kept_count = self._run(run, done, SLICE_STEPS)
             if kept_count >= 0 or kept_count == op.UNDECIDED:
                 return is_decided and kept_count >= 0
-            check_deadline(STEP_NAME)
+            check_deadline(CHECK_STEP)
             if kept_count == op.ASKED:
                 self._answers.answer(batch, run.outline, run.meter, gives_up=until_s is not None)
                 done = 0
@@ -178,7 +177,7 @@ class Checker:
     def _reset(self, schema: Schema, limits: Limits) -> None:
         self._reader = OutlineReader(schema, limits)
         self._assembler = Assembler(self._reader)
-        self._answers = Answers(partial(_asked_predicate, self.catalogue, self._assembler.asked))
+        self._answers = Answers(partial(_asked_predicate, self.catalogue, self._assembler.asked), CHECK_STEP)
         columns, none = self.catalogue.columns, np.zeros(0, np.int64)
         self._source = CheckSource._make(frozen(getattr(columns, name)) for name in CheckSource._fields)
         unread = untouched_zeros(len(columns.clause_start), np.int64)
@@ -196,11 +195,12 @@ class Checker:
             word_classes=NO_CLASSES,
             folding=folding(),
             memo=op.empty_memo(),
+            pair_table=op.pair_table(),
         )
         self._schema = schema
 
     def _assemble(self, shape: int) -> None:
-        check_deadline(STEP_NAME)
+        check_deadline(CHECK_STEP)
         program, known = self._assembler.add(self.catalogue.predicate(shape)), self._known
         self._load_word_classes()
         at = known.shape.searchsorted(shape)
@@ -229,7 +229,7 @@ class Checker:
 
     def _run_long(self, run: Run, at: int) -> None:
         """Run one check that does not fit a slice."""
-        check_deadline(STEP_NAME, worst_s=1.0)
+        check_deadline(CHECK_STEP, worst_s=1.0)
         run.candidates.verdict[at] = op.ASKED
         self._run(run._replace(offsets=run.offsets.clip(at, at + 1)), at, STEPS_MAX)
         if run.candidates.verdict[at] == op.TOO_EXPENSIVE:
@@ -247,7 +247,7 @@ class Checker:
             # Shapes that the kernel cannot run at all have no program to tell them apart.
             key = event, program.item(at), first_constant.item(at) if program[at] >= 0 else row
             if key not in known:
-                check_deadline(STEP_NAME)
+                check_deadline(CHECK_STEP)
                 test, started_ns = self._test_of(row), perf_counter_ns()
                 known[key] = event not in refused and test(values_of(event))
                 run.meter.python_ns[row] += perf_counter_ns() - started_ns
@@ -261,7 +261,13 @@ class Checker:
             limit=STEPS_MAX,
             remedy="Use fewer predicates inside ANY and ALL, or publish shorter arrays.",
             limit_name="check_steps_max",
+            subscription_owner=owner_of(self.catalogue, row),
         )
+
+
+def owner_of(catalogue: CatalogueReader, row: int) -> str:
+    """Return the owner for an error that names a row, so that the coordinator can hide it from others."""
+    return unqualified(catalogue.owner_name(int(catalogue.columns.owner[row])))
 
 
 def _empty_candidates(count: int) -> op.Candidates:

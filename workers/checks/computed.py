@@ -14,7 +14,7 @@ from typing import TypeAlias
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.checks.parts import parts_of, threshold_of
 from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.event_tree import tree_of
@@ -24,7 +24,7 @@ from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, frozen
-from pubsub_cluster.workers.checks.checker import STEP_NAME, Checker, Run
+from pubsub_cluster.workers.checks.checker import Checker, Run
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -90,7 +90,7 @@ class ComputedAttributes:
     ) -> _Entries:
         sizes, attributes, labels = [np.zeros(1, np.int64)], [], []
         for first in range(0, batch.event_count, self._block_events):
-            check_deadline(STEP_NAME)
+            check_deadline(CHECK_STEP)
             stop = first + self._block_events
             block = outline._replace(
                 event_first=outline.event_first[first:stop], event_stop=outline.event_stop[first:stop]
@@ -146,7 +146,7 @@ class ComputedAttributes:
         tree = lru_cache(1)(lambda event: tree_of(batch.values_of(event)))
         keys: dict[int, list[tuple[int, float]]] = {}
         for number, item in np.argwhere(is_open.reshape(-1, count)[:, : len(self._terms)]).tolist():
-            check_deadline("arithmetic")
+            check_deadline(CHECK_STEP)
             event = first_event + number
             found = [] if event in batch.refused else term_values(self._terms[item], tree(event), None)
             exact = {number_key(near) for value in found for near in _nearest(value)}

@@ -27,7 +27,7 @@ from pubsub_cluster.workers.strings.automata import folding
 SLICE_STEPS = 5_000_000
 """Between two looks at the batch's deadline."""
 
-_STEP_NAME = "LIKE, or a comparison of two attributes"
+STEP_NAME = "LIKE, or a comparison of two attributes"
 _CANDIDATES_KEPT = 1_024
 _PREDICATES_CACHED = 4_096
 _ORDERS = frozen(np.array([op.ORDERS.get(name, 0) for name in TEXT_OPERATOR_NAMES], np.int32))
@@ -61,7 +61,7 @@ class DeferredPredicates:
         self._buffers = np.empty(_CANDIDATES_KEPT, np.int8), np.empty(_CANDIDATES_KEPT, np.int64)
         self._stack = np.empty(0, np.int8)
         predicate = lru_cache(_PREDICATES_CACHED)(catalogue.predicate)
-        self._answers = Answers(lambda _, test: predicate(~test))
+        self._answers = Answers(lambda _, test: predicate(~test), STEP_NAME)
 
     def add(self, predicates: I4) -> None:
         """Note predicates that a part of the delta has deferred."""
@@ -99,7 +99,7 @@ class DeferredPredicates:
             done, kept_count = self._run((rows, offsets, verdict, kept), done, outline, name_of)
             if kept_count >= 0:
                 return kept[:kept_count]
-            check_deadline(_STEP_NAME)
+            check_deadline(STEP_NAME)
             if kept_count == op.ASKED:
                 self._answers.answer(batch, outline, self._meter)
                 done = 0
@@ -117,13 +117,13 @@ class DeferredPredicates:
         return kernels.Tests(predicates, other, operator, constants, _ORDERS, folding())
 
     @cached_property
-    def _memo(self) -> I8:
-        return op.empty_memo()
+    def _tables(self) -> tuple[I8, I8]:
+        return op.empty_memo(), op.pair_table()
 
     def _run(
         self, candidates: tuple[np.ndarray, ...], first: int, outline: op.Outline, name_of: I4
     ) -> tuple[int, int]:
-        work = kernels.Work(name_of, self._memo, self._stack, *self._answers.arrays, self._meter.arrays)
+        work = kernels.Work(name_of, *self._tables, self._stack, *self._answers.arrays, self._meter.arrays)
         result: tuple[int, int] = _run_deferred.call(
             candidates, first, SLICE_STEPS, self._rows, outline, self._tests, work
         )

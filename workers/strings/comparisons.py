@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import lru_cache
+from time import perf_counter_ns
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I1, I4
+from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
@@ -21,6 +25,7 @@ from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import folding
 
 VERDICTS_MAX = 1 << 20
+STEP_NAME = "a comparison of two attributes"
 _compare_events = FixedSignature(compare_events)
 
 
@@ -40,7 +45,10 @@ class Comparisons:
             )
         self._of_columns = self._of_rows = np.array(comparisons, np.int32)
         self._trie: Trie | None = None
+        self._table = op.pair_table()
         self._event_count = 0
+        self._steps = np.zeros(len(predicates), np.int64)
+        self._python_ns: Counter[int] = Counter()
 
     def find(self, batch: EventBatch) -> list[tuple[I4, I4]]:
         """Return the (event, bit) pairs that hold, read-only and in one or more parts."""
@@ -58,22 +66,34 @@ class Comparisons:
 
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by bit."""
-        steps = np.full(len(self._bits), self._event_count * (op.TEST_STEPS + len(self._numbers)))
-        return Spent.of_steps(self._event_count * len(self._bits), self._bits.astype(np.int64), steps)
+        bits = self._bits.astype(np.int64)
+        in_kernel = Spent.of_steps(self._event_count * len(bits), bits, self._steps)
+        return Spent.joined([in_kernel, Spent.of_times(self._python_ns)])
 
     def _find(self, outline: op.Outline, comparisons: I4, raw: Callable[[], RawBatch]) -> list[tuple[I4, I4]]:
         event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(comparisons), 1)
-        self._event_count += event_count
-        parts = []
-        for first in range(0, event_count, step):
+        parts, first = [], 0
+        while first < event_count:
+            if first:
+                check_deadline(STEP_NAME)
             verdict = np.empty((min(step, event_count - first), len(comparisons)), np.int8)
-            if _compare_events.call(outline, first, comparisons, folding(), verdict):
-                for row in np.flatnonzero((verdict == op.UNDECIDED).any(axis=1)).tolist():
-                    values = event_values(raw(), first + row)
-                    for at in np.flatnonzero(verdict[row] == op.UNDECIDED).tolist():
-                        verdict[row, at] = (
-                            op.HOLDS if predicate_holds(self._predicates[at], values) else op.FAILS
-                        )
+            done, is_undecided = _compare_events.call(
+                outline, first, comparisons, folding(), self._table, verdict, self._steps
+            )
+            verdict = verdict[:done]
+            if is_undecided:
+                self._decide_rest(verdict, raw(), first)
             rows, held = (verdict == op.HOLDS).nonzero()
             parts.append((frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits.take(held))))
+            first += done
+            self._event_count += done
         return parts
+
+    def _decide_rest(self, verdict: I1, raw: RawBatch, first: int) -> None:
+        values_of = lru_cache(1)(lambda row: event_values(raw, first + row))
+        for row, at in np.argwhere(verdict == op.UNDECIDED).tolist():
+            check_deadline(STEP_NAME)
+            started_ns = perf_counter_ns()
+            holds = predicate_holds(self._predicates[at], values_of(row))
+            self._python_ns[self._bits.item(at)] += perf_counter_ns() - started_ns
+            verdict[row, at] = op.HOLDS if holds else op.FAILS

@@ -7,7 +7,7 @@ Skipping them leaves wrong entries in the string caches, so only a fork that end
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 
 import numpy as np
@@ -35,20 +35,20 @@ class PatternUse:
         self._is_used[literals[literals >= 0] >> 1] = True
         self._is_pattern = np.isin(columns.predicate_operator[: counts.predicates], _OPERATORS)
         self._is_pattern &= columns.predicate_kind[: counts.predicates] == PredicateKind.TEXT
+        self._is_comparison = columns.predicate_kind[: counts.predicates] == PredicateKind.COMPARE
 
     def unused(self) -> frozenset[Predicate]:
         """Return the predicates that none of the rows needs."""
         found = frozenset(self._predicates(~self._is_used))
         return found and found.difference(self._predicates(self._is_used))  # one may be stored twice
 
-    def row_with(self, pattern: str, length_max: int) -> int | None:
-        """Return the first of the rows with a pattern whose first `length_max` characters are these."""
-        for number in np.flatnonzero(self._is_used & self._is_pattern).tolist():
-            found = self._catalogue.predicate(number).constants[0][1]
-            if isinstance(found, bytes) and found.decode()[:length_max] == pattern:
-                at = (self._literals >> 1 == number).argmax()
-                return int(self._rows[self._sizes.cumsum().searchsorted(at, "right")])
-        return None
+    def rows_with(self, is_wanted: Callable[[Predicate], bool]) -> list[int]:
+        """Return those of the rows that have a wanted pattern or comparison of two attributes."""
+        numbers = np.flatnonzero(self._is_used & (self._is_pattern | self._is_comparison)).tolist()
+        wanted = [number for number in numbers if is_wanted(self._catalogue.predicate(number))]
+        at = np.flatnonzero(np.isin(self._literals >> 1, wanted))
+        rows: list[int] = np.unique(self._rows[self._sizes.cumsum().searchsorted(at, "right")]).tolist()
+        return rows
 
     def _predicates(self, chosen: npt.NDArray[np.bool_]) -> Iterable[Predicate]:
         return map(self._catalogue.predicate, np.flatnonzero(chosen & self._is_pattern).tolist())

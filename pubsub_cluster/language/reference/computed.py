@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 
-from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.language.arithmetic import calculate, some_pair_compares
 from pubsub_cluster.language.event_tree import Node, flattened, members_at, values_at
 from pubsub_cluster.language.expression import (
@@ -36,7 +36,7 @@ def computed_holds(node: Is | Comparison | Within, root: Node, scope: str | None
                 return True
         return False
     left, right = term_values(node.left, root, scope), term_values(node.right, root, scope)
-    check_deadline("a comparison of two arrays", _VALUE_S * (len(left) + len(right)))
+    check_deadline(CHECK_STEP, _VALUE_S * (len(left) + len(right)))
     return some_pair_compares(node.operator, left, right)
 
 

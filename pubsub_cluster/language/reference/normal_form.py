@@ -6,7 +6,7 @@ the string operators with them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from pubsub_cluster.language.arithmetic import some_pair_compares
@@ -47,12 +47,17 @@ def form_holds(form: NormalForm, values: Values) -> bool:
     if check is not None and not holds(check, values):
         return False
     truth = [predicate_holds(predicate, values) for predicate in form.predicates]
+    return literals_hold(form, lambda literal: truth[literal >> 1] != bool(literal & 1))
+
+
+def literals_hold(form: NormalForm, literal_holds: Callable[[int], bool]) -> bool:
+    """Return whether the clauses or the program of a form hold, given the truth of each literal."""
     if form.clauses is not None:
-        return any(all(truth[i >> 1] != bool(i & 1) for i in clause) for clause in form.clauses)
+        return any(all(map(literal_holds, clause)) for clause in form.clauses)
     stack: list[bool] = []
     for step in form.program:
         if step >= 0:
-            stack.append(truth[step >> 1] != bool(step & 1))
+            stack.append(literal_holds(step))
             continue
         count, is_or = divmod(-step, 2)
         operands = stack[-count:]

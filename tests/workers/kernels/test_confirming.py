@@ -14,7 +14,7 @@ from pubsub_cluster.tuner.model import work
 from pubsub_cluster.workers.checks import answers, checker, deferred
 from pubsub_cluster.workers.checks import computed as computing
 from pubsub_cluster.workers.delta import bitmaps
-from pubsub_cluster.workers.kernels.checks import pairs
+from pubsub_cluster.workers.kernels.checks import instructions
 from pubsub_cluster.workers.strings.relevance import skipped
 from tests.support import computed
 from tests.workers.kernels.test_checks import Matchers
@@ -170,13 +170,33 @@ def test_patterns_and_comparisons_inside_any_need_no_naive_matcher():
 
 
 @pytest.mark.parametrize("share", [0.0, 1.0])
-def test_long_arrays_are_compared_without_trying_every_pair(monkeypatch, share):
+def test_lists_are_compared_as_the_naive_matcher_does(monkeypatch, share):
     defer(monkeypatch, share)
-    size = 2 * int(pairs.PAIR_STEPS_MAX**0.5)
-    evens, odds = list(range(0, 2 * size, 2)), list(range(1, 2 * size, 2))
-    matchers = Matchers(["a = b", "ANY c (a = b)"])
-    sides = [{"a": evens, "b": odds}, {"a": evens, "b": [*odds, evens[-1]]}]
-    assert matchers.compare([{**each, "c": each} for each in sides]) == 2
+    monkeypatch.setattr(instructions, "PAIR_TABLE_SIZE", 8)  # needs several rounds
+    random = Random(0)
+    tests = [f"a {sign} b" for sign in ("=", "!=", "<", "<=", ">", ">=")]
+    tests += [f"a {sign} b IGNORE {what}" for sign in ("=", "!=") for what in ("CASE", "ACCENTS")]
+    matchers = Matchers([form.format(test) for form in ("{}", "ANY c ({})") for test in tests])
+    values = [True, False, 0, 1, -1, 0.5, -0.5, 2.0, 2**62, 1e300, 2e300, "", *"aAbBkK\u212aeéÉ", "ab", "Ab"]
+
+    def side():
+        return random.choices(random.sample(values, random.choice([1, 2, 3, 8])), k=random.randrange(12))
+
+    sides = [{"a": side(), "b": side()} for _ in range(100)]
+    assert matchers.compare([{**each, "c": each} for each in sides]) > 300
+
+
+@pytest.mark.parametrize("share", [0.0, 1.0])
+@pytest.mark.parametrize("test", ["a = b", "a = b IGNORE CASE", "a > b"])
+def test_the_cost_of_comparing_lists_follows_their_length(monkeypatch, share, test):
+    defer(monkeypatch, share)
+
+    def cost(size):
+        matchers = Matchers([test])
+        matchers.compare([{name: [f"{name}{at:03}" for at in range(size)] for name in "ab"}])
+        return matchers.engine.costs(1, matchers.counts, 0).ns[0]
+
+    assert 8 < cost(400) / cost(40) < 12
 
 
 @pytest.mark.parametrize("generation", [0, 1], ids=["new rows", "layout"])

@@ -63,6 +63,7 @@ class Work(NamedTuple):
 
     name_of: I4  # by attribute: its number in the outline
     memo: I8  # from `empty_memo`
+    pair_table: I8  # from `pair_table`
     stack: I1  # at least as long as the longest program
     screens: Screens
     questions: Questions
@@ -109,7 +110,7 @@ def _evaluate(
         mode |= op.IGNORES_CASE if flags & IGNORE_CASE else 0
         mode |= op.IGNORES_ACCENTS if flags & FLAG_IGNORE_ACCENTS else 0
         names = name, int64(work.name_of[tests.predicate_other[predicate]])
-        verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding)
+        verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding, work.pair_table)
     elif start != FALLBACK:
         verdict, steps = FAILS, stop - start
         for entry in range(start, stop):

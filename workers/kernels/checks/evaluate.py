@@ -231,7 +231,9 @@ def _run(
             steps += more
         elif operation == op.TEST_PAIRS:
             names, mode = (int64(step[op.NAME]), int64(step[op.FIRST])), int64(step[op.SECOND])
-            verdict, more = compare_pairs(outline, (start, stop), names, mode, scratch.folding)
+            verdict, more = compare_pairs(
+                outline, (start, stop), names, mode, scratch.folding, scratch.pair_table
+            )
             steps += more
         elif operation == op.LOAD:
             verdict = _load(step, start, stop, outline, scratch)

@@ -62,6 +62,7 @@ DEPTH_MAX = REGISTERS_MAX = 64
 START, STOP, CURSOR = range(3)
 TEST_COUNT, STEP_COUNT = range(2)
 MEMO_SIZE = 1 << 10
+PAIR_TABLE_SIZE = 1 << 15
 TEST_STEPS = 20
 """What starting a test costs."""
 TEXT_BYTES_PER_STEP = 4
@@ -132,6 +133,7 @@ class Scratch(NamedTuple):
     word_classes: U2
     folding: Folding
     memo: I8  # from `empty_memo`
+    pair_table: I8  # from `pair_table`
 
 
 def empty_memo() -> I8:
@@ -140,6 +142,11 @@ def empty_memo() -> I8:
     A test has the row ``hash & (MEMO_SIZE - 1)``. The last row holds the last stamp that was given out.
     """
     return np.zeros((MEMO_SIZE + 1, 3), np.int64)
+
+
+def pair_table() -> I8:
+    """Return room for the hash table that compares two lists; short lists touch only its start."""
+    return np.empty(PAIR_TABLE_SIZE, np.int64)
 
 
 def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.base.arrays import I1, I4, U1
+from pubsub_cluster.base.arrays import I1, I4, I8, U1
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.checks.instructions import (
     EQUAL,
@@ -12,17 +12,23 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     IGNORES_ACCENTS,
     IGNORES_CASE,
     LESS,
+    TEST_STEPS,
     UNDECIDED,
     Outline,
 )
 from pubsub_cluster.workers.kernels.checks.values import Value, order_of, value_at
-from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_TEXT
+from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding, folded_char
 from pubsub_cluster.workers.kernels.tables import Index
 
-PAIR_STEPS_MAX = 1 << 16
-"""Longer arrays are left to Python, which sorts them instead of trying every pair."""
+PAIR_STEPS_MAX, PROBES_MAX = 1 << 24, 128
+"""An equality is left to Python if it takes more steps, or if more values collide in the hash table."""
+SLICE_STEPS = 5_000_000
+"""Between two looks at the batch's deadline."""
+
+_ORDERS = LESS | EQUAL | GREATER
+_HASH_MASK, _HASH_FACTOR, _HASH_STEPS = (1 << 31) - 1, 0x9E3779B1, 3
 
 
 @leaf
@@ -55,55 +61,194 @@ def _order_ignoring(left: Value, right: Value, data: U1, mode: int, folding: Fol
 
 
 @leaf
-def compare_pairs(
-    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
-) -> tuple[int, int]:
-    """Return the verdict on the entries in `scope`, and the steps taken.
+def _order(outline: Outline, entry: int, other: int, mode: int, folding: Folding) -> tuple[int, int]:
+    """Return the order of two entries of one kind, or `UNDECIDED`, and the steps taken."""
+    left, right = value_at(outline.values, entry), value_at(outline.values, other)
+    if left[0] != KIND_TEXT:
+        return order_of(left, outline.data, right, outline.data), 1
+    steps = 1 + (min(left[3] - left[1], right[3] - right[1]) >> 3)
+    if mode & (IGNORES_CASE | IGNORES_ACCENTS):
+        return _order_ignoring(left, right, outline.data, mode, folding), 2 * steps
+    return order_of(left, outline.data, right, outline.data), steps
 
-    `mode` has the orders that pass, `IGNORES_CASE` and `IGNORES_ACCENTS`.
-    """
-    start, stop = scope
-    verdict, steps, orders = FAILS, stop - start, mode & (LESS | EQUAL | GREATER)
-    for entry in range(start, stop):
-        if outline.name[Index(entry)] != names[0]:
-            continue
-        left = value_at(outline.values, entry)
-        is_ordering = orders != EQUAL and orders != LESS | GREATER
-        if left[0] > KIND_TEXT or (left[0] == KIND_BOOLEAN and is_ordering):
-            continue
-        for other in range(start, stop):
-            if outline.name[Index(other)] != names[1] or outline.values.kind[other] != left[0]:
-                continue
-            right = value_at(outline.values, other)
-            if left[0] == KIND_TEXT:
-                steps += min(left[3] - left[1], right[3] - right[1]) >> 3
-            if left[0] == KIND_TEXT and mode != orders:
-                order = _order_ignoring(left, right, outline.data, mode, folding)
-            else:
-                order = order_of(left, outline.data, right, outline.data)
+
+@leaf
+def _compare_one(
+    outline: Outline, entry: int, scope: tuple[int, int], name: int, mode: int, folding: Folding
+) -> tuple[int, int]:
+    """Compare one entry with each entry called `name`; return the verdict and the steps taken."""
+    kind, orders = outline.values.kind[entry], mode & _ORDERS
+    verdict, steps = int64(FAILS), scope[1] - scope[0]
+    if kind > KIND_TEXT or (kind == KIND_BOOLEAN and orders != EQUAL and orders != LESS | GREATER):
+        return verdict, int64(0)
+    for other in range(scope[0], scope[1]):
+        if outline.name[Index(other)] == name and outline.values.kind[other] == kind:
+            order, more = _order(outline, entry, other, mode, folding)
+            steps += more
             if order == UNDECIDED:
                 verdict = UNDECIDED
             elif order & orders:
                 return HOLDS, steps
-        if steps > PAIR_STEPS_MAX:
-            return UNDECIDED, steps
-        steps += stop - start
     return verdict, steps
 
 
+@leaf
+def _compare_extremes(
+    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding
+) -> tuple[int, int]:
+    """As `compare_pairs`, for any operator but `=`. Two values of each kind stand for the left side.
+
+    One is the first. The other is the least for `<`, the greatest for `>`, and a different one for `!=`.
+    """
+    verdict, steps, orders = int64(FAILS), int64(0), mode & _ORDERS
+    for kind in (KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT):
+        first = best = int64(-1)
+        steps += (scope[1] - scope[0]) >> 2
+        for entry in range(scope[0], scope[1]):
+            if outline.name[Index(entry)] != names[0] or outline.values.kind[entry] != kind:
+                continue
+            if first < 0:
+                first = best = entry
+            order, more = _order(outline, entry, first if orders == LESS | GREATER else best, mode, folding)
+            steps += more
+            if order == UNDECIDED:
+                verdict = UNDECIDED
+            elif order & orders:
+                best = entry
+        if first < 0:
+            continue
+        for entry in (first, best):
+            found, more = _compare_one(outline, entry, scope, names[1], mode, folding)
+            steps += more
+            if found == HOLDS:
+                return HOLDS, steps
+            if found == UNDECIDED:
+                verdict = UNDECIDED
+    return verdict, steps
+
+
+@leaf
+def _mixed(code: int, item: int) -> int:
+    code = (code ^ (item & _HASH_MASK) ^ (item >> 31 & _HASH_MASK)) * _HASH_FACTOR
+    return (code ^ code >> 31) & _HASH_MASK
+
+
+@leaf
+def _hash_of(value: Value, data: U1, mode: int, folding: Folding) -> int:
+    """Return a number that equal values share; -1 for a text whose accents may matter."""
+    kind, at, part, stop = value
+    if kind != KIND_TEXT:
+        fraction = int64(max(min(part, 1.0), -1.0) * 2.0**52) if kind == KIND_NUMBER else int64(0)
+        return _mixed(_mixed(kind, at), fraction)
+    code = int64(1)
+    while at < stop:
+        char, after = int64(data[at]), at + 1
+        if mode & IGNORES_ACCENTS and char >= 0x80:
+            return int64(-1)
+        if mode & IGNORES_CASE:
+            char, after = _next_char(data, at, folding)
+        code, at = _mixed(code, char), after
+    return code
+
+
+@leaf
+def _share_a_value(
+    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+) -> tuple[int, int]:
+    """As `compare_pairs`, for `=`. The right side is looked up in a hash table of the left side.
+
+    A left side that would fill more than half of the table is taken in several rounds.
+    """
+    start, stop = scope
+    steps, size, rest = int64(0), int64(2), start
+    while size < min(4 * (stop - start), len(table)):
+        size *= 2
+    while rest < stop:
+        for slot in range(size):
+            table[slot] = -1
+        room = size >> 1
+        for side in range(2):
+            entry, name = rest if side == 0 else start, names[side]
+            while entry < stop and (side == 1 or room > 0):
+                value, at = value_at(outline.values, entry), entry
+                entry += 1
+                if outline.name[Index(at)] != name or value[0] > KIND_TEXT:
+                    continue
+                code = _hash_of(value, outline.data, mode, folding)
+                steps += _HASH_STEPS + ((value[3] - value[1]) >> 1 if value[0] == KIND_TEXT else 0)
+                if code < 0 or steps > PAIR_STEPS_MAX:
+                    return UNDECIDED, steps
+                slot, is_found, probes = code & (size - 1), False, 0
+                while table[slot] >= 0 and not is_found:
+                    other = table[slot] >> 31
+                    steps, probes = steps + 1, probes + 1
+                    if probes > PROBES_MAX:
+                        return UNDECIDED, steps
+                    if table[slot] & _HASH_MASK == code and outline.values.kind[other] == value[0]:
+                        order, more = _order(outline, at, other, mode, folding)
+                        is_found, steps = order == EQUAL, steps + more
+                    slot = (slot + 1) & (size - 1)
+                if is_found and side == 1:
+                    return HOLDS, steps
+                if not is_found and side == 0:
+                    table[slot], room = at << 31 | code, room - 1
+            if side == 0:
+                rest = entry
+    return FAILS, steps
+
+
+@routine
+def _compare_lists(
+    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+) -> tuple[int, int]:
+    if mode & _ORDERS == EQUAL:
+        return _share_a_value(outline, scope, names, mode, folding, table)
+    return _compare_extremes(outline, scope, names, mode, folding)
+
+
+@leaf
+def compare_pairs(
+    outline: Outline, scope: tuple[int, int], names: tuple[int, int], mode: int, folding: Folding, table: I8
+) -> tuple[int, int]:
+    """Return the verdict on the entries in `scope`, and the steps taken.
+
+    `mode` has the orders that pass, `IGNORES_CASE` and `IGNORES_ACCENTS`. `table` is from `pair_table`.
+    """
+    left = right = left_count = right_count = int64(0)
+    for entry in range(scope[0], scope[1]):
+        name = outline.name[Index(entry)]
+        if name == names[0]:
+            left, left_count = entry, left_count + 1
+        if name == names[1]:
+            right, right_count = entry, right_count + 1
+    verdict, steps = int64(FAILS), int64(0)
+    if left_count == 1 and right_count == 1:
+        verdict, steps = _compare_one(outline, left, (right, right + 1), names[1], mode, folding)
+    elif left_count > 0 and right_count > 0:
+        verdict, steps = _compare_lists(outline, scope, names, mode, folding, table)
+    return verdict, steps + scope[1] - scope[0]
+
+
 @kernel
-def compare_events(outline: Outline, first: int, comparisons: I4, folding: Folding, verdict: I1) -> bool:
+def compare_events(
+    outline: Outline, first: int, comparisons: I4, folding: Folding, table: I8, verdict: I1, steps: I8
+) -> tuple[int, bool]:
     """Write ``verdict[i, c]`` for event ``first + i``; ``comparisons[c]`` is two names and a mode.
 
-    Returns whether some verdict is `UNDECIDED`.
+    Adds the work to ``steps[c]``. Returns the number of events done, which is less than asked for after
+    `SLICE_STEPS`, and whether some verdict is `UNDECIDED`.
     """
-    is_undecided = False
+    is_undecided, spent = False, 0
     for row in range(verdict.shape[0]):
         scope = outline.event_first[first + row], outline.event_stop[first + row]
         for at in range(comparisons.shape[0]):
-            names = int64(comparisons[at, 0]), int64(comparisons[at, 1])
+            names, mode = (int64(comparisons[at, 0]), int64(comparisons[at, 1])), int64(comparisons[at, 2])
             verdict[row, at] = UNDECIDED
             if scope[0] != FALLBACK:
-                verdict[row, at] = compare_pairs(outline, scope, names, int64(comparisons[at, 2]), folding)[0]
+                verdict[row, at], more = compare_pairs(outline, scope, names, mode, folding, table)
+                steps[at] += TEST_STEPS + more
+                spent += more
             is_undecided |= verdict[row, at] == UNDECIDED
-    return is_undecided
+        if spent > SLICE_STEPS:
+            return row + 1, is_undecided
+    return verdict.shape[0], is_undecided
