@@ -23,10 +23,11 @@ from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, frozen
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.delta import keyed as match_kernels
 from pubsub_cluster.workers.kernels.delta import keyed_prune as prune_kernels
 from pubsub_cluster.workers.kernels.delta import keyed_rows as row_kernels
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, LabelSource, PredicateSource
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import LabelSource
 from pubsub_cluster.workers.kernels.delta.keyed_rows import RowSource
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     CLAUSES,

@@ -13,6 +13,7 @@ from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_IGNORE_ACCENTS
 from pubsub_cluster.shm.index.code_space import IGNORE_CASE
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
@@ -27,7 +28,6 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
 from pubsub_cluster.workers.kernels.checks.pairs import compare_pairs
 from pubsub_cluster.workers.kernels.checks.questions import NO_ROW, WHOLE_EVENT, ask, text_verdict
 from pubsub_cluster.workers.kernels.checks.values import value_at, value_holds
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.parsing.entries import FALLBACK, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings.automaton import Folding

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
@@ -33,7 +34,6 @@ from pubsub_cluster.workers.kernels.checks.values import (
     order_of,
     value_at,
 )
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource
 from pubsub_cluster.workers.kernels.parsing.entries import (
     FALLBACK,
     KIND_ARRAY,

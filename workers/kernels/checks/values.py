@@ -8,6 +8,7 @@ from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.workers.kernels._jit import leaf, routine
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.checks.instructions import (
     EQUAL,
     FAILS,
@@ -18,7 +19,6 @@ from pubsub_cluster.workers.kernels.checks.instructions import (
     Scratch,
     Values,
 )
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_BOOLEAN, KIND_NUMBER, KIND_TEXT
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.strings import like

@@ -12,7 +12,7 @@ from pubsub_cluster.base.arrays import I1, I4, U1
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, IGNORE_CASE
 from pubsub_cluster.workers.kernels._jit import leaf, routine
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import ConstantSource, PredicateSource
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.delta.keyed_rows import RowSource
 from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.shm.index.code_space import (
     FALSE_LABEL,
@@ -23,6 +23,7 @@ from pubsub_cluster.shm.index.code_space import (
     TRUE_LABEL,
 )
 from pubsub_cluster.workers.kernels._jit import routine
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
 from pubsub_cluster.workers.kernels.delta.keyed_tables import NO_TEST, SET_LABELS, SET_LABELS_MAX, SETS
 from pubsub_cluster.workers.kernels.encoding.lookup import HASH, Lookup, number_label, text_label
 from pubsub_cluster.workers.kernels.scalars import float64, int64
@@ -32,31 +33,6 @@ _EXISTS, _RANGE, _SET, _EXCEPT = (
 )
 _BOOLEAN, _NUMBER = int(ValueKind.BOOLEAN), int(ValueKind.NUMBER)
 NO_LABEL = int64(-1)
-
-
-class PredicateSource(NamedTuple):
-    """The catalogue's columns of predicates."""
-
-    predicate_kind: I1
-    predicate_attribute: I4
-    predicate_value_kind: I1
-    predicate_flags: U1
-    predicate_lo_whole: I8
-    predicate_lo_part: F8
-    predicate_hi_whole: I8
-    predicate_hi_part: F8
-    predicate_constant_start: I8
-    predicate_constant_count: I4
-
-
-class ConstantSource(NamedTuple):
-    """The catalogue's columns of constants."""
-
-    constant_kind: I1
-    constant_whole: I8
-    constant_part: F8
-    constant_size: I4
-    heap: U1
 
 
 class LabelSource(NamedTuple):

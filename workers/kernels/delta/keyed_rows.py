@@ -10,12 +10,8 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4
 from pubsub_cluster.workers.kernels._jit import OK, OVERFLOW, kernel, leaf, routine
-from pubsub_cluster.workers.kernels.delta.keyed_predicates import (
-    ConstantSource,
-    LabelSource,
-    PredicateSource,
-    write_test,
-)
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
+from pubsub_cluster.workers.kernels.delta.keyed_predicates import LabelSource, write_test
 from pubsub_cluster.workers.kernels.delta.keyed_tables import (
     ANY_CODE,
     ATTRIBUTES_MAX,

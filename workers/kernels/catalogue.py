@@ -1,0 +1,32 @@
+"""The catalogue's columns, as the kernels of the delta and of checks read them."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
+
+
+class PredicateSource(NamedTuple):
+    """The catalogue's columns of predicates."""
+
+    predicate_kind: I1
+    predicate_attribute: I4
+    predicate_value_kind: I1
+    predicate_flags: U1
+    predicate_lo_whole: I8
+    predicate_lo_part: F8
+    predicate_hi_whole: I8
+    predicate_hi_part: F8
+    predicate_constant_start: I8
+    predicate_constant_count: I4
+
+
+class ConstantSource(NamedTuple):
+    """The catalogue's columns of constants."""
+
+    constant_kind: I1
+    constant_whole: I8
+    constant_part: F8
+    constant_size: I4
+    heap: U1
