@@ -190,7 +190,8 @@ class Consumers:
             settled = leases.extend(held, now_s + fields.lease_s)
         else:
             error = (fields.error or REJECTED)[:ERROR_LENGTH_MAX] if fields.action == "nack" else None
-            settled = sum([leases.nack(*one, fields.delay_s, error, now_s) for one in held])
+            for one in held:
+                settled += leases.nack(*one, fields.delay_s, error, now_s, is_singled_out=len(held) == 1)
             if settled and error is not None:
                 consumed.failed(error)
         self.wake(queue)

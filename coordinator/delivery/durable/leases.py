@@ -4,6 +4,10 @@ The backlog is indexed by owner only as far as consumers need (`unindexed`, `ind
 notifications has a *lane*, which is ready, leased, or held for a digest or a retry. A leased or held lane
 hands out nothing: that keeps its owner's order, and leaves other owners alone.
 
+A consumer that crashes, or rejects a whole receive, does not say which notification was at fault. So a retry
+is leased alone, and only the bad notification fails again. A notification that was singled out by its
+consumer may share its first retry. The webhook process splits failed requests itself.
+
 Leases and delays are not stored; after a restart every unsettled notification is due again.
 """
 
@@ -28,6 +32,9 @@ from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 LEASE_SIZE_BYTES_MAX = 16 << 20
 DIGEST_SIZE_BYTES_MAX = 128 << 20
 REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed together
+# After this many retries have succeeded in a row, a receive may hold one more. Otherwise the backlog of a
+# consumer that was down would drain one notification at a time.
+SUCCESSES_PER_SHARED_RETRY = 128
 EXPIRED = "the lease expired"
 
 
@@ -42,6 +49,10 @@ class Lane(msgspec.Struct, gc=False):
         Those that were handed back, until the last one is settled.
     due_s : float
         The end of a retry delay.
+    is_ready : bool
+        It is ready for a first attempt, and counts towards `Leases.ready_count`.
+    was_singled_out : bool
+        Its last failure was reported for that notification only.
     """
 
     owner: str
@@ -51,6 +62,7 @@ class Lane(msgspec.Struct, gc=False):
     returned: list[int] | None = None
     due_s: float = 0.0
     is_ready: bool = False
+    was_singled_out: bool = False
 
 
 class Item(msgspec.Struct, gc=False):
@@ -72,8 +84,6 @@ class Leases:
     ----------
     indexed : int
         The first sequence that has not been indexed.
-    ready_count : int
-        Notifications in ready lanes, at most.
     leased_count, failed_count : int
         Now, and since the start.
     """
@@ -82,6 +92,10 @@ class Leases:
         self._outbox, self.queue = outbox, queue
         self._lanes: dict[str, Lane] = {}
         self._ready: deque[Lane] = deque()
+        self._ready_count = 0
+        self._retries: deque[Lane] = deque()  # ready lanes that begin with a retry
+        self._is_turn_of_retries = True
+        self._retry_success_count = 0  # since the last failure
         self._held: list[tuple[float, int, Lane]] = []
         self._replayed: deque[int] = deque()  # below `indexed`, but in no lane
         self._leases: dict[int, dict[int, Item]] = {}
@@ -89,7 +103,12 @@ class Leases:
         self._numbers = itertools.count(secrets.randbits(40))  # not those of an earlier run
         self._oldest = 0  # all below are settled or dead
         self.indexed = queue.head
-        self.ready_count = self.leased_count = self.failed_count = 0
+        self.leased_count = self.failed_count = 0
+
+    @property
+    def ready_count(self) -> int:
+        """Notifications that are ready, at most. All retries count as one, since they fill no receive."""
+        return self._ready_count + bool(self._retries)
 
     # ---- indexing ------------------------------------------------------------------------------
 
@@ -137,23 +156,31 @@ class Leases:
             lane = lanes.get(owner)
             if lane is None:
                 lane = lanes[owner] = Lane(owner, array("q", (sequence,)))
-                self._enter(lane, due_s, now_s)
+                self._enter(lane, due_s, now_s, 0 if states is None else states[sequence - share.first])
                 continue
             pending = lane.pending
             pending.append(sequence)
             if lane.is_ready:
-                self.ready_count += 1
+                self._ready_count += 1
             elif pending[lane.start] < head:  # a stuck lane must not collect what the queue has dropped
                 lane.start += 1
                 _compact(lane)
 
-    def _enter(self, lane: Lane, due_s: float, now_s: float) -> None:
+    def _enter(self, lane: Lane, due_s: float, now_s: float, attempts_made: int) -> None:
         if due_s > now_s:
             heapq.heappush(self._held, (due_s, next(self._numbers), lane))
-            return
-        lane.is_ready = True
-        self._ready.append(lane)
-        self.ready_count += len(lane.pending) - lane.start
+        elif attempts_made and self._is_suspect(lane, attempts_made):
+            self._retries.append(lane)
+        else:
+            lane.is_ready = True
+            self._ready.append(lane)
+            self._ready_count += len(lane.pending) - lane.start
+
+    def _is_suspect(self, lane: Lane, attempts_made: int) -> bool:
+        """Return whether a notification that has been tried must be kept from first attempts."""
+        settings = self.queue.defined.settings
+        may_share = lane.was_singled_out and attempts_made == 1 and settings.attempts_max > 2
+        return settings.webhook is None and not may_share
 
     def _schedule(self, lane: Lane, now_s: float) -> None:
         """Make a lane that is not leased ready, hold it, or delete it."""
@@ -162,7 +189,8 @@ class Leases:
             if (share := self._deliverable(pending[lane.start])) is not None:
                 _compact(lane)
                 digest_due_s = share.record.queued_s + self.queue.defined.settings.digest_s
-                self._enter(lane, max(lane.due_s, digest_due_s), now_s)
+                made = 0 if share.states is None else share.states[pending[lane.start] - share.first]
+                self._enter(lane, max(lane.due_s, digest_due_s), now_s, made)
                 return
             lane.start += 1
         del self._lanes[lane.owner]
@@ -177,17 +205,20 @@ class Leases:
     # ---- leasing -------------------------------------------------------------------------------
 
     def expire(self, now_s: float) -> None:
-        """End the leases that are overdue."""
+        """End the leases that are overdue. One that held several notifications makes no dead letter."""
+        is_digest = self.queue.defined.settings.digest_s > 0
         while self._deadlines and self._deadlines[0][0] <= now_s:
             _, number = heapq.heappop(self._deadlines)
-            for item in list(self._leases.get(number, {}).values()):
+            items = list(self._leases.get(number, {}).values())
+            is_shared = any(item.lane is not items[0].lane for item in items) if is_digest else len(items) > 1
+            for item in items:
                 if item.deadline_s <= now_s:
-                    self.nack(number, item.sequence, 0.0, EXPIRED, now_s)
+                    self.nack(number, item.sequence, 0.0, EXPIRED, now_s, may_be_last=not is_shared)
 
     def wake(self, count: int, now_s: float) -> None:
         """Make due lanes ready, until `count` notifications are."""
         held = self._held
-        while held and held[0][0] <= now_s and self.ready_count < count:
+        while held and held[0][0] <= now_s and self.ready_count < count and len(self._retries) < RECEIVE_MAX:
             self._schedule(heapq.heappop(held)[2], now_s)
 
     def next_due_s(self) -> float:
@@ -202,24 +233,28 @@ class Leases:
             self._schedule(lane, now_s)
 
     def lease(self, count_max: int, now_s: float, lease_s: float) -> tuple[int, list[Item]]:
-        """Lease ready notifications; return the lease's number and them, each owner's in order."""
+        """Lease first attempts or retries; return the lease's number and them, each owner's in order.
+
+        The two take turns, so that bad notifications cannot crowd out new ones. A retry that succeeds gives
+        the turn to the next retry.
+        """
+        is_retry = bool(self._retries) and (self._is_turn_of_retries or not self._ready)
+        self._is_turn_of_retries = not is_retry
+        lanes = self._retries if is_retry else self._ready
+        if is_retry:
+            count_max = min(count_max, 1 + self._retry_success_count // SUCCESSES_PER_SHARED_RETRY)
         is_digest = self.queue.defined.settings.digest_s > 0
         items: list[Item] = []
-        sizes = _Sizes()
-        while self._ready and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
-            lane = self._ready[0]
+        sizes, is_open = _Sizes(), True
+        while lanes and is_open and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
+            lane = lanes[0]
             count = len(lane.pending) - lane.start
             if is_digest and items and len(items) + count > count_max:
                 break
-            self._ready.popleft()
+            lanes.popleft()
+            self._ready_count -= count * lane.is_ready
             lane.is_ready = False
-            self.ready_count -= count
-            if is_digest:
-                self._take(
-                    lane, items, len(items) + RECEIVE_MAX, sizes, DIGEST_SIZE_BYTES_MAX, now_s + lease_s
-                )
-            else:
-                self._take(lane, items, count_max, sizes, LEASE_SIZE_BYTES_MAX, now_s + lease_s)
+            is_open = self._take(lane, items, count_max, sizes, now_s + lease_s, is_retry)
             if not lane.leased:
                 self._schedule(lane, now_s)
         number = next(self._numbers)
@@ -230,9 +265,14 @@ class Leases:
         return number, items
 
     def _take(
-        self, lane: Lane, items: list[Item], count_max: int, sizes: _Sizes, bytes_max: int, deadline_s: float
-    ) -> None:
+        self, lane: Lane, items: list[Item], count_max: int, sizes: _Sizes, deadline_s: float, is_retry: bool
+    ) -> bool:
+        """Add a lane's next notifications to `items`; return whether those of other lanes may follow."""
         pending, settings = lane.pending, self.queue.defined.settings
+        is_digest = settings.digest_s > 0
+        bytes_max = DIGEST_SIZE_BYTES_MAX if is_digest else LEASE_SIZE_BYTES_MAX
+        count_max = len(items) + RECEIVE_MAX if is_digest else count_max
+        is_open = True
         while lane.start < len(pending) and len(items) < count_max and sizes.total < bytes_max:
             sequence = pending[lane.start]
             share = self._deliverable(sequence)
@@ -241,10 +281,13 @@ class Leases:
                 continue
             states, offset = share.own_states(), sequence - share.first
             attempt = min(states[offset] + 1, ATTEMPTS_MAX + 1)
-            # A last attempt is made alone, so that one bad notification takes no others with it.
-            is_alone = attempt > 1 and attempt >= settings.attempts_max and not settings.digest_s
-            if is_alone and lane.leased:
-                return
+            if not (is_digest and lane.leased):  # a digest stays whole
+                if (attempt > 1 and self._is_suspect(lane, attempt - 1)) != is_retry:
+                    break
+                if is_retry and attempt >= settings.attempts_max:  # never shared, whatever has succeeded
+                    if items:
+                        return False
+                    is_open = False
             states[offset] = attempt
             chunk, row = share.locate(sequence)
             if sizes.add(share, chunk):
@@ -252,8 +295,9 @@ class Leases:
             items.append(Item(sequence, share, chunk, row, attempt, lane, deadline_s))
             lane.start += 1
             lane.leased += 1
-            if is_alone:
-                return
+            if not (is_open or is_digest):
+                break
+        return is_open
 
     def _add_deadline(self, number: int, deadline_s: float) -> None:
         heapq.heappush(self._deadlines, (deadline_s, number))
@@ -269,13 +313,30 @@ class Leases:
         item = self._unlease(number, sequence)
         if item is not None:
             was_open = self._outbox.settle(self.queue, item.share, sequence)
+            if item.attempt > 1:
+                self._retry_success_count += 1
+                self._is_turn_of_retries = True
             self._leave(item, now_s)
             return True, was_open
         share = self.queue.shares.find(sequence) if sequence <= self.queue.kept else None
         return False, share is not None and self._outbox.settle(self.queue, share, sequence)
 
-    def nack(self, number: int, sequence: int, delay_s: float, error: str | None, now_s: float) -> bool:
-        """Hand a notification back, as a failure if there is an `error`; return whether it was leased."""
+    def nack(
+        self,
+        number: int,
+        sequence: int,
+        delay_s: float,
+        error: str | None,
+        now_s: float,
+        *,
+        may_be_last: bool = True,
+        is_singled_out: bool = False,
+    ) -> bool:
+        """Hand a notification back, as a failure if there is an `error`; return whether it was leased.
+
+        Without `may_be_last` it cannot become a dead letter. `is_singled_out` says that no other notification
+        was reported with it.
+        """
         item = self._unlease(number, sequence)
         if item is None:
             return False
@@ -283,8 +344,11 @@ class Leases:
         assert lane is not None
         if self._deliverable(sequence) is not None:
             self._outbox.changed(self.queue, share)
-            self.failed_count += error is not None
-            if error is not None and item.attempt >= self.queue.defined.settings.attempts_max:
+            if error is not None:
+                self.failed_count += 1
+                self._retry_success_count = 0
+                lane.was_singled_out = is_singled_out
+            if error is not None and may_be_last and item.attempt >= self.queue.defined.settings.attempts_max:
                 share.own_states()[sequence - share.first] |= DEAD
                 share.errors = share.errors or {}
                 share.errors[sequence] = error

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 from typing import TypeAlias
 
@@ -13,12 +13,14 @@ Batch: TypeAlias = list[QueueItem]
 Lane: TypeAlias = list[Batch]
 """Requests to be sent one after another. All of an owner's notifications are in one lane."""
 
+PARTS = 4  # finds a bad notification with as few requests as halving does, in half as many rounds
+
 
 def lanes_of(items: QueueItems, batch_max: int, is_digest: bool, attempts_max: int) -> list[Lane]:
     """Arrange the items of one receive.
 
     Outside digests, a batch holds notifications of one attempt, so that new ones do not join a retry. A last
-    retry shares no batch with other owners, so that one bad notification makes no other a dead letter.
+    retry shares no batch with other owners.
     """
     groups = items.by_owner().values()
     if is_digest:
@@ -38,3 +40,17 @@ def lanes_of(items: QueueItems, batch_max: int, is_digest: bool, attempts_max: i
             unfilled[group[0].attempt] = lane[0]
         lanes.append(lane)
     return lanes
+
+
+def split_first(lane: Lane) -> list[Lane]:
+    """Divide a lane's first request, which has failed, into smaller ones. It has several notifications."""
+    owners = list(QueueItems(lane[0]).by_owner().values())
+    if len(owners) == 1:
+        return [_parts([[item] for item in lane[0]]) + lane[1:]]
+    assert len(lane) == 1  # see `lanes_of`
+    return [[part] for part in _parts(owners)]
+
+
+def _parts(groups: list[Batch]) -> list[Batch]:
+    size = -(-len(groups) // PARTS)
+    return [list(chain.from_iterable(groups[first : first + size])) for first in range(0, len(groups), size)]

@@ -1,4 +1,4 @@
-"""When to try a notification again, and when to leave a failing target alone."""
+"""When to try a notification again, and when to leave a target that is down alone."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ JITTER = 0.2
 RETRY_AFTER_S_MAX = 3_600.0
 FAILURES_BEFORE_PAUSE = 8
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 30.0
-UNAVAILABLE = (None, 429, 502, 503, 504)  # None: no response
+UNAVAILABLE = (None, 429, 502, 503, 504)
+"""The statuses of a target that is down; None is no response. Any other rejects only what was sent."""
 
 
 def retry_delay_s(attempt: int) -> float:
@@ -35,7 +36,7 @@ def retry_after_s(header: str, now_s: float) -> float:
 
 
 class Breaker:
-    """Pauses a target that fails again and again, or that asks for a pause.
+    """Pauses a target that is down, or that asks for a pause.
 
     Retry delays apply per owner, so they alone would not protect a target with many owners.
 
@@ -43,8 +44,7 @@ class Breaker:
     ----------
     paused_until_s : float
     is_probing : bool
-        The target seems to be down, so one request at a time is enough. Other failures may be caused by
-        single notifications, and those should be got through quickly.
+        The target seems to be down, so one notification at a time is enough.
     """
 
     def __init__(self) -> None:
@@ -55,11 +55,18 @@ class Breaker:
         """Forget the failures. A pause that has begun still applies."""
         self._failure_count, self._pause_s, self.is_probing = 0, PAUSE_S_MIN, False
 
-    def failed(self, now_s: float, status: int | None, asked_s: float = 0.0) -> None:
-        """Count a failed request; `asked_s` is its ``Retry-After``."""
-        self._failure_count += 1
+    def failed(self, now_s: float, status: int | None, asked_s: float = 0.0, is_retry: bool = False) -> None:
+        """Count a failed request; `asked_s` is its ``Retry-After``.
+
+        A rejection shows that the target is up. Retries start no pause: a few notifications on which the
+        target always times out would otherwise pause it each time that they come due together.
+        """
+        if status not in UNAVAILABLE:
+            self.reset()
+            return
+        self._failure_count += not is_retry
         if self._failure_count >= FAILURES_BEFORE_PAUSE:
-            self.is_probing = status in UNAVAILABLE
+            self.is_probing = True
             if now_s >= self.paused_until_s:
                 self.paused_until_s = now_s + _with_jitter(self._pause_s)
                 self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)

@@ -14,9 +14,9 @@ import msgspec
 
 from pubsub_cluster.base.errors import PubSubError, UnknownQueueError
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
-from pubsub_cluster.gateway.webhooks.batching import Batch, Lane, lanes_of
+from pubsub_cluster.gateway.webhooks.batching import Batch, Lane, lanes_of, split_first
 from pubsub_cluster.gateway.webhooks.consumer import ACK, RELEASE, Ask, Consumer, Outcome
-from pubsub_cluster.gateway.webhooks.retries import PAUSE_S_MIN, Breaker, retry_delay_s
+from pubsub_cluster.gateway.webhooks.retries import PAUSE_S_MIN, UNAVAILABLE, Breaker, retry_delay_s
 from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
 from pubsub_cluster.gateway.webhooks.target import KEEP_ALIVE_S, Failure, Target
 from pubsub_cluster.protocol.queues import RECEIVE_MAX, Webhook
@@ -64,6 +64,7 @@ class Sender:
         self._breaker = Breaker()
         self._waiting: deque[Lane] = deque()
         self._refill_at = 0  # the number of waiting lanes at which to receive more
+        self._posters = asyncio.TaskGroup()
         self._poster_count = 0
         self._room = asyncio.Event()
         self._recent_count, self._counted_s = 0.0, time.monotonic()
@@ -91,13 +92,16 @@ class Sender:
         """Deliver until stopped."""
         async with contextlib.aclosing(self._target), asyncio.TaskGroup() as tasks:
             tasks.create_task(self._consumer.run())
-            async with asyncio.TaskGroup() as posters:
+            async with self._posters:
                 while await self._wait_for_room():
                     await self._receive()
-                    for _ in range(min(len(self._waiting), self._webhook.concurrency - self._poster_count)):
-                        self._poster_count += 1
-                        posters.create_task(self._post_lanes())
+                    self._start_posters()
             self._consumer.close()
+
+    def _start_posters(self) -> None:
+        for _ in range(min(len(self._waiting), self._webhook.concurrency - self._poster_count)):
+            self._poster_count += 1
+            self._posters.create_task(self._post_lanes())
 
     async def _wait_for_room(self) -> bool:
         """Wait until more notifications are needed; return False once stopped."""
@@ -143,7 +147,7 @@ class Sender:
 
     def _prefetch_count(self) -> int:
         if self._breaker.is_probing:
-            return self._webhook.batch_max
+            return 1
         now_s = time.monotonic()
         self._recent_count *= math.exp((self._counted_s - now_s) / PREFETCH_S)
         self._counted_s = now_s
@@ -171,8 +175,11 @@ class Sender:
             identifier = message_id(self._queue.token, [item.sequence for item in batch])
             failure = await self._target.post(body, self._signer.headers(identifier, int(time.time()), body))
             if failure is not None:
-                await self._failed(batch, failure)
-                break
+                if await self._failed(batch, failure):
+                    break
+                self._waiting.extendleft(reversed(split_first(lane[tried - 1 :])))
+                self._start_posters()
+                return
             self._succeeded(batch)
             if not self._may_post() or time.monotonic() > end_s:
                 break
@@ -198,7 +205,8 @@ class Sender:
         self._recent_count += len(batch)
         self._breaker.reset()
 
-    async def _failed(self, batch: Batch, failure: Failure) -> None:
+    async def _failed(self, batch: Batch, failure: Failure) -> bool:
+        """Settle a failed request; return False instead if it must be split to find what caused that."""
         self._consumer.is_failing = True
         if not self._has_logged:  # once per sender; the queue shows the latest error
             self._has_logged = True
@@ -207,10 +215,19 @@ class Sender:
         # Once stopped, the failure may be that of a URL that has been replaced.
         if self._is_stopped or (failure.status == GONE and await self._suspend(failure.reason)):
             self._consumer.settle(batch, RELEASE)
-            return
-        self._breaker.failed(time.monotonic(), failure.status, failure.retry_after_s)
+            return True
+        self._breaker.failed(time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1)
+        is_down = failure.status in UNAVAILABLE
+        if len(batch) > 1 and not self._queue.digest_s:
+            if not (is_down and failure.retry_after_s):
+                return False
+            # The parts could not be sent during the pause. One failure is enough for the queue to show why.
+            self._consumer.settle(batch[1:], RELEASE)
+            batch = batch[:1]
+        self._recent_count += 0 if is_down else len(batch)
         delay_s = max(retry_delay_s(batch[0].attempt), failure.retry_after_s)
         self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason))
+        return True
 
     async def _suspend(self, reason: str) -> bool:
         """Return False if that failed, so that the response counts as an ordinary failure."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import signal
 import subprocess
 from functools import partial
@@ -117,6 +118,38 @@ def test_a_failure_holds_up_only_its_owner_and_ends_as_a_dead_letter(client, ser
     assert server.take(1)[0].json["event"]["n"] == 0
 
 
+@pytest.mark.parametrize(
+    ("seed", "batch_max", "rejection"), [(0, 50, 422), (1, 7, 500), (2, 1_000, 400), (3, 20, [])]
+)
+def test_only_rejected_notifications_use_up_attempts(client, server, seed, batch_max, rejection):
+    draw, accepted = random.Random(seed), []
+    client.subscribe_many({"expr": f"to = {number}", "owner": f"u{number}"} for number in range(60))
+    owners = draw.choices([*range(60), *"a" * 30], k=200)
+    bad = set(draw.sample(range(200), 4))
+
+    def respond(request):
+        if any(item["event"]["n"] in bad for item in request.json):
+            return rejection
+        accepted.extend((item["owner"], item["event"]["n"]) for item in request.json)
+        return 200
+
+    server.respond = respond
+    client.queue_put("q", webhook={"url": server.url, "batch_max": batch_max}, attempts_max=1)
+    publish(client, owners)
+    wait_for(client, backlog=0, failed=4)
+    assert {letter.event["n"] for letter in client.queue_dead_letters("q")} == bad
+    assert sorted(number for _, number in accepted) == sorted(set(range(200)) - bad)
+    assert sorted(accepted, key=lambda one: one[0]) == sorted(accepted)
+
+
+def test_rejected_owners_do_not_pause_the_others(client, server):
+    client.subscribe_many({"expr": 'to = "z"', "owner": f"z{number}"} for number in range(300))
+    server.respond = lambda request: 200 if request.json["owner"] == "a" else 404
+    client.queue_put("q", webhook={"url": server.url})
+    publish(client, "za")
+    wait_for(client, acknowledged=1, backlog=300)
+
+
 def test_status_410_suspends_without_using_an_attempt(client, server):
     server.respond = lambda request: 410
     client.queue_put("q", webhook={"url": server.url}, attempts_max=1)
@@ -134,9 +167,10 @@ def test_status_410_from_before_a_change_suspends_nothing(client, server):
     assert client.queue_get("q")["suspended"] is None
 
 
-def test_retry_after_pauses_all_owners_until_resumed(client, server):
+@pytest.mark.parametrize("batch_max", [1, 3])
+def test_retry_after_pauses_all_owners_until_resumed(client, server, batch_max):
     server.respond = lambda request: [b"HTTP/1.1 429 Busy\r\nRetry-After: 600\r\nConnection: close\r\n\r\n"]
-    client.queue_put("q", webhook={"url": server.url, "concurrency": 1})
+    client.queue_put("q", webhook={"url": server.url, "concurrency": 1, "batch_max": batch_max})
     publish(client, "abcd")
     wait_for(client, failed=1, leased=0)
     assert server.requests.qsize() == 1
@@ -145,14 +179,15 @@ def test_retry_after_pauses_all_owners_until_resumed(client, server):
     wait_for(client, backlog=0)
 
 
-def test_a_failing_target_with_many_owners_is_paused(client, server):
+@pytest.mark.parametrize("batch_max", [1, 50])
+def test_a_failing_target_with_many_owners_is_paused(client, server, batch_max):
     client.subscribe_many({"expr": 'to = "z"', "owner": f"z{number}"} for number in range(2_000))
     server.respond = lambda request: 503
-    client.queue_put("q", webhook={"url": server.url})
+    client.queue_put("q", webhook={"url": server.url, "batch_max": batch_max})
     publish(client, "z")
     server.take(FAILURES_BEFORE_PAUSE)
     wait_for(client, leased=0)
-    assert client.queue_get("q")["failed"] < 200
+    assert client.queue_get("q")["failed"] < 200 and server.requests.qsize() < 200
 
 
 def test_a_hanging_target_is_bounded_and_holds_up_no_other(client, server):

@@ -74,9 +74,11 @@ def test_pauses_grow_until_a_request_succeeds():
         assert 0.8 * pause_s <= breaker.paused_until_s - now_s <= pause_s
         now_s = breaker.paused_until_s
     assert breaker.is_probing
-    breaker.failed(now_s - 1, 400)
+    for _ in range(100):
+        breaker.failed(now_s, 400, 600)
+    for _ in range(100):
+        breaker.failed(now_s, None, is_retry=True)
     assert not breaker.is_probing
-    breaker.reset()
     breaker.failed(now_s, None)
     assert breaker.paused_until_s == now_s
     breaker.failed(now_s, 429, 600)

@@ -185,14 +185,67 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
     assert not driver.disk.records and driver.outbox.usage == type(driver.outbox.usage)()
 
 
-def test_last_attempt_is_leased_alone():
-    driver = Driver(attempts_max=2)
-    driver.publish("aaa")
-    assert len(driver.receive()[1]) == 3
-    for sequence in (1, 2):
-        driver.now_s += 11
-        assert [(item.sequence, item.attempt) for item in driver.receive()[1]] == [(sequence, 2)]
-    assert driver.queue.dead_count == 1
+@pytest.mark.parametrize("seed", range(48))
+def test_only_bad_notifications_become_dead_letters(seed):
+    """The consumer cannot say which notification was at fault: it crashes, or rejects all that is left."""
+    draw = random.Random(seed)
+    digest_s, style = 5 * (seed % 2), ["crashes", "crashes after acks", "rejects the rest"][seed % 3]
+    attempts_max = draw.choice([2, 3, 10] if style == "rejects the rest" else [1, 2, 3, 10])
+    driver = Driver(attempts_max=attempts_max, digest_s=digest_s)
+    bad, accepted, rounds = set(), {}, 4
+
+    while rounds or driver.queue.waiting_count > driver.queue.dead_count:
+        assert driver.now_s < 10_000, "the queue drains"
+        if rounds and draw.random() < 0.2:
+            rounds -= 1
+            new = driver.publish(draw.choices(range(30), k=draw.choice([1, 20, 60])))
+            # A digest fails as a whole, so there it is the owner that is bad.
+            bad |= {s for s, owner in new.items() if (owner < 2 if digest_s else draw.random() < 0.05)}
+        if draw.random() < 0.01:
+            driver.checkpoint()
+            driver.restart()
+        number, items = driver.receive(draw.choice([3, 100]))
+        driver.now_s += 0 if items else 6
+        good = items[: next((at for at, item in enumerate(items) if item.sequence in bad), len(items))]
+        handled = [] if style == "crashes" and good != items else good
+        for item in handled:
+            accepted[item.sequence] = item.attempt
+            driver.leases.ack(number, item.sequence, driver.now_s)
+        rejected = items[len(handled) :] if style == "rejects the rest" else []
+        for item in rejected:
+            driver.leases.nack(
+                number, item.sequence, 0, "no", driver.now_s, is_singled_out=len(rejected) == 1
+            )
+
+    assert {item.sequence for item in driver.leases.dead_letters(0, 1_000)} == bad
+    assert accepted.keys() == driver.owners.keys() - bad
+    assert max(accepted.values()) <= 3
+    for owner in range(30):
+        own = [sequence for sequence in accepted if driver.owners[sequence] == owner]
+        assert own == sorted(own)
+
+
+def test_failing_retries_take_turns_with_full_receives():
+    driver = Driver()
+    driver.publish("abc")
+    driver.receive()
+    driver.now_s += 11
+    driver.publish(range(40))
+    assert [driver.receive(10)[1][-1].attempt for _ in range(6)] == [2, 1, 2, 1, 2, 1]
+    assert driver.leases.leased_count >= 3 + 3 * 9
+
+
+@pytest.mark.parametrize("attempts_max", [2, 3])
+def test_retries_share_receives_again_while_they_succeed_unless_they_are_the_last(attempts_max):
+    driver, sizes = Driver(attempts_max=attempts_max), []
+    driver.publish(range(600))
+    driver.receive(600)
+    driver.now_s += 11
+    while (lease := driver.receive())[1]:
+        sizes.append(len(lease[1]))
+        for item in lease[1]:
+            driver.leases.ack(lease[0], item.sequence, driver.now_s)
+    assert (sizes[0], max(sizes), sum(sizes)) == (1, 1 if attempts_max == 2 else 5, 600)
 
 
 def test_an_extended_lease_ends_later():
