@@ -19,6 +19,7 @@ from pubsub_cluster.base.user_warnings import (
     PubSubWarning,
     RefusedEventWarning,
     SubscriptionWarning,
+    UnconfirmedEventWarning,
 )
 from pubsub_cluster.cli.reference import write_or_check
 
@@ -34,6 +35,7 @@ CLASSES: dict[type, tuple[str, ...] | None] = {
     Plan: ("to_json",),
     Finding: (),
     **dict.fromkeys((PubSubWarning, SubscriptionWarning, RefusedEventWarning, EventValueWarning), ()),
+    UnconfirmedEventWarning: (),
     client.Notification: (),
     client.Pending: ("done", "result"),
     client.Listener: ("close",),

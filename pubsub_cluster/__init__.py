@@ -44,6 +44,7 @@ if TYPE_CHECKING:
         PubSubWarning,
         RefusedEventWarning,
         SubscriptionWarning,
+        UnconfirmedEventWarning,
     )
     from pubsub_cluster.client import AsyncClient, Client, Matches, Notification, Pending, Subscription
     from pubsub_cluster.cluster import Cluster
@@ -97,6 +98,7 @@ __all__ = [
     "Subscription",
     "SubscriptionWarning",
     "TextSyntaxError",
+    "UnconfirmedEventWarning",
     "UnknownIdError",
     "UnknownQueueError",
     "WindowError",
@@ -136,6 +138,7 @@ _HOMES = {
     "PubSubError": "base.errors",
     "PubSubWarning": "base.user_warnings",
     "EventValueWarning": "base.user_warnings",
+    "UnconfirmedEventWarning": "base.user_warnings",
     "RefusedEventWarning": "base.user_warnings",
     "QuotaError": "base.errors",
     "ReplyTimeoutError": "base.errors",

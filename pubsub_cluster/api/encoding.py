@@ -38,6 +38,7 @@ class Publication(msgspec.Struct):
     with_ids : bool
     refused : dict of int to EventError
         Events that could not be encoded; null goes out in their place.
+    event_count : int
     """
 
     fields: dict[str, Any]
@@ -45,6 +46,7 @@ class Publication(msgspec.Struct):
     answer: Answer
     with_ids: bool
     refused: dict[int, EventError]
+    event_count: int = 1
 
 
 def publication_of(
@@ -99,7 +101,9 @@ def publication_of(
     ):
         header["sizes"], frame = packed(buffers)
         buffers = [frame]
-    return Publication(header, buffers, answer, with_ids, dict(payload.refused))
+    return Publication(
+        header, buffers, answer, with_ids, dict(payload.refused), payload.header["event_count"]
+    )
 
 
 def coalesced_publication(
@@ -122,7 +126,7 @@ def coalesced_publication(
 def _of_dense(dense: DenseColumns, header: dict[str, Any], answer: Answer, with_ids: bool) -> Publication:
     header["batch"] = orjson.Fragment(dense.header_json)
     header["sizes"] = orjson.Fragment(dense.sizes_json)
-    return Publication(header, [dense.block], answer, with_ids, {})
+    return Publication(header, [dense.block], answer, with_ids, {}, dense.event_count)
 
 
 def answer_of(name: str) -> Answer:

@@ -23,6 +23,10 @@ class RefusedEventWarning(PubSubWarning):
     """Events of a batch were refused, and so matched nothing."""
 
 
+class UnconfirmedEventWarning(PubSubWarning):
+    """A client ended with events that were refused or not answered, and no call had reported them."""
+
+
 class EventValueWarning(PubSubWarning):
     """Events were accepted, but a value was probably not read as intended."""
 

@@ -91,6 +91,19 @@ class AsyncSession(Session):
         if len(self._acks) >= ACKNOWLEDGED_MAX:
             self._send_acks()
 
+    async def wait_for_events(self) -> None:
+        """Wait for the pending events, in this event loop if the client's own has stopped."""
+        if self._loop is not None and self._loop is not asyncio.get_running_loop():
+            if self._loop.is_running() or self.closed or self._pid != os.getpid():
+                return
+            self._leave_loop()
+            self._loop, self._timer_at_s, self._turn_is_due = None, math.inf, False
+        await super().wait_for_events()
+
+    def _wait_for_events_at_exit(self) -> None:
+        if self.connection.publications:
+            asyncio.run(self.wait_for_events())
+
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
         await asyncio.sleep(pause_s)
@@ -195,13 +208,16 @@ class AsyncSession(Session):
             self._turn_soon()  # a send can consume the descriptor's edge
 
     def _close_transport(self) -> None:
-        if self._loop is not None and not self._loop.is_closed():
-            self._loop.remove_reader(self._transport.descriptor)
+        self._leave_loop()
         super()._close_transport()
+
+    def _leave_loop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        for waiter in self._waiters:
-            _set(waiter)
+        if self._loop is not None and not self._loop.is_closed():
+            self._loop.remove_reader(self._transport.descriptor)
+            for waiter in self._waiters:
+                _set(waiter)
 
 
 class AsyncClient(Calls):
@@ -257,8 +273,8 @@ class AsyncClient(Calls):
         await self.close()
 
     async def close(self) -> None:
-        """Close the connection, as `Client.close`."""
-        self._session.close()
+        """Wait for the pending events and close the connection, as `Client.close`."""
+        await self._session.finish_and_close()
 
     async def _compute(self, work: Callable[[], Any]) -> Any:
         return await asyncio.to_thread(work)
@@ -382,5 +398,5 @@ async def _call_for_each(listener: AsyncListener, function: Callable[[Notificati
 
 
 def _set(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
+    if not waiter.done() and not waiter.get_loop().is_closed():
         waiter.set_result(None)

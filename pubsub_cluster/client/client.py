@@ -143,9 +143,14 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connection. Listeners stop and pending requests fail."""
+        """Wait for the replies to `publish_soon`, for at most `timeout_s`, and close the connection.
+
+        Listeners stop and other pending requests fail. An `UnconfirmedEventWarning` gives the number of
+        events that failed, unless `Pending.result` has reported them. A client that is still open when the
+        interpreter exits waits and warns in the same way.
+        """
         with self._session:
-            self._session.close()
+            run(self._session.finish_and_close())
 
     subscribe = _blocking(Calls.subscribe)
     subscribe_many = _bulk(_blocking(Calls.subscribe_many))

@@ -6,8 +6,8 @@ There is no background thread. A blocking client reads replies during any call t
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from typing import Any
+from collections.abc import Callable, Generator
+from typing import Any, Self
 
 from pubsub_cluster.api.encoding import Publication
 from pubsub_cluster.api.matches import Matches, matches_from_reply
@@ -17,16 +17,27 @@ from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 
 
-class _BasePending:
+class BasePending:
     """A publish request in flight, and its eventual result."""
 
-    __slots__ = ("_matches", "_publication", "_request", "_session")
+    __slots__ = ("_failed_count", "_is_read", "_matches", "_publication", "_request", "_session")
 
     def __init__(self, session: Session, request: Request, publication: Publication) -> None:
         self._session = session
         self._request = request
         self._publication = publication
         self._matches: Matches | None = None
+        self._is_read = False
+        self._failed_count = 0  # its part of the session's `failed_event_count`
+
+    def _on_finish(self, on_answer: Callable[[Self], object] | None) -> None:
+        """Count the events that failed, so that `close` warns unless `result` reports them first."""
+        if not self._is_read:
+            reply, count = self._request.reply, self._request.event_count
+            self._failed_count = count if reply is None else len(reply.header.get("refused", ()))
+            self._session.failed_event_count += self._failed_count
+        if on_answer is not None:
+            on_answer(self)
 
     @property
     def done(self) -> bool:
@@ -39,6 +50,9 @@ class _BasePending:
         return self._request.finished_at_s
 
     async def _result(self, strict: bool = False) -> Matches:
+        if self._failed_count:
+            self._session.failed_event_count = max(self._session.failed_event_count - self._failed_count, 0)
+        self._is_read, self._failed_count = True, 0
         if self._matches is None:
             asked = self._publication
             reply = await self._session.wait(self._request)
@@ -46,7 +60,7 @@ class _BasePending:
         return report_refused(self._matches, strict)
 
 
-class Pending(_BasePending):
+class Pending(BasePending):
     """The future result of `Client.publish_soon`."""
 
     __slots__ = ()
@@ -65,7 +79,7 @@ class Pending(_BasePending):
             return run(self._result(strict))
 
 
-class AsyncPending(_BasePending):
+class AsyncPending(BasePending):
     """The awaitable result of `AsyncClient.publish_soon`."""
 
     __slots__ = ()

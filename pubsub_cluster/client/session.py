@@ -15,10 +15,14 @@ import os
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
 from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
+from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning, warn
+from pubsub_cluster.client import at_exit
+from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.durable import BaseDurableListener, EventKeys
 from pubsub_cluster.client.gaps import GapResolver
 from pubsub_cluster.client.listener import BaseListener, CallbackQueue, ListenerTable
@@ -55,6 +59,10 @@ MESSAGES_PER_ROUND_MAX = 1_024
 ACK_DELAY_S = 0.01
 LARGE_PUSH_BYTES = 1 << 12
 INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
+UNCONFIRMED = (
+    "{:,} of this client's events were not confirmed by the cluster at {}: they were refused, or may not "
+    "have arrived. Close the client while the cluster runs, and check each `Pending.result` for the reason."
+)
 
 T = TypeVar("T")
 _Listener = TypeVar("_Listener", bound=BaseListener)
@@ -73,7 +81,14 @@ class Session:
     way : str
         One of `DELIVERY_MODES`.
     login : Login
+
+    Attributes
+    ----------
+    failed_event_count : int
+        Events that were refused or not delivered, and whose error the application has not seen.
     """
+
+    failed_event_count = 0
 
     def __init__(self, endpoint: str, timeout_s: float, way: str = "auto", login: Login = NO_LOGIN) -> None:
         if way not in DELIVERY_MODES:
@@ -104,6 +119,12 @@ class Session:
         self._callback_count = 0
         self._checked_hello: dict[str, Any] = {}
         self._waited_after: dict[str, Any] | None = None
+        self.failed_event_count = 0
+        at_exit.register(self)
+
+    def __del__(self) -> None:
+        if hasattr(self, "_waited_after") and not self.closed:
+            self._warn_of_unconfirmed()
 
     def __enter__(self) -> None:
         """Begin a blocking call; `SharedSession` takes its lock here."""
@@ -131,8 +152,51 @@ class Session:
         self._connect()
         self.connection.waits_for_quota = waits_for_quota
 
+    async def finish_and_close(self) -> None:
+        """Wait for the pending events, close, and warn about those that are not confirmed."""
+        try:
+            await self.wait_for_events()
+        finally:
+            try:
+                self.close()
+            finally:
+                self._warn_of_unconfirmed()
+
+    def finish_at_exit(self) -> None:
+        """Like `finish_and_close`, but stay open, because later exit handlers may use the client."""
+        if self._pid == os.getpid() and not self.closed:
+            with self:
+                try:
+                    self._wait_for_events_at_exit()
+                finally:
+                    self._warn_of_unconfirmed()
+
+    def _wait_for_events_at_exit(self) -> None:
+        run(self.wait_for_events())
+
+    async def wait_for_events(self) -> None:
+        """Wait until the publications in flight, and those that their callbacks add, have finished."""
+        self._follow_fork()
+        end_s = time.monotonic() + self.timeout_s  # callbacks may go on publishing for ever
+        while (requests := self.connection.publications) and time.monotonic() < end_s:
+            await self._pump(partial(self._is_over, requests[-1]), end_s)
+        if self.connection.finished:
+            self._run_callbacks()
+
+    def _is_over(self, request: Request) -> bool:
+        return not self.connection.is_pending(request)
+
+    def _warn_of_unconfirmed(self) -> None:
+        if self._pid != os.getpid():
+            return
+        count, self.failed_event_count = self.failed_event_count, 0
+        for request in self.connection.publications:
+            count, request.event_count = count + request.event_count, 0
+        if count:
+            warn(UNCONFIRMED.format(count, self.endpoint), UnconfirmedEventWarning, may_raise=False)
+
     def close(self) -> None:
-        """Close the socket; the cluster forgets listeners whose connection is gone."""
+        """Close the socket at once; the cluster forgets listeners whose connection is gone."""
         if not self.closed:
             if self._acks and self._pid == os.getpid():
                 self._send_acks()

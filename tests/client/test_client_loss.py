@@ -80,6 +80,7 @@ def test_only_the_first_call_of_an_outage_waits_for_a_new_connection(
     wait_until(lambda: client._session._transport.is_lost, "the new connection has failed too")
     monkeypatch.setattr(client._session, "_wait", lambda *_: pytest.fail("it waits again"))
     client.publish_soon([{"x": 1}])
+    client._session.close()  # without waiting for them
 
 
 def test_busy_reply_is_retried(cluster: FakeCluster, client: Client) -> None:

@@ -13,6 +13,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     ReplyTimeoutError,
 )
+from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning
 from pubsub_cluster.client import Client, Pending
 from pubsub_cluster.protocol.messages import Message, Op, error_frames
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames, matches_frames
@@ -100,8 +101,11 @@ def test_unanswered_publication_times_out(cluster: FakeCluster, client: Client) 
 def test_closing_fails_pending_publications(cluster: FakeCluster, client: Client) -> None:
     cluster.script = lambda _, m: SILENT if m.op == Op.PUBLISH else None
     completed: list[Pending] = []
-    sent = [client.publish_soon([{"x": i}], on_answer=completed.append) for i in range(3)]
-    client.close()
+    client.hello()
+    sent = [client.publish_soon([{"x": i}] * 2, on_answer=completed.append) for i in range(3)]
+    client._session.timeout_s = 0.1
+    with pytest.warns(UnconfirmedEventWarning, match="^6 of"):
+        client.close()
     assert completed == sent
     for pending in sent:
         with pytest.raises(PubSubError, match="closed"):

@@ -26,6 +26,7 @@ from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
 from pubsub_cluster.client.operations.accounts import AccountCalls
@@ -33,6 +34,7 @@ from pubsub_cluster.client.operations.admin import AdminCalls
 from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.operations.sets import SetCalls
+from pubsub_cluster.client.pending import BasePending
 from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
@@ -46,7 +48,7 @@ PENDING_MAX = 512
 """Maximum `publish_soon` requests in flight; more would overflow the socket queues."""
 
 AnswerName: TypeAlias = Literal["handles", "counts", "none"]
-_Pending = TypeVar("_Pending")
+_Pending = TypeVar("_Pending", bound=BasePending)
 _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 
 
@@ -484,7 +486,10 @@ async def soon(
     await calls._session.wait_for_capacity(PENDING_MAX)
     request = await calls._session.send(_PUBLISH, publication.fields, publication.buffers)
     pending = kind(calls._session, request, publication)
-    request.on_finish = _ignored if on_answer is None else partial(on_answer, pending)
+    request.on_finish = partial(pending._on_finish, on_answer)
+    request.event_count = publication.event_count
+    if at_exit.has_run():
+        await calls._session.finish(request)
     return pending
 
 
@@ -509,10 +514,6 @@ def _timestamp(name: str, given: int) -> int:
     if type(given) is not int:  # NaN would be encoded as null, which means unset
         raise CallerError(f"`{name}` is not an integer of microseconds", seen=given)
     return given
-
-
-def _ignored() -> None:
-    """Do nothing: the default callback."""
 
 
 async def _collected(

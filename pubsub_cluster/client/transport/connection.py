@@ -71,6 +71,8 @@ class Request(msgspec.Struct, eq=False):
         It was resent after a coordinator restart, so an earlier send may have been applied.
     on_finish : callable or None
         Run by the session; the state machine only appends the request to `Connection.finished`.
+    event_count : int
+        The events of a publication that no call waits for; closing the client does.
     """
 
     request_id: str
@@ -89,6 +91,7 @@ class Request(msgspec.Struct, eq=False):
     finished_at_s: float | None = None
     on_finish: Callable[[], object] | None = None
     finished: bool = False
+    event_count: int = 0
 
 
 class Instructions(msgspec.Struct):
@@ -151,6 +154,11 @@ class Connection:
         return len(self._pending)
 
     @property
+    def publications(self) -> list[Request]:
+        """Unanswered requests that have an `event_count`."""
+        return [request for request in self._pending.values() if request.event_count]
+
+    @property
     def is_reconnecting(self) -> bool:
         """True from the end of a connection until the cluster has answered on a new one."""
         return self._greeting_new_socket
@@ -168,6 +176,10 @@ class Connection:
             return request, self.probe(now_s)
         request.is_sent = True
         return request, Instructions(send=[request.frames])
+
+    def is_pending(self, request: Request) -> bool:
+        """Return whether a request is neither finished nor forgotten."""
+        return request.request_id in self._pending
 
     def forget(self, request: Request) -> None:
         """Stop waiting for a request; a later answer to it is a stray."""
