@@ -51,6 +51,7 @@ from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
+from pubsub_cluster.coordinator.transport.command_replies import CommandReplies
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import ReplyCache
@@ -113,6 +114,7 @@ class Components:
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
         self.frontend = Frontend([resources.client_endpoint], config.limits, self.access.is_valid)
+        self.commands = CommandReplies(self.frontend.send, self.frontend.offer)
         self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
         self.delivery = Dispatcher(self.frontend.offer, self.multicast)
@@ -176,15 +178,16 @@ class Components:
             self.delivery.pushed,
             frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
+            self.commands.offer,
         )
-        self.receivers = ReceiverHandler(self.durable, self.delivery.keep, frontend.send)
+        self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
         self.webhook_feed = WebhookFeed(self.durable.outbox.queues, frontend.send)
         self.durable.on_backlog = self.webhook_feed.touch
         self.queue_handler = QueueHandler(
             durable=self.durable,
             feed=self.webhook_feed,
             limits=config.limits,
-            reply=frontend.send,
+            reply=self.commands.send,
             check_webhook=AddressPolicy(config.webhook_allow).check,
         )
         self.webhooks = WebhookProcess(config, self.backend, lambda: self.webhook_feed.has_webhooks)

@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
+from pubsub_cluster.coordinator.transport.command_replies import is_command
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
@@ -69,7 +70,7 @@ class RequestRouter:
             log.exception("request %s failed", message.op)
             frames = defect(f"the request `{message.op}` failed", error).frames(message.request)
         if frames is not None:
-            parts.frontend.send(identity, frames)
+            (parts.commands if is_command(message) else parts.frontend).send(identity, frames)
 
     def _route(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
         parts = self.parts
@@ -80,6 +81,8 @@ class RequestRouter:
             raise BusyError("the cluster is stopping", remedy="Retry later.", retry_after_s=1.0)
         if isinstance(message, PublishRequest):
             return parts.publishing.submit(identity, message, now_s, who.scope)
+        if is_command(message) and not parts.commands.begin(who, identity, message, now_s):
+            return None
         self.may_have_started_work = True
         parts.ledger.settle()
         log.debug("request %s: %s", message.request, message.op)
@@ -127,7 +130,7 @@ class RequestRouter:
             case Op.TUNE:
                 return Reply(parts.tune_handler.answer(header, message.request))
             case Op.SCHEMA:
-                return self._once(identity, message, who, parts.schema_handler.answer)
+                return Reply(parts.schema_handler.answer(header))
             case Op.RESIZE:
                 resize(parts.resources, parts.scheduler, parts.carry_out, header)
             case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
@@ -142,22 +145,6 @@ class RequestRouter:
             case Op.STOP:
                 self._stop()
         return Reply({})  # also the reply to a ping
-
-    def _once(
-        self, identity: bytes, message: Message, who: Principal, answer: Callable[[dict[str, Any]], Any]
-    ) -> Reply:
-        """Answer a request that would fail if it were repeated; a retry gets the first reply."""
-        if message.header.get("action") == "show":
-            return Reply(answer(message.header))
-        key = (message.op, who.label, repr(message.header))
-        if isinstance(known := self.parts.reply_cache.begin(key, identity, message.request), Reply):
-            return known
-        reply = None
-        try:
-            reply = Reply(answer(message.header))
-        finally:
-            self.parts.reply_cache.finish(key, reply or Reply({}), keep=reply is not None)
-        return reply
 
     def _status_for(self, who: Principal) -> dict[str, Any]:
         """Return the status without other tenants' names and events; a named tenant gets only its own."""

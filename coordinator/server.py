@@ -228,6 +228,7 @@ class Coordinator:
         parts.building.form_groups(now_s)
         parts.maintenance.tick(now_s)
         parts.refusals.tick(now_s)
+        parts.commands.tick(now_s)
         parts.activity.tick()
         parts.access.audit.tick(now_s)
 

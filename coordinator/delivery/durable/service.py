@@ -68,6 +68,8 @@ class DurableService:
         ``send(identity, frames) -> bool``, see `Dispatcher`.
     on_kept : callable
         ``on_kept(record, error)``: a record of `keep` is durable, or refused.
+    reply : callable, optional
+        As `send`, for the replies to consumers; by default `send`.
 
     Attributes
     ----------
@@ -85,6 +87,7 @@ class DurableService:
         on_pushed: Callable[[str, int, int], None],
         send: Callable[[bytes, list[Buffer]], bool],
         on_kept: Callable[[int, StoreError | None], None],
+        reply: Callable[[bytes, list[Buffer]], bool] | None = None,
     ) -> None:
         self._store, self._on_kept = store, on_kept
         self.health = store.health
@@ -99,7 +102,7 @@ class DurableService:
         self._intake = QueueIntake(self.outbox.queues, rule_texts)
         self._cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
-        self.consumers = Consumers(self.outbox, self._cache, send)
+        self.consumers = Consumers(self.outbox, self._cache, reply or send)
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0

@@ -1,0 +1,148 @@
+"""Gives a resent command the reply to the first one, instead of carrying it out again.
+
+A client resends a request whose reply it has not seen. Rotating a secret twice, for example, would revoke the
+secret that is in use. Handlers need not know about this: the router registers each command, and their replies
+pass through `CommandReplies`, whether they are sent at once or after a write.
+
+Publications and changes of subscriptions use `reply_cache` instead, which also knows their content.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, field
+
+import msgspec
+import orjson
+
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, REPLIES_SIZE_BYTES_MAX
+from pubsub_cluster.protocol.messages import Buffer, Message, Op, PublishRequest
+
+COMMANDS = frozenset(
+    {
+        Op.QUEUE, Op.RECEIVE, Op.SETTLE, Op.FORGET, Op.SCHEMA, Op.TUNE, Op.RESIZE, Op.ACCOUNT,
+        Op.BACKUP, Op.RESTORE, Op.VERIFY,
+    }
+)  # fmt: skip
+READING_ACTIONS = ("show", "get", "list", "check", "dead", "watch")
+KEPT_S = 600.0
+"""Longer than a client resends. After this time, a script may use the same request ids again."""
+
+Transmit = Callable[[bytes, Sequence[Buffer]], bool]
+
+
+class _ReplyHeader(msgspec.Struct):
+    request: str
+    ok: bool = False
+
+
+_read_header = msgspec.json.Decoder(_ReplyHeader).decode
+
+
+@dataclass(slots=True)
+class _Command:
+    op: str
+    key: Hashable
+    identity: bytes  # the last connection that has sent it
+    at_s: float
+    frames: Sequence[bytes] = ()  # the reply, once there is one
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(map(len, self.frames))
+
+
+@dataclass(slots=True)
+class _Answered:
+    """The answered commands of one op, oldest first. Frequent ops cannot push out those of rare ones."""
+
+    commands: OrderedDict[Hashable, _Command] = field(default_factory=OrderedDict)
+    size_bytes: int = 0
+
+    def add(self, command: _Command) -> None:
+        self.commands[command.key] = command
+        self.size_bytes += command.size_bytes
+        while len(self.commands) > REPLIES_MAX or self.size_bytes > REPLIES_SIZE_BYTES_MAX:
+            self._drop_oldest()
+
+    def drop_before(self, at_s: float) -> None:
+        while self.commands and next(iter(self.commands.values())).at_s < at_s:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        self.size_bytes -= self.commands.popitem(last=False)[1].size_bytes
+
+
+def is_command(message: Message | PublishRequest) -> bool:
+    """Return whether a request may change something, and is not a change of subscriptions."""
+    if isinstance(message, PublishRequest):
+        return False
+    return message.op in COMMANDS and message.header.get("action") not in READING_ACTIONS
+
+
+class CommandReplies:
+    """The commands in progress, and the replies to recent ones that succeeded.
+
+    Parameters
+    ----------
+    send : callable
+        ``send(identity, frames)`` sends a reply or drops it.
+    offer : callable
+        The same, but it returns whether the connection took the reply, and may raise `ConnectionError`.
+    """
+
+    def __init__(self, send: Callable[[bytes, Sequence[Buffer]], None], offer: Transmit) -> None:
+        self._send, self._offer = send, offer
+        self._answered: defaultdict[str, _Answered] = defaultdict(_Answered)
+        self._in_progress: dict[Hashable, _Command] = {}
+        self._by_request: dict[tuple[bytes, str], _Command] = {}  # as its handler will address the reply
+
+    def begin(self, sender: Hashable, identity: bytes, message: Message, now_s: float) -> bool:
+        """Return True for a new command, which the caller must carry out; a resent one is answered here."""
+        try:
+            key = sender, hash(orjson.dumps(message.header))
+        except orjson.JSONEncodeError:
+            raise ProtocolError("the request is nested too deeply", remedy="Check its fields.") from None
+        if (command := self._answered[message.op].commands.get(key)) is not None:
+            self._send(identity, command.frames)
+        elif (command := self._in_progress.get(key)) is not None:
+            command.identity = identity
+        elif (identity, message.request) not in self._by_request:  # or its replies could not be told apart
+            new = _Command(message.op, key, identity, now_s)
+            self._in_progress[key] = self._by_request[identity, message.request] = new
+        return command is None
+
+    def send(self, identity: bytes, frames: Sequence[Buffer]) -> None:
+        """Send the reply to any request. That of a command is kept, even if its connection has gone."""
+        command, succeeded = self._finish(identity, frames)
+        self._send(identity if command is None else command.identity, frames)
+        if command is not None and succeeded:
+            self._keep(command, frames)
+
+    def offer(self, identity: bytes, frames: Sequence[Buffer]) -> bool:
+        """As `send`, for a handler that undoes its command if the reply cannot be sent."""
+        command, succeeded = self._finish(identity, frames)
+        is_sent = self._offer(identity if command is None else command.identity, frames)
+        if command is not None and succeeded and is_sent:
+            self._keep(command, frames)
+        return is_sent
+
+    def tick(self, now_s: float) -> None:
+        """Drop old replies."""
+        for answered in self._answered.values():
+            answered.drop_before(now_s - KEPT_S)
+
+    def _finish(self, identity: bytes, frames: Sequence[Buffer]) -> tuple[_Command | None, bool]:
+        if not self._by_request:
+            return None, False
+        header = _read_header(frames[1])
+        if (command := self._by_request.pop((identity, header.request), None)) is not None:
+            del self._in_progress[command.key]
+        return command, header.ok
+
+    def _keep(self, command: _Command, frames: Sequence[Buffer]) -> None:
+        if sum(map(len, frames)) <= REPLIES_SIZE_BYTES_MAX // 4:
+            command.frames = [bytes(frame) for frame in frames]
+            self._answered[command.op].add(command)

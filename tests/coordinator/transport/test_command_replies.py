@@ -1,0 +1,144 @@
+"""A resent command has the effect of one, and gets the first reply."""
+
+import itertools
+
+import orjson
+import pytest
+import zmq
+
+from pubsub_cluster import Cluster, Schema
+from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.coordinator.handlers.queues import ACTIONS
+from pubsub_cluster.coordinator.routing import WORK
+from pubsub_cluster.coordinator.transport.command_replies import COMMANDS, KEPT_S, CommandReplies
+from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply
+from pubsub_cluster.protocol.messages import Message, Op, request_frames
+from tests.support.clusters import wait_until
+
+READS = {
+    Op.HELLO, Op.PING, Op.WHOAMI, Op.DESCRIBE, Op.LIST, Op.SETS, Op.SAMPLE, Op.SEARCH, Op.HISTORY, Op.TAIL,
+    Op.STATUS, Op.STATS, Op.JOB,
+}  # fmt: skip
+SAME_WHEN_REPEATED = {Op.LISTEN, Op.UNLISTEN, Op.ACKNOWLEDGE, Op.STOP}
+
+
+class Harness:
+    def __init__(self):
+        self.sent, self.is_connected = [], True
+        self.commands = CommandReplies(self._offer, self._offer)
+
+    def _offer(self, identity, frames):
+        self.sent.append((identity, orjson.loads(frames[1]).get("n")))
+        return self.is_connected
+
+    def begin(self, request="r", identity=b"first", sender="ann", op=Op.QUEUE, **fields):
+        return self.commands.begin(
+            sender, identity, Message(op, request, {"request": request, **fields}, []), 0.0
+        )
+
+    def answer(self, request="r", error=None):
+        self.commands.send(b"first", Reply({"n": 1}, error=error).frames(request))
+
+
+def test_every_op_reads_or_is_safe_to_resend():
+    assert sorted([*READS, *SAME_WHEN_REPEATED, *WORK, *COMMANDS]) == sorted(Op)
+
+
+def test_a_command_in_progress_is_answered_on_the_newest_connection():
+    one = Harness()
+    assert one.begin() and not one.begin(identity=b"second")
+    one.answer()
+    assert not one.begin(identity=b"third")
+    assert one.sent == [(b"second", 1), (b"third", 1)]
+
+
+def test_a_reply_goes_only_to_the_same_sender_and_request():
+    one = Harness()
+    one.begin()
+    one.answer()
+    assert one.begin(sender="bob", identity=b"second") and one.begin(name="other") and one.begin("next")
+    assert len(one.sent) == 1
+
+
+def test_a_command_without_an_effect_is_tried_again():
+    one = Harness()
+    one.begin()
+    one.answer(error=BusyError("busy"))
+    assert one.begin()
+    one.is_connected = False
+    assert not one.commands.offer(b"first", Reply({}).frames("r"))
+    assert one.begin()
+
+
+def test_a_reply_outlasts_those_of_other_ops_but_not_its_time():
+    one = Harness()
+    one.begin()
+    one.answer()
+    for number in range(REPLIES_MAX + 1):
+        one.begin(str(number), op=Op.SETTLE)
+        one.answer(str(number))
+    one.commands.tick(KEPT_S - 1)
+    assert not one.begin() and not one.begin("1", op=Op.SETTLE) and one.begin("0", op=Op.SETTLE)
+    one.commands.tick(KEPT_S + 1)
+    assert one.begin()
+
+
+@pytest.mark.cluster
+def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_path):
+    numbers, tried = itertools.count(), set()
+
+    def ask(endpoint, frames):
+        with zmq.Context.instance().socket(zmq.DEALER) as socket:
+            socket.linger, socket.rcvtimeo = 0, 60_000
+            socket.connect(endpoint)
+            socket.send_multipart(frames)
+            return socket.recv_multipart()
+
+    def twice(op, **fields):
+        frames = request_frames(op, f"resent-{next(numbers)}", fields)
+        first = ask(endpoint, frames)
+        reply = orjson.loads(first[1])
+        assert reply.get("ok"), reply
+        assert ask(endpoint, frames) == first, (op, fields)
+        tried.update([op, (op, fields.get("action"))])
+        return reply
+
+    def finish(reply):
+        wait_until(lambda: job(reply["job"])["state"] == "done", "the job")
+
+    def job(number):
+        return orjson.loads(ask(endpoint, request_frames(Op.JOB, "job", {"job": number}))[1])
+
+    types = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
+    schema = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": types})
+    cluster = Cluster(schema=schema, durability="normal", webhook_allow=["127.0.0.1"])
+    with cluster, cluster.client() as client:
+        endpoint = f"ipc://{cluster.data_dir}/client.sock"
+        hook = {"owners": ["nobody"], "webhook": {"url": "http://127.0.0.1:9/"}}
+        assert "secret" in twice(Op.QUEUE, action="put", name="hook", settings=hook)["result"]
+        for action in "rotate", "suspend", "resume", "delete":
+            twice(Op.QUEUE, action=action, name="hook")
+
+        twice(Op.QUEUE, action="put", name="mail", settings={"attempts_max": 1})
+        client.subscribe("n > 0", owner="ann")
+        client.subscribe("n > 0", owner="bob")
+        client.publish([{"event_type": "t", "n": 1}])
+        for action in "replay", "purge":
+            receipts = twice(Op.RECEIVE, name="mail", max=1, wait_s=10)["receipts"]
+            assert twice(Op.SETTLE, name="mail", action="nack", receipts=receipts)["settled"] == 1
+            assert twice(Op.QUEUE, action=action, name="mail")["result"] == {"count": 1}
+
+        client.listen("eve", durable="phone").close()
+        assert twice(Op.FORGET, owner="eve", durable="phone")["forgotten"]
+        twice(Op.SCHEMA, action="add_attribute", definition={"name": "at", "domain": "timestamp"})
+        twice(Op.TUNE, action="now")
+        twice(Op.RESIZE, shards=1, replicas=1)
+        client.account_add("kim", roles=["publisher"])
+        twice(Op.ACCOUNT, action="revoke", name="kim")
+        finish(twice(Op.VERIFY))
+        finish(twice(Op.BACKUP, path=str(tmp_path / "backup")))
+        twice(Op.RESTORE, path=str(tmp_path / "backup"))
+    assert tried >= COMMANDS
+    assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {
+        "check", "get", "list", "dead", "watch",
+    }  # fmt: skip
