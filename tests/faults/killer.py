@@ -164,7 +164,7 @@ class Killer:
 
     def _at_point(self, point: str, kind: str) -> bool:
         """Arm a fault point; return False if no process reached it in time."""
-        path = self._points_dir / point
+        path, coordinator_pid = self._points_dir / point, self._coordinator_pid()
         path.touch()
         start_s = time.monotonic()
         nudged = False
@@ -178,6 +178,11 @@ class Killer:
         pid = _taken_by(path)
         self._misses[name] = self._misses[name] + 1 if pid is None else 0
         if pid is None:
+            return False
+        if pid == coordinator_pid and kind != COORDINATOR:  # it writes packed files too, such as the accounts
+            self._count(COORDINATOR, pid, point)
+            with self.starting:
+                self._restart()
             return False
         self._count(kind, pid, point)
         return True
@@ -221,8 +226,8 @@ class Killer:
         pid = _taken_by(point)
         if pid is None:
             return False
-        self._count(kind, pid, name)
-        if kind == COORDINATOR:
+        self._count(COORDINATOR if pid == process.pid else MAINTENANCE, pid, name)
+        if pid == process.pid:
             self._restart()
         return True
 

@@ -52,8 +52,12 @@ class Outcome:
             f"{len(self.named)} fault points); {counts}; {len(self.violations)} violations"
         )
 
-    def status(self) -> int:
-        """Print the violations, if any; return the exit status."""
+    def print_violations(self) -> None:
+        """Print the first violations, if there are any."""
         for violation in self.violations[:VIOLATIONS_SHOWN]:
             print(f"  {violation}", file=sys.stderr)
+
+    def status(self) -> int:
+        """Print the violations, if any; return the exit status."""
+        self.print_violations()
         return 1 if self.violations else 0

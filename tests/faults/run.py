@@ -212,7 +212,9 @@ def run(
     outcome.counts = total_counts(loads) + disturber.counts
     outcome.counts["frozen processes replaced"] = killer.frozen.total()
     if outcome.violations:
-        sys.stderr.write(f"the data directory is kept: {shutil.copytree(volume, base / 'kept')}\n")
+        outcome.print_violations()  # first, because copying may fail
+        kept = shutil.copytree(volume, base / "kept", ignore=shutil.ignore_patterns("*.sock"))
+        sys.stderr.write(f"the data directory is kept: {kept}\n")
     resources.close()
     if not outcome.violations:
         shutil.rmtree(base, ignore_errors=True)
@@ -347,7 +349,7 @@ def main() -> int:
         record.write(
             "faults", figures_of(outcome, f"{options.shards} x {options.replicas}"), keep_others=True
         )
-    return outcome.status()
+    return 1 if outcome.violations else 0
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from typing import Any
 
 import killer as killer_module
 import pytest
-from killer import COORDINATOR, RETAINER, Killer
+from killer import COORDINATOR, MAINTENANCE, RETAINER, Killer
 
 from pubsub_cluster.system.fault_points import VARIABLE
 
@@ -86,3 +86,13 @@ def test_coordinator_death_at_readiness_is_counted(
     killer = Killer(cluster, tmp_path, random.Random(0), lambda _: None)
     assert killer._start() is (share == 0.0)
     assert killer.kills[COORDINATOR] == share
+
+
+def test_coordinator_that_reaches_the_point_of_a_child_is_restarted(retainer, tmp_path, monkeypatch):
+    restarts = []
+    monkeypatch.setattr(Killer, "_restart", lambda self: restarts.append(self))
+    cluster = SimpleNamespace(_process=retainer)
+    killer = Killer(cluster, tmp_path, random.Random(0), pytest.fail)
+    monkeypatch.setattr(killer, "_trigger", lambda _: None)
+    assert not killer._at_point(POINT, MAINTENANCE)
+    assert killer.kills == {COORDINATOR: 1} and restarts == [killer]
