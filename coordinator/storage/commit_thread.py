@@ -31,8 +31,8 @@ class CommitThread(Generic[Work, Report]):
     queued_max : int
         Queue capacity.
     do : callable
-        ``do(works) -> reports``, in the thread: carries out all that had queued up, in order. It must not
-        raise.
+        ``do(works) -> reports``, in the thread: carries out all that had queued up, in order. If it raises,
+        the thread ends and `poll` raises, which ends the coordinator: only a restart knows what was stored.
     is_failing : callable
         While it returns True, `do` is called at least every `RETRY_S`, even without work.
 
@@ -56,6 +56,7 @@ class CommitThread(Generic[Work, Report]):
         self._queue: queue.Queue[Work | None] = queue.Queue(queued_max)
         self._reports: deque[Report] = deque()
         self._thread: threading.Thread | None = None
+        self._failure: BaseException | None = None
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
     def start(self) -> None:
@@ -82,10 +83,16 @@ class CommitThread(Generic[Work, Report]):
             ) from None
 
     def poll(self) -> list[Report]:
-        """Return the reports since the last call."""
+        """Return the reports since the last call; until `close`, raise `StoreError` if the thread failed."""
         if self.wake_fd >= 0:
             with contextlib.suppress(BlockingIOError):
                 os.eventfd_read(self.wake_fd)
+            if self._failure is not None:
+                raise StoreError(
+                    f"the thread that stores {self._name} has failed",
+                    seen=repr(self._failure),
+                    remedy="Check the limits on memory, then start again. Confirmed data is stored.",
+                ) from self._failure
         found = []
         while self._reports:
             found.append(self._reports.popleft())
@@ -94,7 +101,10 @@ class CommitThread(Generic[Work, Report]):
     def close(self) -> None:
         """Drain the queue and stop the thread; `poll` still returns the last results."""
         if self._thread is not None:
-            self._queue.put(None)
+            while self._thread.is_alive():
+                with contextlib.suppress(queue.Full):  # a thread that fails makes no more room
+                    self._queue.put(None, timeout=RETRY_S)
+                    break
             self._thread.join()
             self._thread = None
         if self.wake_fd >= 0:
@@ -104,8 +114,11 @@ class CommitThread(Generic[Work, Report]):
     def _run(self) -> None:
         closing = False
         while not closing:
-            works, closing = self._take_all()
-            self._reports.extend(self._do(works))
+            try:
+                works, closing = self._take_all()
+                self._reports.extend(self._do(works))
+            except BaseException as error:
+                self._failure, closing = error, True
             os.eventfd_write(self.wake_fd, 1)
 
     def _take_all(self) -> tuple[list[Work], bool]:

@@ -370,6 +370,11 @@ class OutboxStore:
                 found = {key: outbox_format.read_chunk(self._own_connection(), *key) for key in job.keys}
         except StoreError as error:
             return JobResult(job, error)
+        except MemoryError:
+            remedy = "Free memory, or raise the coordinator's limit; then retry. Nothing is lost."
+            return JobResult(
+                job, StoreError("there is no memory to read stored notifications", remedy=remedy)
+            )
         return JobResult(job, None, found)
 
     def _own_connection(self) -> sqlite3.Connection:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import BusyError, CallerError
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
@@ -134,6 +134,14 @@ class QueueCalls:
             items, wait_s = items_of(reply, raw), builtins.max(0.0, end_s - time.monotonic())
             if items or not (wait_s or reply.header["more"]):
                 return items
+            if time.monotonic() > end_s + session.timeout_s:
+                raise BusyError(
+                    "the cluster is still reading the queue's backlog",
+                    seen=name,
+                    limit=f"{session.timeout_s:g} s",
+                    remedy="Call again, or give the client a longer timeout_s.",
+                    retry_after_s=1.0,
+                )
 
     async def queue_ack(self, name: str, receipts: Receipts) -> dict[str, int]:
         """Remove notifications that have been handled, given as items or receipts.
