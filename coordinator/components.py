@@ -121,6 +121,7 @@ class Components:
         heard = self.delivery.listeners, self.multicast.membership
         self.groups = GroupManager(resources.owner, *heard, config.schema, config.limits)
         clock = Clock(config.injected_clock, self.store.marks)
+        self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self._open_queues()
         self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
@@ -294,6 +295,8 @@ class Components:
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
             "access": self.access.status(self.config.listen),
             **self.traffic_status(None),
+            "tenants_blocked": self.accounts.publish_quotas.blocked_count(),
+            "clock_ahead_s": self.batches.clock.ahead_us() / 1e6,
             "retained": self.retained.status(),
             "self_check": self.self_check.status(),
             "durable": self.maintenance.status(),
@@ -329,6 +332,7 @@ class Components:
             "notifications_missed": self.listen_handler.missed_count,
             "durable_dropped": self.durable.outbox.dropped.total(),
             "queue_refused": self.durable.refused.total(),
+            "dead_letters": self.durable.outbox.died_count,
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,

@@ -229,6 +229,7 @@ class Coordinator:
         parts.maintenance.tick(now_s)
         parts.refusals.tick(now_s)
         parts.commands.tick(now_s)
+        parts.batches.clock.warn_if_ahead()
         parts.activity.tick()
         parts.access.audit.tick(now_s)
 

@@ -129,16 +129,20 @@ class PublishQuotas:
         """Return the tenant's backlog, and its accepted events since the start."""
         return {"events": self._events[tenant], **self._backlog(tenant)}
 
+    def blocked_count(self) -> int:
+        """Return how many tenants cannot publish, because their backlog has reached a quota."""
+        return sum(
+            any(name in limits and used >= limits[name] for name, used in self._backlog(tenant).items())
+            for tenant, limits in self._accounts.quotas.items()
+        )
+
     def _spent_at(self, tenant: str, rate: int, now_s: float) -> float:
         spent, at_s = self._spent.get(tenant, (0.0, now_s))
         return max(0.0, spent - (now_s - at_s) * rate)
 
     def _backlog(self, tenant: str) -> dict[str, int]:
-        queues = self._queues.of_tenant(tenant)
-        return {
-            "durable_backlog": sum(one.held_count for one in queues),
-            "durable_bytes": sum(one.size_bytes for one in queues),
-        }
+        backlog = self._queues.backlog_of(tenant)
+        return {"durable_backlog": backlog.count, "durable_bytes": backlog.size_bytes}
 
 
 def _size_after(change: Change) -> int:

@@ -33,10 +33,19 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "A queue is full and refuses publications; see `pubsub-cluster queue list`."}
       - alert: PubSubClusterQueueStalled
-        expr: pubsub_cluster_queues_oldest_age_seconds > 3600
+        expr: pubsub_cluster_queues_overdue_seconds > 3600
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "A notification has waited for over an hour; its consumer or webhook may be down."}
+        annotations: {summary: "A notification is over an hour late; its consumer or webhook may be down."}
+      - alert: PubSubClusterTenantBlocked
+        expr: pubsub_cluster_tenants_blocked > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "A tenant cannot publish, because its backlog has reached its quota."}
+      - alert: PubSubClusterClockAhead
+        expr: pubsub_cluster_clock_ahead_seconds > 60
+        labels: {severity: warning}
+        annotations: {summary: "The system clock has stepped back; subscriptions may count as expired."}
       - alert: PubSubClusterDeadLetters
         expr: pubsub_cluster_queues_dead_letters > 0
         labels: {severity: warning}

@@ -11,7 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from pubsub_cluster.protocol.health import VERDICTS, health
+from pubsub_cluster.protocol.health import VERDICTS, health, queue_totals
 
 PREFIX = "pubsub_cluster"
 MICROSECONDS = 1e6
@@ -52,8 +52,10 @@ QUEUE_FIGURES = (
     ("failed_total", "Deliveries that failed", "failed"),
     ("refused_total", "Publications refused by a full queue", "refused"),
 )
-QUEUE_TOTALS = tuple(
-    Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES
+QUEUE_TOTALS = (
+    Metric("queues", "Queues", ("count",)),
+    *(Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES),
+    Metric("queues_overdue_seconds", "The longest wait, without the hold of a digest", ("overdue_s",)),
 )
 QUEUE_METRICS = (
     *(Metric(f"queue_{name}", f"{text}, by queue", (key,)) for name, text, key in QUEUE_FIGURES),
@@ -89,7 +91,8 @@ METRICS = (
             ("generations", "Generations published"),
         )
     ),
-    Metric("queues", "Queues", ("delivery_queues", "count")),
+    Metric("tenants_blocked", "Tenants whose backlog has reached its quota", ("tenants_blocked",)),
+    Metric("clock_ahead_seconds", "How far the cluster's time is ahead of the system's", ("clock_ahead_s",)),
     Metric("durable_receivers", "Durable receivers", ("durable_receivers", "count")),
     Metric(
         "durable_waiting",
@@ -180,7 +183,7 @@ class StatusCollector(Collector):
         queues = status.get("queues", {})
         yield from _family(QUEUE_DEPTH, [({"queue": name}, depth) for name, depth in queues.items()])
         if "delivery_queues" in status:
-            yield from _delivery_queues(status["delivery_queues"])
+            yield from _delivery_queues(queue_totals(status), status["delivery_queues"]["queues"])
         yield from _family(GATEWAY_RESTARTS, [({}, status)])
         for request, histogram in status.get("latency", {}).items():
             yield _latency(request, histogram)
@@ -193,7 +196,7 @@ def exposition(status: dict[str, Any]) -> str:
     return generate_latest(registry).decode()
 
 
-def _delivery_queues(totals: dict[str, Any]) -> Iterator[Family]:
+def _delivery_queues(totals: dict[str, Any], listed: list[dict[str, Any]]) -> Iterator[Family]:
     """Yield the totals, and series for the queues in the status, which lists a bounded number."""
     for metric in QUEUE_TOTALS:
         yield from _family(metric, [({}, totals | {"oldest_age_s": totals["oldest_age_s"] or 0})])
@@ -202,7 +205,7 @@ def _delivery_queues(totals: dict[str, Any]) -> Iterator[Family]:
             {"tenant": one["tenant"], "queue": one["name"]},
             one | {"oldest_age_s": one["oldest_age_s"] or 0, "suspended": bool(one["suspended"])},
         )
-        for one in totals["queues"]
+        for one in listed
     ]
     for metric in QUEUE_METRICS:
         yield from _family(metric, queues)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any, NamedTuple
 
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
 """How long an incident counts against the verdict."""
+OVERDUE_S = 3_600.0
+"""How long a notification may wait, after any hold for its digest."""
 INCIDENTS = {
     "notifications_dropped": "notifications dropped for slow listeners",
     "notifications_missed": "notifications that listeners have missed",
     "durable_dropped": "durable notifications dropped",
     "queue_refused": "publications refused by a full queue",
+    "dead_letters": "new dead letters",
     "write_failures": "failed writes",
     "retained_lost": "retained events lost",
     "unresponsive_children": "unresponsive processes killed",
@@ -53,6 +58,7 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append("the HTTP gateway is restarting")
     if (webhooks := status.get("webhooks")) and webhooks["pid"] is None:
         warnings.append("the webhook process is restarting")
+    warnings += _delivery_problems(status)
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")
     if tuner["pid"] is None or (tuner["restarts"] and not tuner["ready"]):
@@ -64,6 +70,28 @@ def health(status: dict[str, Any]) -> Health:
     if not status["chunks_free"]:
         warnings.append("no batch buffer is free: publishers get backpressure")
     return Health("unhealthy" if failures else "degraded" if warnings else "healthy", failures + warnings)
+
+
+def queue_totals(status: dict[str, Any]) -> dict[str, Any]:
+    """Return the totals of all queues that a status covers: the cluster's, or a named tenant's."""
+    totals: dict[str, Any] = status.get("all_queues") or status.get("delivery_queues", {})
+    return totals
+
+
+def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
+    totals = queue_totals(status)
+    if count := totals.get("suspended"):
+        yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: see `pubsub-cluster queue list`"
+    if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
+        yield f"a notification is overdue by {_duration(overdue_s)}: see `pubsub-cluster queue list`"
+    if count := status.get("tenants_blocked"):
+        yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
+    if ahead_s := status.get("clock_ahead_s"):
+        yield f"the cluster's time is ahead of the system's by {_duration(ahead_s)}: see the log"
+
+
+def _duration(seconds: float) -> timedelta:
+    return timedelta(seconds=round(seconds))
 
 
 def _counted(count: int, singular: str, plural: str = "") -> str:

@@ -40,14 +40,29 @@ class Clock:
         self._marks = marks
         self.on_injected: Callable[[], None] | None = None
         self.last_us = INT64_MIN if injected else 0 if marks is None else marks.clock_us
-        ahead_us = self.last_us - _now_us()
-        if marks is not None and ahead_us > AHEAD_US_MAX:
+        self._is_ahead = False
+        self.warn_if_ahead()
+
+    def peek_us(self) -> int:
+        """Return the time that a batch without `at` would get now."""
+        return self.last_us if self._injected else max(self.last_us, _now_us())
+
+    def ahead_us(self) -> int:
+        """Return how long this clock will stand still, because the system clock has stepped back."""
+        ahead_us = 0 if self._injected else self.last_us - _now_us()
+        return ahead_us if ahead_us > AHEAD_US_MAX else 0
+
+    def warn_if_ahead(self) -> None:
+        """Log once for each time that a stored clock gets ahead of the system's."""
+        ahead_us = self.ahead_us()
+        if ahead_us and not self._is_ahead and self._marks is not None:
             log.warning(
                 "the system clock is %.1f s behind the cluster's stored time; using the stored time (to use "
                 "the system clock, stop the cluster and remove %s)",
                 ahead_us / 1e6,
-                marks.path,
+                self._marks.path,
             )
+        self._is_ahead = ahead_us > 0
 
     def at(self, given: int | None) -> int:
         """Return the time of acceptance of a batch whose checked `at` field is `given`."""

@@ -276,7 +276,8 @@ class Staging:
         self.schema = schema
         self.expressions = self._make_reader(schema, self.limits)
         self._with_check.clear()
-        self.linter = Linter(schema, self.linter.real_clock)
+        before, self.linter = self.linter, Linter(schema, self.linter.real_clock)
+        self.linter.clock_us = before.clock_us
 
     def answer_of(self, change: Change, form: Form) -> Answer:
         """Return the result of a subscribe or update."""

@@ -20,7 +20,10 @@ from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import CallerError, PubSubError, StoreError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks
@@ -266,6 +269,22 @@ def test_restart_continues_from_the_last_reported_time(
     assert "clock is 4.0 s behind" in caplog.text
     (tmp_path / MARKS_FILE).unlink()
     assert Clock(injected=False, marks=Watermarks(tmp_path)).at(None) == 1_000_000
+
+
+def test_a_running_clock_that_gets_ahead_is_reported_and_warns_of_new_rules(monkeypatch, tmp_path, caplog):
+    now_us = 2 * 10**15
+    monkeypatch.setattr(time, "time_ns", lambda: now_us * 1_000)
+    clock, linter = Clock(injected=False, marks=Watermarks(tmp_path)), Linter()
+    linter.clock_us = clock.peek_us
+    clock.at(None)
+    now_us -= 9_000_000
+    for _ in range(2):
+        clock.warn_if_ahead()
+    assert clock.ahead_us() == 9_000_000 and caplog.text.count("clock is 9.0 s behind") == 1
+    found = linter.check(normalise(parse_text("a = 1")), b'"a = 1"', None, now_us + 5_000_000)
+    assert [one.code for one in found] == ["expired"]
+    now_us += 9_000_000
+    assert clock.ahead_us() == 0
 
 
 def test_only_listed_modules_read_the_wall_clock() -> None:

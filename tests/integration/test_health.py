@@ -134,6 +134,28 @@ def test_dropped_notifications_degrade_the_verdict(cluster, client, log):
     assert "notifications dropped for slow listeners" in problems(client)
 
 
+def test_stopped_delivery_of_any_tenant_degrades_the_verdict_and_leaves_the_cluster_ready(cluster, client):
+    client.quota("acme", durable_backlog=5)
+    token = client.account_add("watcher", roles=["operator"])["token"]
+    with cluster.client(tenant="acme") as acme, cluster.client(token=token) as watcher:
+        acme.subscribe("n >= 0", owner="ann")
+        acme.queue_put("daily", digest_s=86_400)
+        acme.publish([{"n": 0}])
+        assert metric(watcher, "queues_backlog") == 1 and metric(watcher, "queues_overdue_seconds") == 0
+        assert problems(watcher) == "" and "daily" not in str(watcher.status())
+        acme.queue_put("mail", attempts_max=1)
+        acme.publish([{"n": 1}])
+        wait_until(lambda: metric(watcher, "queues_overdue_seconds") > 0, "a notification is late")
+        acme.queue_nack("mail", acme.queue_receive("mail", wait_s=10))
+        assert problems(watcher) == "new dead letters in the last minute: 1"
+        acme.publish([{"n": 2}])
+        assert "1 tenant cannot publish" in problems(watcher) and metric(watcher, "tenants_blocked") == 1
+        with tenant_client(cluster) as http:
+            assert http.get("/readyz").status_code == 200
+        acme.queue_delete("daily")
+        assert metric(watcher, "tenants_blocked") == 0
+
+
 def test_failing_writes_make_the_cluster_unhealthy_until_they_succeed_again(cluster, client, log):
     coordinator = psutil.Process(cluster.started["pid"])
     limits = coordinator.rlimit(psutil.RLIMIT_FSIZE)

@@ -47,7 +47,9 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
     """Return the totals of one tenant's named queues or of all, and the largest of them."""
     chosen = durable.outbox.queues if tenant is None else durable.outbox.queues.of_tenant(tenant)
     queues = [one for one in chosen if one.is_open and one.definition is not None]
-    ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in queues if one.waiting_count > one.dead_count]
+    waiting = [one for one in queues if one.waiting_count > one.dead_count]
+    ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in waiting]
+    late = [age_s - one.defined.settings.digest_s for one, age_s in zip(waiting, ages, strict=True)]
     largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
     consumed = [durable.consumers.of(one) for one in queues]
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
@@ -65,6 +67,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "dropped": sum(one.dropped for one in queues),
         "refused": durable.refused.total() if tenant is None else durable.refused[tenant],
         "oldest_age_s": max(ages, default=None),
+        "overdue_s": round(max([0.0, *late]), 3),
         "queues": [describe(durable, one, now_s) for one in largest],
     }
 

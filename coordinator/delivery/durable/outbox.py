@@ -73,6 +73,7 @@ class Outbox:
         self._finished: list[int] = []
         self._has_loss = False
         self._failed: Settled | None = None
+        self.died_count = 0  # notifications that have become dead letters since the start
 
     # ---- the start -----------------------------------------------------------------------------
 
@@ -234,6 +235,7 @@ class Outbox:
     def _add(self, queue: Queue, share: Share) -> None:
         share.record.shares[queue.number] = share
         queue.shares.append(share)
+        queue.tenant_backlog.count += share.open_count
         self.usage.add(queue, 0, 1)
 
     def _count_committed(self, queue: Queue, share: Share) -> None:
@@ -304,12 +306,14 @@ class Outbox:
         else:
             share.open_count -= 1
             queue.waiting_count -= 1
+            queue.tenant_backlog.count -= 1
         return True
 
     def count_dead(self, queue: Queue, share: Share, count: int) -> None:
         """Count a change in the number of a share's dead letters."""
         share.dead_count += count
         queue.dead_count += count
+        self.died_count += max(count, 0)
 
     # ---- losses --------------------------------------------------------------------------------
 
@@ -381,6 +385,7 @@ class Outbox:
                 self.count_dead(queue, share, -sum(DEAD <= state != SETTLED for state in states))
         share.open_count -= count
         queue.waiting_count -= count
+        queue.tenant_backlog.count -= count
 
     def _close(self, queue: Queue, share: Share) -> None:
         record = share.record
@@ -388,6 +393,7 @@ class Outbox:
             queue.waiting_count -= share.open_count
             queue.dead_count -= share.dead_count
         self.usage.add(queue, -share.size_bytes if record.is_committed else 0, -1)
+        queue.tenant_backlog.count -= share.open_count
         share.open_count = share.dead_count = 0
         queue.shares.one_closed()
         del record.shares[queue.number]

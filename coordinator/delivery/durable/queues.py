@@ -50,6 +50,14 @@ class Definition(msgspec.Struct, frozen=True):
         return f"Definition({self.number})"  # it has secrets
 
 
+@dataclass(slots=True)
+class Backlog:
+    """The sums of `Queue.held_count` and `Queue.size_bytes` over a tenant's queues."""
+
+    count: int = 0
+    size_bytes: int = 0
+
+
 @dataclass(slots=True, eq=False)
 class Queue:
     """A named queue or a durable receiver.
@@ -95,6 +103,7 @@ class Queue:
     pushed: int = 1
     is_blocked: bool = False
     takes_bulk: bool = False
+    tenant_backlog: Backlog = field(default_factory=Backlog)
 
     @property
     def tenant(self) -> str:
@@ -133,6 +142,7 @@ class Queues:
         self._by_name: dict[tuple[str, str, str], Queue] = {}
         self._by_tenant: dict[str, dict[Queue, None]] = {}
         self._named_counts: Counter[str] = Counter()
+        self._backlogs: dict[str, Backlog] = {}
         self._by_owner: dict[str, dict[Queue, None]] = {}
         self._by_prefix: dict[tuple[str, str], dict[Queue, None]] = {}  # by tenant and qualified prefix
         self._prefix_lengths: set[int] = set()
@@ -175,6 +185,10 @@ class Queues:
         """Return a tenant's queues in creation order."""
         return self._by_tenant.get(tenant, ())
 
+    def backlog_of(self, tenant: str) -> Backlog:
+        """Return what a tenant's queues hold together, without visiting them."""
+        return self._backlogs.get(tenant) or Backlog()
+
     def named_count_of(self, tenant: str) -> int:
         """Return how many of a tenant's queues are named ones."""
         return self._named_counts[tenant]
@@ -204,6 +218,7 @@ class Queues:
     def enter(self, queue: Queue) -> None:
         """Add a queue of a new number and a new name."""
         self._by_number[queue.number] = queue
+        queue.tenant_backlog = self._backlogs.setdefault(queue.tenant, queue.tenant_backlog)
         self._by_name[queue.tenant, queue.owner, queue.name] = queue
         _add(self._by_tenant, queue.tenant, queue)
         self._count_named(queue, 1)

@@ -87,6 +87,7 @@ class Usage:
     def add(self, queue: Queue, size_bytes: int, shares: int) -> None:
         """Count a change of a queue's size."""
         queue.size_bytes += size_bytes
+        queue.tenant_backlog.size_bytes += size_bytes
         self.share_count += shares
         if queue.refuses:
             self.refusing_bytes += size_bytes

@@ -48,6 +48,10 @@ CLEAN_SIZE_BYTES_MAX = 1_024
 OUTLINES_MAX = 256
 
 
+def _system_clock_us() -> int:
+    return time.time_ns() // 1_000
+
+
 class Linter:
     """Checks subscriptions under one schema. A bulk load pays once per distinct predicate. Not thread-safe.
 
@@ -61,6 +65,7 @@ class Linter:
     def __init__(self, schema: Schema = EMPTY_SCHEMA, real_clock: bool = True) -> None:
         self.schema = schema
         self.real_clock = real_clock
+        self.clock_us: Callable[[], int] = _system_clock_us  # a cluster's may be ahead of this
         self._vocabulary: Vocabulary | None = None
         # By predicate number in the vocabulary:
         self._attributes: list[str | None] = []  # None for a suspect or unchecked predicate
@@ -98,7 +103,7 @@ class Linter:
                     self._clean_forms.clear()
                 self._clean_forms[expression] = form
         if (valid_from is not None or valid_until is not None) and self.real_clock:
-            return [*found, *rules.window_findings(valid_from, valid_until, time.time_ns() // 1_000)]
+            return [*found, *rules.window_findings(valid_from, valid_until, self.clock_us())]
         return found
 
     def doubtful(self, forms: Sequence[Form]) -> list[int]:

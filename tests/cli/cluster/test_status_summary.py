@@ -40,6 +40,12 @@ PROBLEMS = [
     ({"tuner": {**TUNER, "last_build_failed": True}}, "degraded", "build failed"),
     ({"chunks_free": 0}, "degraded", "backpressure"),
 ]
+DELIVERY_PROBLEMS = [
+    ({"all_queues": {"suspended": 2}}, "degraded", "2 webhooks are suspended"),
+    ({"all_queues": {"overdue_s": 3_700.0}}, "degraded", "overdue by 1:01:40"),
+    ({"tenants_blocked": 1}, "degraded", "1 tenant cannot publish"),
+    ({"clock_ahead_s": 365 * 86_400.0}, "degraded", "by 365 days"),
+]
 
 
 def test_past_restarts_leave_a_cluster_healthy() -> None:
@@ -48,7 +54,7 @@ def test_past_restarts_leave_a_cluster_healthy() -> None:
     assert "fallback events    1,234" in summary(STATUS)
 
 
-@pytest.mark.parametrize(("change", "verdict", "reason"), PROBLEMS)
+@pytest.mark.parametrize(("change", "verdict", "reason"), PROBLEMS + DELIVERY_PROBLEMS)
 def test_verdict_and_its_reason_come_first(change: dict[str, Any], verdict: str, reason: str) -> None:
     first, second, *_ = summary(STATUS | change).splitlines()
     assert first.startswith(verdict.upper()) and reason in second
@@ -57,7 +63,7 @@ def test_verdict_and_its_reason_come_first(change: dict[str, Any], verdict: str,
 def test_many_workers_and_problems_fit_one_screen(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     status = dict(STATUS)
-    for change, _, _ in PROBLEMS:
+    for change, _, _ in PROBLEMS + DELIVERY_PROBLEMS:
         status |= change
         lines = summary(status).splitlines()
         assert len(lines) < 24 and max(map(len, lines)) <= 80

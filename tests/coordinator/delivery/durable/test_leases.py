@@ -165,6 +165,10 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
             delayed.clear()
         queue, alive = driver.queue, [s for s in waiting if s not in dead]
         assert (queue.waiting_count, queue.dead_count, queue.dropped) == (len(waiting), len(dead), dropped)
+        assert (queue.tenant_backlog.count, queue.tenant_backlog.size_bytes) == (
+            len(waiting),
+            queue.size_bytes,
+        )
         assert driver.leases.leased_count == len(leased)
         assert (
             driver.leases.oldest_s() is None

@@ -197,6 +197,12 @@ class OutboxMachine(RuleBasedStateMachine):
         assert new == {one.number for one in self.every() if (one.number, 4) not in stored}
 
     @invariant()
+    def tenant_backlog_is_the_sum_of_its_queues(self) -> None:
+        queues, backlog = self.every(), self.outbox.queues.backlog_of("default")
+        assert backlog.count == sum(one.held_count for one in queues)
+        assert backlog.size_bytes == sum(one.size_bytes for one in queues)
+
+    @invariant()
     def backlog_is_contiguous_and_bounded(self) -> None:
         for receiver in self.every():
             sequences = [s for share in receiver.shares for s in range(share.first, share.last + 1)]
