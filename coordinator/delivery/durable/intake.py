@@ -25,6 +25,7 @@ MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
 _UNKNOWN, _NO_QUEUE = -1, 0
+_INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
 _MIX = np.uint64(0x9E3779B97F4A7C15)
 RuleTexts = Callable[[CatalogueReader, I4], Sequence[tuple[bytes | None, bytes | None]]]
 """Returns the metadata and the expression of catalogue rows."""
@@ -115,7 +116,7 @@ class QueueIntake:
             Block(*origin, dict(zip(indices[events], texts[events], strict=True)), built[own])
             for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
-        self._include(blocks, shares, catalogue, rows)
+        self._include(blocks, shares, catalogue, rows, offsets)
         return Routed(blocks, shares)
 
     def _route(self, owner: I4, matched: Matched) -> I4:
@@ -168,28 +169,49 @@ class QueueIntake:
         return shares
 
     def _include(
-        self, blocks: list[Block], shares: list[StoredShare], catalogue: CatalogueReader, rows: I4
+        self,
+        blocks: list[Block],
+        shares: list[StoredShare],
+        catalogue: CatalogueReader,
+        rows: I4,
+        offsets: I8,
     ) -> None:
-        """Add the metadata and expressions that the queues of these shares include."""
+        """Add metadata and expressions, only for the notifications of the queues that include them.
+
+        Otherwise one owner's queue would make an event for many owners too large to store.
+        """
         if not self._queues.named_count:
             return
-        definitions = [self._queues[share.queue].definition for share in shares]
-        wanted = {name for one in definitions if one is not None for name in one.settings.include}
-        if not wanted:
+        including = [
+            (share, definition.settings.include)
+            for share in shares
+            if (definition := self._queues[share.queue].definition) and definition.settings.include
+        ]
+        if not including:
             return
-        texts, size_bytes = iter(self._rule_texts(catalogue, rows)), 0
+        match_counts = np.diff(offsets)
+        wanted = np.zeros((len(_INCLUDED), len(match_counts)), np.bool_)  # by field and notification
+        for share, include in including:
+            places = slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
+            for field in include:
+                wanted[_INCLUDED.index(field), places] = True
+        is_wanted = wanted.any(axis=0)
+        texts = iter(self._rule_texts(catalogue, rows[np.repeat(is_wanted, match_counts)]))
+        size_bytes = first = 0
         for block in blocks:
-            found = dict(zip([name for row in block.rows for name in row.ids], texts, strict=False))
-            for at, field in enumerate(("metadata", "expr")):
-                if field in wanted:
-                    own = {name: text for name, pair in found.items() if (text := pair[at]) is not None}
-                    setattr(block, field, own)
-                    size_bytes += sum(map(len, own.values()))
+            stop = first + len(block.rows)
+            for row, fields in zip(block.rows, wanted[:, first:stop].T.tolist(), strict=True):
+                for name in row.ids if any(fields) else ():
+                    for kept, is_included, text in zip(
+                        (block.metadata, block.expr), fields, next(texts), strict=True
+                    ):
+                        if is_included and text is not None:
+                            kept[name] = text
+            size_bytes += sum(map(len, block.metadata.values())) + sum(map(len, block.expr.values()))
+            first = stop
         check_record_size(size_bytes)
-        row_count = sum(len(block.rows) for block in blocks)
-        for share, definition in zip(shares, definitions, strict=True):
-            if definition is not None and definition.settings.include:
-                share.size_bytes += size_bytes * share.count // row_count
+        for share, _ in including:
+            share.size_bytes += size_bytes * share.count // int(is_wanted.sum())
 
 
 def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:

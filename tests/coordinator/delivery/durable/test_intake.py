@@ -81,6 +81,14 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
                 if queues[share.queue].defined.settings.include:
                     assert [b"s" + block.metadata[one] for one in row.ids] == list(map(str.encode, row.ids))
                 found.setdefault(share.queue, []).append((row.event_index, row.owner, row.handles))
+        including = {
+            one for number, names in takes.items() if queues[number].defined.settings.include for one in names
+        }
+        for block in blocks:
+            assert set(block.metadata) == {
+                one for row in block.rows if row.owner in including for one in row.ids
+            }
+            assert not block.expr
         everything = [
             (index, name, handles)
             for index, event in enumerate(events)
