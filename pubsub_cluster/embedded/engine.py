@@ -26,6 +26,7 @@ from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
 from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.embedded.inputs import (
     Event,
@@ -461,19 +462,25 @@ class Engine:
         injected_clock: bool = False,
         sampling: bool = True,
         cache: bool = True,
+        tenant: str | None = None,
     ) -> Self:
         """Return a new engine from a file of `save`, or from a cluster's backup.
 
         `limits` and `rows_max` default to the saved ones. Without `cache`, or if the file's cache is damaged
-        or from another release, the expressions are compiled again.
+        or from another release, the expressions are compiled again. Of a backup, only the subscriptions of
+        `tenant` are loaded; without it, those of the default tenant, with a warning if there are others.
 
         Raises
         ------
+        CallerError
+            The file has no subscriptions of the named tenant.
         StoreError, LimitError
             The file is missing, damaged or of an unknown format, or its subscriptions do not fit.
         """
         file, snapshot = saving.read(Path(path))
         saved = saving.settings_of(snapshot.facts)
+        if saved.rows_max is None or tenant not in (None, DEFAULT_TENANT):  # a saved engine has no tenants
+            snapshot, cache = saving.of_tenant(file, snapshot, tenant), False
         if rows_max is None:
             rows_max = saved.rows_max or max(PRIVATE_ROWS_MAX, 2 * snapshot.facts["subscriptions"])
         engine = cls(saved.schema, limits or saved.limits, rows_max, injected_clock, sampling)

@@ -6,14 +6,17 @@ import dataclasses
 import functools
 import itertools
 import os
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
-from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.base.errors import CallerError, StartError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.embedded.interpreter import SUBSCRIPTIONS_MAX
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
@@ -106,6 +109,37 @@ def read(path: Path) -> tuple[PackedFile, Snapshot]:
         check_groups(file)
     # The file stays mapped while it is referenced.
     return file, Snapshot(file.facts, (group for _, group in read_groups(file)))
+
+
+def of_tenant(file: PackedFile, snapshot: Snapshot, tenant: str | None) -> Snapshot:
+    """Return one tenant's part of a cluster's backup, under the names that the tenant knows.
+
+    Without `tenant`, that of the default tenant, with a warning if there are others.
+    """
+    counts = Counter(tenant_of(one.owner) for _, group in read_groups(file) for one in group)
+    others = sorted(counts.keys() - {DEFAULT_TENANT})
+    if tenant is None and others:
+        warn(
+            f"the subscriptions of other tenants ({counts.total() - counts[DEFAULT_TENANT]:,}), such as "
+            f"{others[0]!r}, were not loaded. Pass `tenant` to choose one.",
+            PubSubWarning,
+            may_raise=False,
+        )
+    chosen = DEFAULT_TENANT if tenant is None else tenant
+    if chosen != DEFAULT_TENANT and chosen not in others:
+        raise CallerError("the file has no subscriptions of this tenant", seen=chosen, limit=sorted(counts))
+    if not others:
+        return snapshot
+    groups = (
+        [_unqualified(one) for one in group if tenant_of(one.owner) == chosen] for group in snapshot.groups
+    )
+    return Snapshot({**snapshot.facts, "subscriptions": counts[chosen]}, filter(None, groups))
+
+
+def _unqualified(change: Change) -> Change:
+    member = change.member and (unqualified(change.member[0]), change.member[1])
+    name, owner = unqualified(change.subscription_id), unqualified(change.owner)
+    return change._replace(subscription_id=name, owner=owner, member=member)
 
 
 class Settings(NamedTuple):

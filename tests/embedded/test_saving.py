@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from pubsub_cluster import Attribute, Cluster, Engine, Schema, attr
-from pubsub_cluster.base.errors import EventError, LimitError, StoreError
+from pubsub_cluster.base.errors import CallerError, EventError, LimitError, StoreError
 from pubsub_cluster.base.limits import Limits
 
 pytestmark = pytest.mark.usefixtures("interpreted")
@@ -103,8 +103,16 @@ def test_a_cluster_and_an_engine_exchange_files(path: Path) -> None:
         client.restore(path)
         assert client.publish([{"a": 1, "b": 1}], ids=True).ids_of(0) == ["é", "tree"]
         client.update("tree", "a = 2")
+        with cluster.client(tenant="acme") as acme:
+            acme.apply("rules", [{"id": "tree", "owner": "ann", "expr": "a = 3", "metadata": {"n": 1}}])
+            theirs = list(acme.subscriptions())
         client.backup(path)
         listed = list(client.subscriptions())
-    loaded = Engine.load(path)
+    other = Engine.load(path, tenant="acme")
+    assert list(other.subscriptions()) == theirs and other.match({"a": 3}) == ["tree"]
+    with pytest.raises(CallerError, match="no subscriptions of this tenant"):
+        Engine.load(path, tenant="acne")
+    with pytest.warns(UserWarning, match=r"other tenants \(1\), such as 'acme'"):
+        loaded = Engine.load(path)
     assert list(loaded.subscriptions()) == listed
     assert loaded.match({"a": 2}) == ["tree"]
