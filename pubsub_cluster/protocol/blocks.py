@@ -31,6 +31,9 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     rows : list of Row
     metadata, expr : dict of str to bytes
         JSON by subscription id, if a queue includes it.
+    nonce : int
+        Random for each stored publication, and part of its webhook ids; 0 if an earlier release stored it.
+        Sequences alone repeat after a copy of the data directory is put back, and so may the clock.
     """
 
     publisher: str
@@ -40,11 +43,12 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     rows: list[Row]
     metadata: dict[str, bytes] = {}
     expr: dict[str, bytes] = {}
+    nonce: int = 0
 
     def with_rows(self, rows: list[Row], include: Sequence[str] = ()) -> Block:
         """Return a block with some of the rows, and only what they refer to."""
         events = {index: self.events[index] for index in {row.event_index for row in rows}}
-        block = Block(self.publisher, self.batch_id, self.matched_at, events, rows)
+        block = Block(self.publisher, self.batch_id, self.matched_at, events, rows, nonce=self.nonce)
         for name in include:
             texts = getattr(self, name)
             setattr(block, name, {one: texts[one] for row in rows for one in row.ids if one in texts})

@@ -37,6 +37,7 @@ class _Undecoded(msgspec.Struct, array_like=True, gc=False):
     rows: list[msgspec.Raw]
     metadata: dict[str, bytes]
     expr: dict[str, bytes]
+    nonce: int = 0
 
 
 class _Indexed(msgspec.Struct, gc=False):
@@ -95,6 +96,7 @@ class ChunkCache:
                 [],
                 split.metadata,
                 split.expr,
+                split.nonce,
             )
             entry = _Indexed(
                 head, b"".join(split.rows), array("I", accumulate(map(len, split.rows), initial=0))

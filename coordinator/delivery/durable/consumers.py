@@ -329,6 +329,7 @@ class Consumers:
             others |= {"digests": definition.settings.digest_s > 0, "more": more}
             if definition.settings.webhook is not None:
                 others |= _for_webhook_sender(gathering.consumed.leases)
+                others["nonces"] = [block.nonce for block in gathering.blocks for _ in block.rows]
         reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
         return self._offer(gathering.identity, reply.frames(gathering.request))
 

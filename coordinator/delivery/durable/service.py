@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import secrets
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -196,6 +197,9 @@ class DurableService:
 
     def store_routed(self, publisher: str, batch_id: str, fingerprint: int, routed: Routed) -> int:
         """Do what `keep` does once the notifications are built."""
+        nonce = 1 << 62 | secrets.randbits(62)
+        for block in routed.blocks:
+            block.nonce = nonce
         chunks = list(map(outbox_format.encode, routed.blocks))
         sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in routed.blocks))
         size_bytes = sum(sizes)

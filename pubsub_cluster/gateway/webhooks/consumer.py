@@ -7,6 +7,7 @@ import contextlib
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from itertools import chain, repeat
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import PubSubError, UnknownQueueError
@@ -48,7 +49,7 @@ class Consumer:
         self.is_failing = False
         self._ask_cluster = ask
         self._queue = {"tenant": tenant, "name": name}
-        self._held: set[str] = set()
+        self._held: dict[str, int] = {}  # the nonce of each receipt's notification
         self._outcomes: defaultdict[Outcome, list[str]] = defaultdict(list)
         self._is_due = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
@@ -61,8 +62,12 @@ class Consumer:
         if header.get("version") != version:
             await self._send(RELEASE._asdict(), header["receipts"])
             return Received(QueueItems(), REPORT_S_MAX)
-        self._held.update(header["receipts"])
+        self._held.update(zip(header["receipts"], header.get("nonces", repeat(0)), strict=False))
         return Received(items_of(reply, raw=True), 0.0 if header["more"] else header["due_in_s"])
+
+    def nonces_of(self, items: Iterable[QueueItem]) -> list[int]:
+        """Return the `Block.nonce` of each leased item."""
+        return [self._held[item.receipt or ""] for item in items]
 
     async def suspend(self, error: str, version: int) -> None:
         """Make the queue hand out nothing until it is resumed; fails if it has changed since `version`."""
@@ -104,8 +109,8 @@ class Consumer:
             self._timer.cancel()
         outcomes, self._outcomes, self._timer = self._outcomes, defaultdict(list), None
         self._is_due.clear()
-        for receipts in outcomes.values():
-            self._held.difference_update(receipts)
+        for receipt in chain.from_iterable(outcomes.values()):
+            self._held.pop(receipt, None)
         await asyncio.gather(*(self._send(one._asdict(), receipts) for one, receipts in outcomes.items()))
 
     async def _send(self, fields: Mapping[str, Any], receipts: list[str]) -> None:

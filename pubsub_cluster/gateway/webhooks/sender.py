@@ -172,7 +172,8 @@ class Sender:
         for batch in lane:
             tried += 1
             body = self._body(batch)
-            identifier = message_id(self._queue.token, [item.sequence for item in batch])
+            sequences = [item.sequence for item in batch]
+            identifier = message_id(self._queue.token, sequences, self._consumer.nonces_of(batch))
             failure = await self._target.post(body, self._signer.headers(identifier, int(time.time()), body))
             if failure is not None:
                 if await self._failed(batch, failure):

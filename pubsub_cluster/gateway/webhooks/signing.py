@@ -6,16 +6,21 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Iterable, Sequence
+from itertools import zip_longest
 
 SECRET_PREFIX = "whsec_"
 
 
-def message_id(token: str, sequences: Sequence[int]) -> str:
-    """Return an id that depends only on a queue's token and on which of its notifications are sent."""
-    if len(sequences) == 1:
-        return f"msg_{token}_{sequences[0]}"
-    digest = hashlib.blake2b(",".join(map(str, sorted(sequences))).encode(), digest_size=16)
-    return f"msg_{token}_b{digest.hexdigest()}"
+def message_id(token: str, sequences: Sequence[int], nonces: Sequence[int] = ()) -> str:
+    """Return an id that depends only on a queue's token and on which of its notifications are sent.
+
+    Notifications that an earlier release stored have no nonce, and keep the ids that it gave them.
+    """
+    pairs = sorted(zip_longest(sequences, nonces, fillvalue=0))
+    keys = [f"{sequence}_{nonce:x}" if nonce else str(sequence) for sequence, nonce in pairs]
+    if len(keys) == 1:
+        return f"msg_{token}_{keys[0]}"
+    return f"msg_{token}_b{hashlib.blake2b(','.join(keys).encode(), digest_size=16).hexdigest()}"
 
 
 class Signer:

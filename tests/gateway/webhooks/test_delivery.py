@@ -78,6 +78,7 @@ def test_notifications_are_signed_and_each_owners_arrive_in_order(client, server
     for first, owner in enumerate("abcd"):
         assert [one["event"]["n"] for one in bodies if one["owner"] == owner] == list(range(first, 100, 4))
     assert len({one.headers["webhook-id"] for one in requests}) == 100
+    assert not any(one.headers["webhook-id"].endswith(f"_{one.json['sequence']}") for one in requests)
     assert {"ids", "matched_at", "attempt", "expr"} <= bodies[0].keys() and "receipt" not in bodies[0]
     assert (requests[0].path, requests[0].headers["authorization"]) == ("/hook?key=SECRET", "Bearer x")
     assert requests[0].headers["content-type"] == "application/json"

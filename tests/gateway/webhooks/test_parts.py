@@ -38,6 +38,16 @@ def test_ids_differ_by_queue_and_content():
     assert message_id("a", [2, 1]) == message_id("a", [1, 2])
 
 
+def test_ids_differ_by_nonce_and_stay_as_released_without_one():
+    cases = [([1], [0]), ([1], [7]), ([1], [8]), ([1, 2], [0, 0]), ([1, 2], [0, 7]), ([1, 2], [7, 0])]
+    ids = [message_id("a", *case) for case in cases]
+    assert len(set(ids)) == len(cases) and message_id("a", [2, 1], [7, 0]) == ids[4]
+    assert (ids[0], message_id("a", [10, 9], [0, 0])) == (
+        "msg_a_1",
+        "msg_a_bf159aba6a559b67a23e29a3bd921de2b",
+    )
+
+
 def test_the_default_attempts_take_at_most_a_day():
     first = {retry_delay_s(1) for _ in range(50)}
     assert len(first) > 1 and min(first) >= 4 and max(first) <= 5
