@@ -4,22 +4,31 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import inspect
 import os
 import socket
+import string
 import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
+from urllib.parse import quote, urlsplit
 
 import aiohttp
+from aiohttp.http_exceptions import LineTooLong
 from yarl import URL
 
 from pubsub_cluster.gateway.webhooks.retries import retry_after_s
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 
-RESPONSE_BYTES_MAX = 64 << 10
+RESPONSE_BYTES_MAX = 64 << 10  # of each header, and of the part of the body that is read
+RESPONSE_HEADERS_MAX = 256
+_HEAD_LIMITS: dict[str, Any] = {"max_line_size": RESPONSE_BYTES_MAX, "max_field_size": RESPONSE_BYTES_MAX}
+if "max_headers" in inspect.signature(aiohttp.ClientSession).parameters:  # older versions have no such limit
+    _HEAD_LIMITS["max_headers"] = RESPONSE_HEADERS_MAX
 KEEP_ALIVE_S = 4.0  # many servers close an idle connection after 5 s
 DEFAULT_HEADERS = {"content-type": "application/json", "user-agent": "pubsub-cluster"}
+NOT_HTTP = "the response is not valid HTTP"
 NOT_ALLOWED = "the host's address is not public and not in `webhook_allow`"
 
 
@@ -51,12 +60,13 @@ class Target:
             auto_decompress=False,
             trust_env=False,
             read_bufsize=RESPONSE_BYTES_MAX,
+            **_HEAD_LIMITS,
         )
 
     async def post(self, body: bytes, headers: Mapping[str, str]) -> Failure | None:
         """Send one request; return None if the status is 2xx."""
         try:
-            self._url = self._url or URL(self._webhook.url)
+            self._url = self._url or _as_written(self._webhook.url)
             response = await self._session.post(self._url, data=body, headers=headers, allow_redirects=False)
         except Exception as error:  # no response may end the process, which serves all tenants
             return Failure(self._reason(error))
@@ -102,7 +112,27 @@ class Target:
                 return "the connection was closed without a response"
             case ValueError():
                 return "the URL is invalid"
-        return "the response is not valid HTTP"
+            case aiohttp.ClientResponseError():
+                return _parser_fault(error)
+        return NOT_HTTP
+
+
+def _as_written(url: str) -> URL:
+    """Keep the path and query, which a target may have signed. Only what is not ASCII is encoded."""
+    parts = urlsplit(url)
+    rest = f"{parts.path}?{parts.query}" if parts.query else parts.path
+    return URL(f"{URL(url).origin()}{quote(rest, safe=string.punctuation)}", encoded=True)
+
+
+def _parser_fault(error: aiohttp.ClientResponseError) -> str:
+    cause: BaseException = error
+    while cause.__cause__ is not None:
+        cause = cause.__cause__
+    if isinstance(cause, LineTooLong):
+        return f"the response has a header of more than {RESPONSE_BYTES_MAX:,} bytes"
+    if error.message.startswith("Too many headers"):
+        return f"the response has more than {RESPONSE_HEADERS_MAX} headers"
+    return NOT_HTTP
 
 
 async def _skip_body(response: aiohttp.ClientResponse) -> None:

@@ -67,6 +67,37 @@ def test_redirects_proxies_and_cookies_are_ignored(server, monkeypatch):
     assert "cookie" not in server.take(2)[1].headers
 
 
+@pytest.mark.parametrize(
+    ("written", "sent"),
+    [
+        ("/a%3Ab%7Ec%40d?sp=%2Frun&to=a%40b&sig=x%2By%2fz%3d+", None),
+        ("/a/../b//./c;d=1?list[]=1&&flag&next=/e?f", None),
+        ("/zoë?city=Köln%2C#part", "/zo%C3%AB?city=K%C3%B6ln%2C"),
+        ("?a=%2F", "/?a=%2F"),
+        ("", "/"),
+    ],
+)
+def test_the_path_and_query_are_sent_as_written(server, written, sent):
+    assert post(f"http://HOOKS.test:{server.server_port}{written}") is None
+    [request] = server.take(1)
+    assert (request.path, request.headers["host"]) == (sent or written, f"hooks.test:{server.server_port}")
+
+
+@pytest.mark.parametrize(
+    ("count", "size_bytes", "failure"),
+    [
+        (2, 60_000, None),
+        (250, 1, None),
+        (1, 70_000, Failure("the response has a header of more than 65,536 bytes")),
+        (300, 1, Failure("the response has more than 256 headers")),
+    ],
+)
+def test_large_response_headers_are_accepted_up_to_a_named_limit(server, count, size_bytes, failure):
+    headers = b"".join(b"X-%d: %s\r\n" % (number, b"a" * size_bytes) for number in range(count))
+    server.respond = lambda request: [b"HTTP/1.1 200 OK\r\n" + headers + b"\r\n"]
+    assert post(server.url) == failure
+
+
 def test_an_endless_response_is_cut_off(server):
     parts = itertools.repeat(b"x" * 65_536, 100_000)
     server.respond = lambda request: itertools.chain([b"HTTP/1.1 200 OK\r\n\r\n"], parts)
