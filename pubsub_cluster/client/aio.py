@@ -24,6 +24,7 @@ from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification, check_owner
 from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import AsyncPending
+from pubsub_cluster.client.sending import OnSendError
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import NOTHING, Instructions, Request
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Credentials, Login, login_for
@@ -43,6 +44,7 @@ from pubsub_cluster.protocol.multipart import (
 )
 
 FEW_WAITERS = 16
+_sending: set[AsyncSession] = set()  # kept alive for the exit handler, even if their event loop has ended
 
 
 class AsyncSession(Session):
@@ -63,7 +65,7 @@ class AsyncSession(Session):
 
         The handshake must be complete, and the buffers must be bytes.
         """
-        self._check_open()
+        self.check_open()
         request, instructions = self.connection.submit(
             Op.PUBLISH, fields, buffers, time.monotonic(), self.timeout_s
         )
@@ -101,8 +103,13 @@ class AsyncSession(Session):
         await super().wait_for_events()
 
     def _wait_for_events_at_exit(self) -> None:
-        if self.connection.publications:
+        if self.connection.publications or (self.outgoing is not None and self.outgoing.is_busy):
             asyncio.run(self.wait_for_events())
+
+    def keep_reading(self) -> None:
+        """Have the event loop read the replies to `send`."""
+        _sending.add(self)
+        self._turn_soon()
 
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
@@ -162,7 +169,13 @@ class AsyncSession(Session):
             for waiter in self._waiters:
                 if not waiter.done():
                     waiter.set_exception(error)
+        if self.outgoing is not None:
+            self.outgoing.report()
+            if not self.outgoing.is_busy:
+                _sending.discard(self)
         self._run_callbacks()
+        if self.closed:  # by a callback
+            return
         for waiter, done in self._waiters.items():
             if done():
                 _set(waiter)
@@ -208,6 +221,7 @@ class AsyncSession(Session):
             self._turn_soon()  # a send can consume the descriptor's edge
 
     def _close_transport(self) -> None:
+        _sending.discard(self)
         self._leave_loop()
         super()._close_transport()
 
@@ -227,6 +241,8 @@ class AsyncClient(Calls):
     ----------
     data_dir, endpoint, timeout_s, publisher, notified_by, credentials, token, tenant, wait_for_quota
         As for `Client`.
+    on_send_error : callable, optional
+        As for `Client`; the event loop calls it, and does not await its result.
 
     Examples
     --------
@@ -256,10 +272,11 @@ class AsyncClient(Calls):
         token: str | None = None,
         tenant: str | None = None,
         wait_for_quota: bool = False,
+        on_send_error: OnSendError | None = None,
     ) -> None:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
-        super().__init__(AsyncSession(endpoint, timeout_s, notified_by, login), publisher)
+        super().__init__(AsyncSession(endpoint, timeout_s, notified_by, login), publisher, on_send_error)
         self._session.connection.waits_for_quota = wait_for_quota
 
     async def __aenter__(self) -> AsyncClient:
@@ -269,8 +286,11 @@ class AsyncClient(Calls):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the connection."""
-        await self.close()
+        """Close the connection, without replacing an exception by one of `send`."""
+        if error is None:
+            await self.close()
+        else:
+            await self._session.finish_and_close(may_raise=False)
 
     async def close(self) -> None:
         """Wait for the pending events and close the connection, as `Client.close`."""

@@ -21,6 +21,7 @@ from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification, check_owner
 from pubsub_cluster.client.operations.calls import AnswerName, Calls, endpoint_of, soon
 from pubsub_cluster.client.pending import Pending
+from pubsub_cluster.client.sending import OnSendError
 from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.client.transport.credentials import Credentials, login_for
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, WINDOW_DEFAULT
@@ -95,6 +96,10 @@ class Client:
         The tenant in which the cluster's owner acts, on the local socket.
     wait_for_quota : bool
         Resend a batch that exceeds a quota, within `timeout_s`, instead of raising `QuotaError` at once.
+    on_send_error : callable, optional
+        Called with each event of `send` that fails and its error, instead of raising that. The event is a
+        dict, or bytes if it was JSON. It may run in the client's own thread, and may use the client. Its
+        exceptions are raised by the next `send`, `flush` or `close`.
 
     Notes
     -----
@@ -115,12 +120,13 @@ class Client:
         token: str | None = None,
         tenant: str | None = None,
         wait_for_quota: bool = False,
+        on_send_error: OnSendError | None = None,
     ) -> None:
         endpoint = endpoint_of(data_dir, endpoint)
         login = login_for(endpoint, credentials, token, tenant)
         self._session = SharedSession(endpoint, timeout_s, notified_by, login)
         self._session.connection.waits_for_quota = wait_for_quota
-        self._calls = Calls(self._session, publisher)
+        self._calls = Calls(self._session, publisher, on_send_error)
 
     @property
     def publisher(self) -> str:
@@ -139,15 +145,19 @@ class Client:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the connection."""
-        self.close()
+        """Close the connection, without replacing an exception by one of `send`."""
+        if error is None:
+            self.close()
+        else:
+            with self._session:
+                run(self._session.finish_and_close(may_raise=False))
 
     def close(self) -> None:
-        """Wait for the replies to `publish_soon`, for at most `timeout_s`, and close the connection.
+        """Wait for pending events as `flush` does, and close the connection.
 
-        Listeners stop and other pending requests fail. An `UnconfirmedEventWarning` gives the number of
-        events that failed, unless `Pending.result` has reported them. A client that is still open when the
-        interpreter exits waits and warns in the same way.
+        Listeners stop and other pending requests fail. An error of `send` is raised after closing. An
+        `UnconfirmedEventWarning` gives the number of other events that failed, unless `Pending.result` has
+        reported them. A client that is still open when the interpreter exits waits too, and only warns.
         """
         with self._session:
             run(self._session.finish_and_close())
@@ -176,6 +186,8 @@ class Client:
 
     publish = _blocking(Calls.publish)
     publish_stream = _bulk(_iterating(Calls.publish_stream))
+    send = _blocking(Calls.send)
+    flush = _blocking(Calls.flush)
     receive = _blocking(Calls.receive)
     acknowledge = _blocking(Calls.acknowledge)
     forget = _blocking(Calls.forget)

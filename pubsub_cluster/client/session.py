@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 from pubsub_cluster.base.errors import CallerError, ProtocolError, PubSubError
 from pubsub_cluster.base.user_warnings import UnconfirmedEventWarning, warn
@@ -61,13 +61,29 @@ LARGE_PUSH_BYTES = 1 << 12
 INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
 UNCONFIRMED = (
     "{:,} of this client's events were not confirmed by the cluster at {}: they were refused, or may not "
-    "have arrived. Close the client while the cluster runs, and check each `Pending.result` for the reason."
+    "have arrived. Close the client while the cluster runs. For the reason, call `flush` after `send`, or "
+    "`Pending.result` after `publish_soon`."
 )
 
 T = TypeVar("T")
 _Listener = TypeVar("_Listener", bound=BaseListener)
 _inherited: list[Transport] = []  # a forked process must neither use nor finalise its parent's sockets
 log = logging.getLogger("pubsub_cluster.client")
+
+
+class Outgoing(Protocol):
+    """The events of `send`; `sending.SendBuffer` has the descriptions."""
+
+    @property
+    def is_busy(self) -> bool: ...
+    @property
+    def has_failures(self) -> bool: ...
+    def advance(self) -> None: ...
+    def report(self) -> None: ...
+    def raise_later(self, error: Exception) -> None: ...
+    def raise_error(self) -> None: ...
+    def take_unconfirmed_count(self) -> int: ...
+    async def wait_for_all(self) -> None: ...
 
 
 class Session:
@@ -86,6 +102,8 @@ class Session:
     ----------
     failed_event_count : int
         Events that were refused or not delivered, and whose error the application has not seen.
+    outgoing : Outgoing or None
+        Set by the first `send` in this process.
     """
 
     failed_event_count = 0
@@ -120,10 +138,11 @@ class Session:
         self._checked_hello: dict[str, Any] = {}
         self._waited_after: dict[str, Any] | None = None
         self.failed_event_count = 0
+        self.outgoing: Outgoing | None = None
         at_exit.register(self)
 
     def __del__(self) -> None:
-        if hasattr(self, "_waited_after") and not self.closed:
+        if hasattr(self, "outgoing") and not self.closed:
             self._warn_of_unconfirmed()
 
     def __enter__(self) -> None:
@@ -152,13 +171,18 @@ class Session:
         self._connect()
         self.connection.waits_for_quota = waits_for_quota
 
-    async def finish_and_close(self) -> None:
-        """Wait for the pending events, close, and warn about those that are not confirmed."""
+    async def finish_and_close(self, may_raise: bool = True) -> None:
+        """Wait for the pending events and close; raise an error of `send`, and warn about other failures."""
         try:
             await self.wait_for_events()
+        except BaseException:
+            may_raise = False
+            raise
         finally:
             try:
                 self.close()
+                if may_raise and self.outgoing is not None:
+                    self.outgoing.raise_error()
             finally:
                 self._warn_of_unconfirmed()
 
@@ -175,13 +199,23 @@ class Session:
         run(self.wait_for_events())
 
     async def wait_for_events(self) -> None:
-        """Wait until the publications in flight, and those that their callbacks add, have finished."""
+        """Wait for the events of `publish_soon`, those that its callbacks add, and those of `send`."""
         self._follow_fork()
         end_s = time.monotonic() + self.timeout_s  # callbacks may go on publishing for ever
         while (requests := self.connection.publications) and time.monotonic() < end_s:
             await self._pump(partial(self._is_over, requests[-1]), end_s)
+        if self.outgoing is not None:
+            await self.outgoing.wait_for_all()
         if self.connection.finished:
             self._run_callbacks()
+
+    async def wait_until(self, done: Callable[[], bool]) -> None:
+        """Handle messages until `done` or the end of the session; requests' deadlines must bound it."""
+        while not done() and not self.closed:
+            await self._pump(done, math.inf)
+
+    def keep_reading(self) -> None:
+        """Handle messages between the application's calls, for as long as `outgoing` is busy."""
 
     def _is_over(self, request: Request) -> bool:
         return not self.connection.is_pending(request)
@@ -192,6 +226,8 @@ class Session:
         count, self.failed_event_count = self.failed_event_count, 0
         for request in self.connection.publications:
             count, request.event_count = count + request.event_count, 0
+        if self.outgoing is not None:
+            count += self.outgoing.take_unconfirmed_count()
         if count:
             warn(UNCONFIRMED.format(count, self.endpoint), UnconfirmedEventWarning, may_raise=False)
 
@@ -205,6 +241,9 @@ class Session:
                 listener.closed = True
             self._close_transport()
             self.connection.close(_closed(), time.monotonic())
+            if self.outgoing is not None:
+                self.outgoing.advance()
+                self.outgoing.report()
             self._run_callbacks()
 
     async def hello(self) -> dict[str, Any]:
@@ -217,13 +256,13 @@ class Session:
         ProtocolError
             The cluster uses a different protocol version.
         """
-        self._check_open()
+        self.check_open()
         if self.connection.hello is None:
             start_s = time.monotonic()
             self.connection.hello_error = None
             self._do(self.connection.probe(start_s))
             await self._pump(lambda: self._greeted(start_s), start_s + self.timeout_s)
-            self._check_open()
+            self.check_open()
             if self.connection.hello_error is not None:
                 raise self.connection.hello_error
         if self.connection.hello is None:
@@ -243,8 +282,16 @@ class Session:
             self._waited_after = self.connection.hello
             end_s = start_s + min(RECONNECT_WAIT_S, self.timeout_s / 2)
             await self._pump(lambda: not (self._transport.is_lost or self.connection.is_reconnecting), end_s)
-            self._check_open()
+            self.check_open()
         return self._submit(op, fields, buffers, start_s)
+
+    def submit(
+        self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], timeout_s: float
+    ) -> Request:
+        """Send a request with its own timeout, without any waiting. The handshake must be complete."""
+        request, instructions = self.connection.submit(op, fields, buffers, time.monotonic(), timeout_s)
+        self._do(instructions)
+        return request
 
     def _submit(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float) -> Request:
         if self._acks:  # they precede an `unlisten`, for example
@@ -276,13 +323,13 @@ class Session:
 
     async def receive(self, timeout_s: float) -> int:
         """Process messages until a callback has run or `timeout_s` passes; return the callback count."""
-        self._check_open()
+        self.check_open()
         count_before = self._total_callback_count
         end_s = time.monotonic() + timeout_s
         while True:
             next_s = self._check_callback_heartbeats()
             await self._pump(lambda: self._has_news(count_before), min(next_s, end_s))
-            self._check_open()
+            self.check_open()
             if self._total_callback_count != count_before or time.monotonic() >= end_s:
                 return self._total_callback_count - count_before
 
@@ -385,7 +432,7 @@ class Session:
         ReplyTimeoutError
             A heartbeat timed out and the listener has no `on_silence` callback.
         """
-        self._check_open()
+        self.check_open()
         end_s = math.inf if listener.timeout_s is None else time.monotonic() + listener.timeout_s
         while not listener.queued_count and not listener.closed and time.monotonic() < end_s:
             next_s = self._check_heartbeats([listener])
@@ -461,6 +508,8 @@ class Session:
             self._do(connection.tick(now_s))
         if self._listeners or self._unreported_count or self._gaps.wake_at_s < math.inf:
             self._follow_gaps(now_s)
+        if self.outgoing is not None:
+            self.outgoing.advance()
         return now_s
 
     def _follow_gaps(self, now_s: float) -> None:
@@ -591,7 +640,8 @@ class Session:
                 key for key, one in self._listeners.items() if one.number is not None
             )
 
-    def _check_open(self) -> None:
+    def check_open(self) -> None:
+        """Raise `PubSubError` if the session is closed; after a fork, connect anew."""
         self._follow_fork()
         if self.closed:
             raise _closed()

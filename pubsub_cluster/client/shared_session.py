@@ -2,6 +2,9 @@
 
 A call holds the session's lock except while it waits or runs the application's code. One waiting thread
 watches the socket; the others sleep until their result has arrived or it is their turn to watch.
+
+While events of `send` are unconfirmed, a thread of the session waits like any other, so that they go out even
+if the application makes no further call. It leaves notification and `on_answer` callbacks to the application.
 """
 
 from __future__ import annotations
@@ -11,13 +14,18 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from pubsub_cluster.client.session import Session
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.client.session import Outgoing, Session
+from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S
 
 T = TypeVar("T")
 _END: Any = object()
+READER_IDLE_S = 1.0
+"""The thread of `send` ends after this long without work, so that an unused client can be collected."""
 
 
 class _Turns:
@@ -28,6 +36,8 @@ class _Turns:
         self.depth = 0
         self.watcher: Callable[[], bool] | None = None  # tells whether its wait is over
         self.sleepers: dict[threading.Event, Callable[[], bool]] = {}
+        self.has_reader = False
+        self.reader_has_work = threading.Event()
         self.wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self.close = weakref.finalize(self, os.close, self.wake_fd)
         self.close.atexit = False  # other exit handlers may still use the client
@@ -91,6 +101,49 @@ class SharedSession(Session):
     async def pause(self, pause_s: float) -> None:
         """Sleep for `pause_s` seconds."""
         self.unlocked(time.sleep, pause_s)
+
+    def keep_reading(self) -> None:
+        """Wake or start the thread that reads the replies to `send`."""
+        turns = self._turns
+        if turns.has_reader:
+            turns.reader_has_work.set()
+            return
+        # If no thread can start, as during the interpreter's shutdown, later calls and the exit handler read.
+        with suppress(RuntimeError):
+            name = "pubsub-cluster send"
+            threading.Thread(target=self._read, args=(self.outgoing,), name=name, daemon=True).start()
+            turns.has_reader = True
+
+    def _read(self, outgoing: Outgoing) -> None:
+        with self:
+            try:
+                while not self.closed and self._read_once(outgoing):
+                    pass
+            finally:
+                self._turns.has_reader = False
+
+    def _read_once(self, outgoing: Outgoing) -> bool:
+        """Take the reader's next step; return False once it has been idle for `READER_IDLE_S`."""
+        if outgoing.has_failures:
+            outgoing.report()
+        elif outgoing.is_busy:
+            timeout_s = min(self._wake_at_s() - time.monotonic(), HEARTBEAT_S)
+            self._wait(lambda: outgoing.has_failures or not outgoing.is_busy, timeout_s)
+            try:
+                if not self.closed:
+                    self._turn()
+            except PubSubError as error:  # something else answers at the endpoint
+                outgoing.raise_later(error)
+        else:
+            has_work = self._turns.reader_has_work
+            has_work.clear()
+            self.unlocked(has_work.wait, READER_IDLE_S)
+            return has_work.is_set()
+        return True
+
+    def _close_transport(self) -> None:
+        self._turns.reader_has_work.set()
+        super()._close_transport()
 
     def _wait(self, done: Callable[[], bool], timeout_s: float) -> None:
         turns = self._turns

@@ -1,8 +1,9 @@
-"""`Client.publish_soon` in a live cluster, with answers in separate and in shared messages."""
+"""`publish_soon` and `send` in a live cluster, with answers in separate and in shared messages."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -113,3 +114,34 @@ def test_pending_publications_survive_a_restart(tmp_data_dir: Path, monkeypatch:
             cluster.kill()
         cluster.start()
         assert [pending.result().ids_of(0) for pending in sent] == [[f"n{i}"] for i in range(EVENTS)]
+
+
+def test_sent_events_are_delivered_in_order_around_bad_ones(cluster: Cluster) -> None:
+    failed: list[str] = []
+    with cluster.client(timeout_s=60.0, on_send_error=lambda _, error: failed.append(error.code)) as client:
+        client.subscribe("sent >= 0", owner="ann")
+        client.subscribe_many([{"expr": "z = 1"}] * (MATCHES_MAX + 1))
+        bad = {20: {"z": 1}, 90: {"sent": float("nan")}, 91: b'{"sent": 1}\n{"sent": 2}', 150: b'{"sent": '}
+        with (
+            client.listen("ann", timeout_s=60.0) as live,
+            client.listen("ann", durable="d", timeout_s=60.0) as stored,
+        ):
+            for number in range(200):
+                client.send(bad.get(number, {"sent": number}))
+            client.flush()
+            assert failed == ["limit", "bad_event", "bad_event", "bad_event"]
+            good = [number for number in range(200) if number not in bad]
+            for listener in (live, stored):
+                assert [one.event["sent"] for one in islice(listener, len(good))] == good
+
+
+def test_send_follows_a_tenants_quota(cluster: Cluster) -> None:
+    with cluster.client() as owner:
+        owner.quota("small", event_rate=100)
+    with cluster.client(tenant="small", wait_for_quota=True) as client:
+        client.subscribe("x >= 0", owner="ann")
+        with client.listen("ann", timeout_s=60.0) as listener:
+            for number in range(150):
+                client.send({"x": number})
+            client.flush()
+            assert [one.event["x"] for one in islice(listener, 150)] == list(range(150))

@@ -25,7 +25,7 @@ from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
-from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.client import at_exit
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.coalescing import PARTS_IN_FLIGHT, BatchPublisher, publish_list
@@ -35,6 +35,7 @@ from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.operations.sets import SetCalls
 from pubsub_cluster.client.pending import BasePending
+from pubsub_cluster.client.sending import OnSendError, SendBuffer, document_of, payload_of_documents
 from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
@@ -55,9 +56,12 @@ _PUBLISH = Op.PUBLISH  # looking up a member of an enumeration is slow
 class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     """The calls shared by `Client` and `AsyncClient`."""
 
-    def __init__(self, session: Session, publisher: str | None) -> None:
+    def __init__(
+        self, session: Session, publisher: str | None, on_send_error: OnSendError | None = None
+    ) -> None:
         self._session = session
         self._publisher = publisher
+        self._on_send_error = on_send_error
         self._catalogue = CatalogueCalls(session)
         self._units: UnitCheck | None = None
         self._limits = (0, 0)  # bytes and events per batch
@@ -317,6 +321,60 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             reply = await self._session.wait(request)
             matches = matches_from_reply(reply, publication.answer, ids, publication.refused)
         return report_refused(matches, strict) if matches.refused else matches
+
+    async def send(self, event: Any) -> None:
+        """Copy one event and publish it in the background, in order with the others of `send`.
+
+        A lone event leaves at once; those that arrive while a request is under way share the next. The call
+        waits only for the first connection, and while 4,096 events or 1 MiB are waiting.
+
+        Parameters
+        ----------
+        event : dict, pydantic model, dataclass, named tuple, or one JSON object as str or bytes
+
+        Raises
+        ------
+        ReplyTimeoutError
+            The first connection failed, and the event was not accepted.
+        PubSubError
+            Without `on_send_error`: events have failed since the last such error. This is the error of the
+            first, and its ``fields`` have that ``event`` and the ``failed_count``. The event of this call was
+            accepted all the same, so do not send it again.
+        """
+        session = self._session
+        session.check_open()
+        if session.connection.hello is not self._limits_hello:
+            await self._read_hello()
+        buffer = session.outgoing
+        if type(buffer) is not SendBuffer:
+            fields = partial(self._batch_fields, None)
+            buffer = session.outgoing = SendBuffer(session, fields, self._on_send_error)
+        try:
+            document = document_of(event)
+        except EventError as error:
+            buffer.refuse(event, error)
+        else:
+            if self._units is not None and self._units.pending:
+                self._units.look_at(payload_of_documents([document]))
+            if buffer.add(document) and not at_exit.has_run():
+                return
+        await (buffer.wait_for_all() if at_exit.has_run() else buffer.wait_for_room())
+        buffer.raise_error()
+
+    async def flush(self) -> None:
+        """Wait until all earlier events of `send` and `publish_soon` are confirmed or have failed.
+
+        It gives up on them when the cluster has accepted nothing for `timeout_s`.
+
+        Raises
+        ------
+        PubSubError
+            Events of `send` have failed, as described there. `Pending.result` has those of `publish_soon`.
+        """
+        self._session.check_open()
+        await self._session.wait_for_events()
+        if self._session.outgoing is not None:
+            self._session.outgoing.raise_error()
 
     async def dry_run(self, batch: Batch) -> Matches:
         """Return what `publish` would with ``ids=True``, but notify nobody and count no match."""

@@ -73,6 +73,10 @@ class Request(msgspec.Struct, eq=False):
         Run by the session; the state machine only appends the request to `Connection.finished`.
     event_count : int
         The events of a publication that no call waits for; closing the client does.
+    can_shrink : bool
+        A full queue fails it at once, because its sender can try a smaller batch that may fit.
+    refusal : PubSubError or None
+        The latest error after which it was resent.
     """
 
     request_id: str
@@ -92,6 +96,8 @@ class Request(msgspec.Struct, eq=False):
     on_finish: Callable[[], object] | None = None
     finished: bool = False
     event_count: int = 0
+    can_shrink: bool = False
+    refusal: PubSubError | None = None
 
 
 class Instructions(msgspec.Struct):
@@ -334,7 +340,8 @@ class Connection:
     def _on_error(self, request: Request, error: PubSubError, now_s: float) -> None:
         can_wait = self.waits_for_quota and isinstance(error, QuotaError) and "retry_after_s" in error.fields
         if isinstance(error, BusyError):
-            can_wait = self.waits_for_full_queue or error.fields.get("limit_name") != "backlog_max"
+            is_queue_full = error.fields.get("limit_name") == "backlog_max"
+            can_wait = not is_queue_full or (self.waits_for_full_queue and not request.can_shrink)
         if not (can_wait and self._retry_later(request, error, now_s)):
             self._finish(request, now_s, error=error)
 
@@ -353,7 +360,7 @@ class Connection:
         resend_at_s = now_s + max(pause_s, 0.001)
         if resend_at_s >= request.deadline_s:
             return False
-        request.resend_at_s = resend_at_s
+        request.resend_at_s, request.refusal = resend_at_s, error
         self._due(resend_at_s)
         return True
 

@@ -1,0 +1,287 @@
+"""Gathers the single events of `send` into batches.
+
+One batch is in flight at a time, and the events that arrive meanwhile form the next. That needs no timer, and
+keeps the order across retries and restarts, because the connection resends a batch until it is answered.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+import msgspec
+
+from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.api.matches import matches_from_reply
+from pubsub_cluster.base.errors import (
+    BusyError,
+    EventError,
+    LimitError,
+    PoisonBatchError,
+    PubSubError,
+    QuotaError,
+)
+from pubsub_cluster.client.session import Session
+from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.protocol.batch.payload import (
+    DECODE_ERRORS,
+    Payload,
+    document_from_dict,
+    json_bytes,
+    payload_from_documents,
+)
+from pubsub_cluster.protocol.batch.python_values import fields_of
+from pubsub_cluster.protocol.messages import Answer, Op
+
+WAITING_EVENTS_MAX = 4_096
+WAITING_BYTES_MAX = 1 << 20
+"""`send` blocks while this many events or bytes wait behind the batch in flight."""
+OFFSET_BYTES = 8
+_BRACE = ord("{")  # starts each JSON document here, and no MessagePack map
+
+OnSendError: TypeAlias = Callable[[Any, PubSubError], object]
+
+
+def document_of(event: Any) -> bytes:
+    """Return a copy of one event, as MessagePack or JSON; raise `EventError` if it has neither form."""
+    if type(event) is dict:
+        return document_from_dict(event)
+    if isinstance(event, str | bytes | bytearray | memoryview):
+        if (document := json_bytes(event).strip()).startswith(b"{"):
+            return document
+    elif (fields := fields_of(event)) is not None:
+        return document_from_dict(fields)
+    raise EventError(
+        "`send` takes one event",
+        seen=type(event).__name__,
+        remedy="Pass a dict, a model, a dataclass or one JSON object. Use `publish` for a batch.",
+    )
+
+
+def payload_of_documents(documents: list[bytes]) -> Payload:
+    """Return the payload of results of `document_of` that have the same format."""
+    return payload_from_documents("json" if documents[0][0] == _BRACE else "msgpack", documents)
+
+
+def _event_of(document: bytes) -> Any:
+    try:
+        return document if document[0] == _BRACE else msgspec.msgpack.decode(document)
+    except (*DECODE_ERRORS, TypeError):
+        return document
+
+
+class SendBuffer:
+    """The unconfirmed events of `send` in one process. Use it only while holding the session.
+
+    Parameters
+    ----------
+    session : Session
+        Calls `advance` whenever it has read messages, and `report` where a callback may run.
+    batch_fields : callable
+        Returns the header fields of a new batch.
+    on_error : callable or None
+        Gets each event that fails, and its error. Without it, `raise_error` raises the first.
+    """
+
+    def __init__(
+        self, session: Session, batch_fields: Callable[[], dict[str, Any]], on_error: OnSendError | None
+    ) -> None:
+        self._session, self._batch_fields, self._on_error = session, batch_fields, on_error
+        self._waiting: list[bytes] = []
+        self._waiting_bytes = 0
+        self._request: Request | None = None
+        self._in_flight: list[bytes] = []
+        self._finished_count = 0  # events that were confirmed or have failed
+        self._give_up_s = math.inf  # `timeout_s` after the latest event or progress
+        # A rate quota admits a batch of any size and then refuses for as long as that batch is worth. A
+        # client that waits for quotas therefore starts small, and doubles until it has to wait.
+        self._batch_events_max = 1 if session.connection.waits_for_quota else WAITING_EVENTS_MAX
+        self._suspect_count = 0  # so many of the first waiting events were refused together
+        self._failures: deque[tuple[Any, PubSubError]] = deque()  # for `on_error`
+        self._reporter: int | None = None  # the thread that is calling it
+        self._error: Exception | None = None  # for `raise_error`
+        self._error_count = 0
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a batch is in flight; events wait only then."""
+        return self._request is not None
+
+    @property
+    def has_failures(self) -> bool:
+        """Whether `report` has something to do."""
+        return bool(self._failures) and self._reporter is None
+
+    def add(self, document: bytes) -> bool:
+        """Accept an event; return False if the caller must `wait_for_room`."""
+        self._waiting.append(document)
+        self._waiting_bytes += len(document)
+        self._give_up_s = time.monotonic() + self._session.timeout_s
+        if self._request is None:
+            self.advance()
+            self._session.keep_reading()
+        return self._has_room() and not self._failures and self._error is None
+
+    def refuse(self, event: Any, error: PubSubError) -> None:
+        """Note an event that has failed."""
+        if self._on_error is not None:
+            self._failures.append((event, error))
+            return
+        if self._error is None:
+            error.fields["event"] = event
+            self._error = error
+        self._error_count += 1
+
+    async def wait_for_room(self) -> None:
+        """Wait until the buffer can take another event."""
+        await self._wait(self._has_room)
+
+    async def wait_for_all(self) -> None:
+        """Wait until the events accepted so far are confirmed or have failed."""
+        count = self._finished_count + len(self._in_flight) + len(self._waiting)
+        await self._wait(lambda: self._finished_count >= count)
+
+    def advance(self) -> None:
+        """Take the reply to the batch in flight if it has come, and send the next batch."""
+        if (request := self._request) is not None:
+            if not request.finished:
+                return
+            documents, self._request, self._in_flight = self._in_flight, None, []
+            self._take_reply(request, documents)
+        while self._waiting and self._request is None:
+            self._submit()
+
+    def report(self) -> None:
+        """Pass the failed events to `on_error`, unless a call of it is running."""
+        if not self.has_failures or self._on_error is None:
+            return
+        self._reporter = threading.get_ident()
+        try:
+            while self._failures:
+                try:
+                    self._session.unlocked(self._on_error, *self._failures.popleft())
+                except Exception as error:
+                    self.raise_later(error)
+                    self._error_count += 1
+        finally:
+            self._reporter = None
+
+    def raise_later(self, error: Exception) -> None:
+        """Keep an error that has no caller for `raise_error`, unless an earlier one is kept."""
+        self._error = self._error or error
+
+    def raise_error(self) -> None:
+        """Raise the first error since the last call, with the number of events that have failed."""
+        if (error := self._error) is None:
+            return
+        count, self._error, self._error_count = self._error_count, None, 0
+        if count and self._on_error is None and isinstance(error, PubSubError):
+            error.fields["failed_count"] = count
+            error.add_note(f"{count:,} of the events given to `send` failed; this is the error of the first.")
+        raise error
+
+    def take_unconfirmed_count(self) -> int:
+        """Give up on all events; return how many were neither confirmed nor reported."""
+        pending_count = len(self._in_flight) + len(self._waiting)
+        count = pending_count + len(self._failures) + self._error_count
+        self._finished_count += pending_count
+        self._request, self._in_flight, self._waiting, self._waiting_bytes = None, [], [], 0
+        self._error, self._error_count = None, 0
+        self._failures.clear()
+        return count
+
+    def _has_room(self) -> bool:
+        return len(self._waiting) < WAITING_EVENTS_MAX and self._waiting_bytes < WAITING_BYTES_MAX
+
+    async def _wait(self, done: Callable[[], bool]) -> None:
+        """Wait for `done`, and until the failures so far are reported. The requests' deadlines bound it."""
+        allowed = (None, threading.get_ident())  # `on_error` itself may send and flush
+        await self._session.wait_until(lambda: done() and self._reporter in allowed)
+        self.report()
+
+    def _submit(self) -> None:
+        session = self._session
+        timeout_s = self._give_up_s - time.monotonic()
+        if session.closed or timeout_s <= 0:
+            error = session.connection.no_reply("the event was not sent, because earlier ones got no answer")
+            self._fail(self._take(len(self._waiting)), error)
+            return
+        assert session.connection.hello is not None
+        limits = session.connection.hello["limits"]
+        size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
+        documents = self._take(self._next_count(size_bytes_max, events_max))
+        try:
+            payload, fields = payload_of_documents(documents), self._batch_fields()
+            one = publication_of(payload, Answer.NONE, False, fields, size_bytes_max, events_max)
+            request = session.submit(Op.PUBLISH, one.fields, one.buffers, timeout_s)
+        except PubSubError as error:  # an event that is larger than a batch may be
+            self._fail(documents, error.detached())
+            return
+        request.can_shrink = len(documents) > 1
+        self._request, self._in_flight = request, documents
+
+    def _next_count(self, size_bytes_max: int, events_max: int) -> int:
+        """Return how many of the first waiting events have one format and fit into a batch; at least one."""
+        count_max = min(self._batch_events_max, events_max)
+        if self._suspect_count:
+            count_max = min(count_max, max(self._suspect_count // 2, 1))
+        documents = self._waiting[:count_max]
+        is_json, free_bytes = documents[0][0] == _BRACE, size_bytes_max - OFFSET_BYTES
+        for count, document in enumerate(documents):
+            free_bytes -= len(document) + OFFSET_BYTES
+            if free_bytes < 0 or (document[0] == _BRACE) is not is_json:
+                return max(count, 1)
+        return len(documents)
+
+    def _take(self, count: int) -> list[bytes]:
+        documents = self._waiting[:count]
+        del self._waiting[:count]
+        self._waiting_bytes -= sum(map(len, documents))
+        return documents
+
+    def _take_reply(self, request: Request, documents: list[bytes]) -> None:
+        error = request.error
+        if error is None or _may_be_due_to_one_event(error):
+            self._give_up_s = time.monotonic() + self._session.timeout_s
+        if error is None:
+            self._accept(request, documents)
+        elif len(documents) > 1 and (_may_be_due_to_one_event(error) or _is_queue_full(error)):
+            self._waiting[:0] = documents
+            self._waiting_bytes += sum(map(len, documents))
+            self._suspect_count, self._batch_events_max = len(documents), len(documents) // 2
+        else:
+            self._fail(documents, error)
+
+    def _accept(self, request: Request, documents: list[bytes]) -> None:
+        assert request.reply is not None
+        try:
+            refused = matches_from_reply(request.reply, Answer.NONE, False, {}).refused
+        except PubSubError as error:
+            self._fail(documents, error.detached())
+            return
+        for event_idx in sorted(refused):
+            self.refuse(_event_of(documents[event_idx]), refused[event_idx])
+        self._finished_count += len(documents)
+        self._suspect_count = max(self._suspect_count - len(documents), 0)
+        if (refusal := request.refusal) is not None and refusal.fields.get("limit_name") == "event_rate":
+            self._batch_events_max = max(min(self._batch_events_max, int(refusal.limit)), 1)
+        elif self._waiting and len(documents) == self._batch_events_max:
+            self._batch_events_max = min(2 * len(documents), WAITING_EVENTS_MAX)
+
+    def _fail(self, documents: list[bytes], error: PubSubError) -> None:
+        for document in documents:
+            self.refuse(_event_of(document), error)
+        self._finished_count += len(documents)
+        self._suspect_count = 0
+
+
+def _may_be_due_to_one_event(error: PubSubError) -> bool:
+    return isinstance(error, LimitError | PoisonBatchError) and not isinstance(error, QuotaError)
+
+
+def _is_queue_full(error: PubSubError) -> bool:
+    return isinstance(error, BusyError) and error.fields.get("limit_name") == "backlog_max"
