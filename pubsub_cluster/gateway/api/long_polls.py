@@ -11,14 +11,14 @@ from starlette.requests import ClientDisconnect, Request
 
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.client.queue_items import QueueItems
-from pubsub_cluster.gateway.http.callers import CALLERS_MAX, Caller
+from pubsub_cluster.gateway.http.callers import CALLERS_MAX, TENANT_SHARE, Caller
 from pubsub_cluster.gateway.http.connections import CONNECTIONS_MAX
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.protocol.queues import Receive
 
 STEP_S = 1.0  # below `DRAIN_S_MAX`, so a stopping gateway leaves no request at the coordinator
 # Each wait holds a connection and a token's place; the other half is for requests that end soon.
-WAITS_MAX, WAITING_CALLERS_MAX = CONNECTIONS_MAX // 2, CALLERS_MAX // 2
+WAITS_MAX, WAITING_CALLERS_MAX = CONNECTIONS_MAX // 2, int(CALLERS_MAX * TENANT_SHARE) // 2
 
 
 class LongPolls:

@@ -6,8 +6,11 @@ token and its roles early only to avoid reading an upload that would be refused.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import logging
 import math
+import resource
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,13 +18,19 @@ from typing import Annotated, Any
 
 from fastapi import Depends, Request
 
-from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.base.errors import AuthenticationError, BusyError, PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 
-CALLERS_MAX = 512
+CALLERS_MAX = 640
+TENANT_SHARE = 0.8
+DESCRIPTORS_PER_CALLER = 20  # two connections, each with a ZeroMQ context
+DESCRIPTOR_SHARE = 0.75  # the rest is for HTTP connections and files
+IDLE_S_MAX = 60.0  # as long as a queue counts a connection among its `consumers`
+SWEEP_S = 4.0
 TIMEOUT_S = 30.0
+log = logging.getLogger("pubsub_cluster.gateway")
 
 
 class Caller:
@@ -33,6 +42,8 @@ class Caller:
         Has the token's rights, and is shared by all its requests.
     identity : dict
         The reply to `whoami`.
+    tenant : str or None
+        The tenant in whose share it has a place; None until its token is accepted, and after a refusal.
     use_count : int
         Requests and feeds that need the connections to stay open.
     """
@@ -43,6 +54,7 @@ class Caller:
         self._verified_s = -math.inf
         self.client = self.connect()
         self.identity: dict[str, Any] = {}
+        self.tenant: str | None = None
         self.use_count = 0
 
     def connect(self) -> PublishingClient:
@@ -59,6 +71,11 @@ class Caller:
     def is_idle(self) -> bool:
         """Whether it can be closed; admitted requests are not in `use_count`."""
         return not self.use_count and not self.client.has_pending
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether its last request began more than `IDLE_S_MAX` ago."""
+        return time.monotonic() - self.client.used_s > IDLE_S_MAX
 
     async def verify(self, age_s_max: float) -> None:
         """Ask who holds the token, unless a recent answer exists; raises `AuthenticationError`."""
@@ -81,39 +98,93 @@ class Caller:
 
 
 class Callers:
-    """The most recent callers, whose connections are kept for reuse."""
+    """The recent callers, whose connections are kept for reuse within the limit on open files."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._by_token: dict[str, Caller] = {}
+        descriptors_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._affordable_count = int(descriptors_max * DESCRIPTOR_SHARE) // DESCRIPTORS_PER_CALLER
+
+    @property
+    def _count_max(self) -> int:
+        return min(CALLERS_MAX, self._affordable_count)
+
+    @property
+    def _tenant_count_max(self) -> int:
+        return math.ceil(self._count_max * TENANT_SHARE)
 
     @contextlib.asynccontextmanager
     async def use(self, token: str, age_s_max: float = 0.0) -> AsyncIterator[Caller]:
         """Give a token's verified caller; raises `AuthenticationError` or `BusyError`."""
-        if token not in self._by_token and len(self._by_token) >= CALLERS_MAX:
-            await self._evict()
+        while token not in self._by_token and len(self._by_token) >= self._count_max:
+            await self._evict(self._by_token, "tokens", self._count_max)
         caller = self._by_token[token] = self._by_token.get(token) or Caller(self._data_dir, token)
         caller.client.used_s = time.monotonic()
         caller.use_count += 1
         try:
             await caller.verify(age_s_max)
+            if caller.tenant is None:
+                await self._admit(caller)
             yield caller
+        except AuthenticationError:
+            caller.tenant = None
+            raise
         finally:
             caller.use_count -= 1
-            if not caller.identity and not caller.use_count:
-                self._by_token.pop(token, None)
-                await caller.close()
+            if caller.tenant is None and caller.is_idle:
+                await self._drop(token, caller)
+
+    async def sweep(self) -> None:
+        """Close the callers that have been idle for `IDLE_S_MAX`, and those whose token has ended."""
+        for token, caller in list(self._by_token.items()):
+            if caller.is_idle and not caller.has_expired:
+                try:
+                    await caller.verify(SWEEP_S)
+                except AuthenticationError:
+                    caller.tenant = None
+                except PubSubError:  # the cluster is busy, or the caller was evicted meanwhile
+                    continue
+            if caller.is_idle and (caller.tenant is None or caller.has_expired):
+                await self._drop(token, caller)
+
+    async def keep_sweeping(self) -> None:
+        """Call `sweep` regularly, until cancelled."""
+        while True:
+            await asyncio.sleep(SWEEP_S)
+            try:
+                await self.sweep()
+            except Exception:
+                log.exception("closing idle connections failed")
 
     async def close(self) -> None:
         """Close all connections."""
         while self._by_token:
             await self._by_token.popitem()[1].close()
 
-    async def _evict(self) -> None:
-        idle = [(caller.client.used_s, token) for token, caller in self._by_token.items() if caller.is_idle]
+    async def _admit(self, caller: Caller) -> None:
+        """Count a new caller towards its tenant's share, which leaves room for the other tenants."""
+        tenant = caller.identity["tenant"]
+        others = {token: one for token, one in self._by_token.items() if one.tenant == tenant}
+        caller.tenant = tenant  # first, since other requests run during an eviction
+        if len(others) >= self._tenant_count_max:
+            try:
+                await self._evict(others, "tokens of this tenant", self._tenant_count_max)
+            except BusyError:
+                caller.tenant = None
+                raise
+
+    async def _evict(self, among: dict[str, Caller], what: str, limit: int) -> None:
+        idle = [(caller.client.used_s, token) for token, caller in among.items() if caller.is_idle]
         if not idle:
-            raise BusyError("too many tokens are in use at once", limit=CALLERS_MAX, remedy="Retry later.")
-        await self._by_token.pop(min(idle)[1]).close()
+            remedy = "Close some streams, or retry later."
+            raise BusyError(f"too many {what} are in use at once", limit=limit, remedy=remedy)
+        _, token = min(idle)
+        await self._drop(token, among[token])
+
+    async def _drop(self, token: str, caller: Caller) -> None:
+        if self._by_token.get(token) is caller:
+            await self._by_token.pop(token).close()
 
 
 async def _current_caller(request: Request) -> Caller:
