@@ -74,8 +74,9 @@ class ClusterSide:
         self._client.listen(name, on_notification=lambda one: on_event(one.event), **options)
 
     def send(self, messages: list[Message], is_durable: bool) -> None:
-        for pending in [self._client.publish_soon(event, answer="none") for _, event in messages]:
-            pending.result()
+        for _, event in messages:
+            self._client.send(event)
+        self._client.flush()
 
     def send_batches(self, messages: list[Message], is_durable: bool) -> None:
         """Publish events in batches, which NATS has no counterpart of."""
