@@ -1,4 +1,5 @@
 import { Queues } from "./queues.js";
+import { Sender } from "./sender.js";
 import { Sets } from "./sets.js";
 import { NotificationStream, type ListenOptions } from "./stream.js";
 import { Subscriptions } from "./subscriptions.js";
@@ -11,9 +12,11 @@ export class Client {
   readonly sets: Sets;
   readonly queues: Queues;
   readonly #transport: Transport;
+  readonly #sender: Sender;
 
   constructor(options: ClientOptions) {
     this.#transport = new Transport(options);
+    this.#sender = new Sender(this.#transport, options.onSendError);
     this.subscriptions = new Subscriptions(this.#transport);
     this.sets = new Sets(this.#transport);
     this.queues = new Queues(this.#transport);
@@ -28,6 +31,21 @@ export class Client {
     const { signal, idempotencyKey, ...query } = options;
     const call = { body: events, query, signal, idempotencyKey };
     return (await this.#transport.change<Reply<"publish">>("POST", "/v1/events", call)).body;
+  }
+
+  /**
+   * Copies one event and publishes it in the background, in order with the others of `send`.
+   *
+   * It resolves once the buffer has room. After a `SendError`, which is about earlier events, this one is
+   * still published.
+   */
+  send(event: object | string): Promise<void> {
+    return this.#sender.send(event);
+  }
+
+  /** Waits until all earlier events of `send` are confirmed or have failed; may throw a `SendError`. */
+  flush(): Promise<void> {
+    return this.#sender.flush();
   }
 
   /** Opens a stream, which has every notification of the events that are published after this resolves. */

@@ -1,5 +1,6 @@
 export { Client } from "./client.js";
 export { PubSubError } from "./errors.js";
+export { SendError } from "./sender.js";
 export type { ConsumeOptions, Handler } from "./consume.js";
 export type { components, operations, paths } from "./openapi.js";
 export type { Queues } from "./queues.js";

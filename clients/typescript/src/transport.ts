@@ -17,6 +17,8 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** Called before each wait for another attempt, also by streams and `consume`, which never give up. */
   onRetry?: (error: PubSubError, delayMs: number) => void;
+  /** Gets each event of `send` that fails, and its error. Without it, the next `send` or `flush` throws. */
+  onSendError?: (event: unknown, error: unknown) => void;
   /** Replaces the global `fetch`. */
   fetch?: typeof fetch;
 }
@@ -173,7 +175,7 @@ export function segment(name: string): string {
 }
 
 /** Refuses a Buffer, Map, Promise and the like, which would become an object without their content. */
-function json(body: object): string {
+export function json(body: object): string {
   const kind = Object.prototype.toString.call(body);
   if (kind !== "[object Object]" && kind !== "[object Array]") {
     throw new TypeError(`${kind} cannot be sent. Pass a plain object, an array or JSON text.`);

@@ -111,3 +111,37 @@ test("publish passes on the envelope", async () => {
   await client.publish({}, { envelope: "sns" });
   assert.equal(requests[0]?.url, "http://gateway.test/prefix/v1/events?envelope=sns");
 });
+
+test("send copies events, keeps their order across a retry, and waits while its buffer is full", async () => {
+  const batches: number[][] = [];
+  let [attemptCount, sentCount] = [0, 0];
+  const { client } = scripted([], {
+    fetch(_, init) {
+      if (++attemptCount === 1) return Promise.resolve(new Response("", { status: 503 }));
+      if (attemptCount === 2) assert.equal(sentCount, 1_000);
+      batches.push((JSON.parse(init?.body as string) as Numbered[]).map(({ n }) => n));
+      return Promise.resolve(Response.json({ refused: [] }));
+    },
+  });
+  for (const event = { n: 0 }; event.n < 2_500; event.n++, sentCount++) await client.send(event);
+  await client.flush();
+  assert.deepEqual(batches.flat(), [...Array(2_500).keys()]);
+  assert.deepEqual([batches[0]?.length, batches[1]?.length], [1, 1_000]);
+});
+
+test("send halves a refused batch, and the next call throws for the event at fault", async () => {
+  const accepted: number[] = [];
+  const { client } = scripted([], {
+    fetch(_, init) {
+      const batch = (JSON.parse(init?.body as string) as Numbered[]).map(({ n }) => n);
+      if (batch.includes(4)) return Promise.resolve(new Response("", { status: 413 }));
+      accepted.push(...batch);
+      return Promise.resolve(Response.json({ refused: [] }));
+    },
+  });
+  for (let n = 0; n < 8; n++) void client.send({ n });
+  await assert.rejects(client.send([{ n: 8 }]), TypeError);
+  await assert.rejects(client.flush(), { name: "SendError", event: { n: 4 }, failedCount: 1 });
+  await client.flush();
+  assert.deepEqual(accepted, [0, 1, 2, 3, 5, 6, 7]);
+});

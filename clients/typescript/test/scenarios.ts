@@ -62,6 +62,24 @@ function breaking(length: number): typeof fetch {
 }
 
 export const scenarios: Record<string, (client: Client, options: ClientOptions) => Promise<void>> = {
+  async "sent events arrive in order around bad ones"(client, options) {
+    await topic(client, "sent");
+    const stream = await client.listen<Numbered>({ owner: "sent" });
+    const failed: number[] = [];
+    const sender = new Client({ ...options, onSendError: (event) => failed.push((event as Numbered).n) });
+    const deep: unknown = JSON.parse(`${'{"a":'.repeat(200)}1${"}".repeat(200)}`);
+    for (let n = 0; n < 7; n++) await sender.send({ topic: "sent", n, deep: n % 4 ? null : deep });
+    await sender.send('{"topic": "sent", "n": 7}');
+    await sender.flush();
+    same(
+      [failed, await numbers(stream, 7)],
+      [
+        [0, 4],
+        [1, 2, 3, 5, 6, 7],
+      ],
+    );
+  },
+
   async "a subscription changes only on its conditions"({ subscriptions }) {
     const id = "a/b c?#%2F+é";
     const rule = { expr: "edited = 1", valid_until: "9999-12-31T23:59:59.999999Z", metadata: { a: 1, b: 2 } };
