@@ -102,6 +102,10 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     ),
     click.option("--webhook-timeout", **_SECONDS, help="Time limit of a post [default: 15]."),
     click.option("--concurrency", type=int, metavar="N", help="Posts in flight [default: 8]."),
+    click.option(
+        "--dead-letter-status", "dead_letter_statuses", type=int, multiple=True, metavar="STATUS",
+        help="Make a dead letter at once if a post gets this status; repeatable.",
+    ),
 )  # fmt: skip
 def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any) -> None:
     """Create a queue, or replace all its settings.
@@ -119,11 +123,12 @@ def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any)
         settings["timeout_s"] = settings.pop("webhook_timeout")
     if "headers" in settings:
         settings["headers"] = dict(_headers(settings["headers"]))
-    names = ("url", "body", "batch_max", "headers", "timeout_s", "concurrency")
+    names = ("url", "body", "batch_max", "headers", "timeout_s", "concurrency", "dead_letter_statuses")
     webhook = {key: settings.pop(key) for key in names if key in settings}
     if webhook and "url" not in webhook:
         raise click.UsageError(
-            "--body, --batch-max, --header, --webhook-timeout and --concurrency require --webhook."
+            "--body, --batch-max, --header, --webhook-timeout, --concurrency and --dead-letter-status "
+            "require --webhook."
         )
     with connect() as client:
         stored = client.queue_put(name, webhook=webhook or None, **settings)

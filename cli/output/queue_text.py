@@ -102,6 +102,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
             f"{hook['concurrency']} at a time, within {hook['timeout_s']:g} s"
         )
         shown["headers"] = hook["headers"]
+        if statuses := hook.get("dead_letter_statuses"):  # a cluster of an earlier release has none
+            shown["not_retried"] = "HTTP " + ", ".join(map(str, statuses))
     if queue.get("secret"):
         shown["secret"] = queue["secret"]
     return shown

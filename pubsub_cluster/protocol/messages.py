@@ -136,7 +136,8 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     ),
     Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
     Op.SETTLE: Fields(
-        frozenset({"action", "name", "receipts"}), frozenset({"tenant", "delay_s", "lease_s", "error"})
+        frozenset({"action", "name", "receipts"}),
+        frozenset({"tenant", "delay_s", "lease_s", "error", "is_final"}),
     ),
     Op.APPLY: Fields(frozenset({"name", "size", "checksum"}), frozenset({"dry_run", "adopt"})),
     Op.SETS: Fields(optional=frozenset({"name"})),

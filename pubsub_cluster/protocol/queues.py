@@ -31,6 +31,8 @@ class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         Above 1, each request has a JSON array of up to this many.
     concurrency : int
         Requests in flight.
+    dead_letter_statuses : list of int
+        A notification that is answered with one of these becomes a dead letter without a retry.
     """
 
     url: Annotated[str, Meta(max_length=8_192)]
@@ -39,6 +41,9 @@ class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     headers: Annotated[dict[str, str], Meta(max_length=64)] = {}
     timeout_s: Annotated[float, Meta(gt=0, le=120)] = 15.0
     concurrency: Annotated[int, Meta(ge=1, le=64)] = 8
+    dead_letter_statuses: Annotated[
+        tuple[Annotated[int, Meta(ge=400, le=599)], ...], Meta(max_length=200)
+    ] = ()
 
 
 class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -63,13 +68,14 @@ class Receive(msgspec.Struct, frozen=True):
 
 
 class Settle(msgspec.Struct, frozen=True):
-    """The fields of a ``settle`` request."""
+    """The fields of a ``settle`` request. With `is_final`, ``nack`` makes dead letters at once."""
 
     action: Literal["ack", "nack", "release", "extend"]
     receipts: Annotated[list[str], Meta(max_length=RECEIPTS_MAX)]
     delay_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
     lease_s: Annotated[float, Meta(gt=0, le=DELAY_S_MAX)] = LEASE_S_DEFAULT
     error: str | None = None
+    is_final: bool = False
 
 
 class DeadLetters(msgspec.Struct, frozen=True):

@@ -1665,6 +1665,7 @@ export interface components {
             /** @enum {unknown} */
             body: "event" | "notification";
             concurrency: number;
+            dead_letter_statuses: number[];
             headers: string[];
             timeout_s: number;
             url: string;
@@ -2076,6 +2077,8 @@ export interface components {
          *         Above 1, each request has a JSON array of up to this many.
          *     concurrency : int
          *         Requests in flight.
+         *     dead_letter_statuses : list of int
+         *         A notification that is answered with one of these becomes a dead letter without a retry.
          */
         Webhook: {
             /** @default 1 */
@@ -2087,6 +2090,8 @@ export interface components {
             body?: "event" | "notification";
             /** @default 8 */
             concurrency?: number;
+            /** @default [] */
+            dead_letter_statuses?: number[];
             /** @default {} */
             headers?: {
                 [key: string]: string;

@@ -191,7 +191,14 @@ class Consumers:
         else:
             error = (fields.error or REJECTED)[:ERROR_LENGTH_MAX] if fields.action == "nack" else None
             for one in held:
-                settled += leases.nack(*one, fields.delay_s, error, now_s, is_singled_out=len(held) == 1)
+                settled += leases.nack(
+                    *one,
+                    fields.delay_s,
+                    error,
+                    now_s,
+                    is_final=fields.is_final or None,
+                    is_singled_out=len(held) == 1,
+                )
             if settled and error is not None:
                 consumed.failed(error)
         self.wake(queue)

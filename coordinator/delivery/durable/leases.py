@@ -213,7 +213,9 @@ class Leases:
             is_shared = any(item.lane is not items[0].lane for item in items) if is_digest else len(items) > 1
             for item in items:
                 if item.deadline_s <= now_s:
-                    self.nack(number, item.sequence, 0.0, EXPIRED, now_s, may_be_last=not is_shared)
+                    self.nack(
+                        number, item.sequence, 0.0, EXPIRED, now_s, is_final=False if is_shared else None
+                    )
 
     def wake(self, count: int, now_s: float) -> None:
         """Make due lanes ready, until `count` notifications are."""
@@ -329,13 +331,13 @@ class Leases:
         error: str | None,
         now_s: float,
         *,
-        may_be_last: bool = True,
+        is_final: bool | None = None,
         is_singled_out: bool = False,
     ) -> bool:
         """Hand a notification back, as a failure if there is an `error`; return whether it was leased.
 
-        Without `may_be_last` it cannot become a dead letter. `is_singled_out` says that no other notification
-        was reported with it.
+        `is_final` says whether a failure makes a dead letter; by default that of the last attempt does.
+        `is_singled_out` says that no other notification was reported with it.
         """
         item = self._unlease(number, sequence)
         if item is None:
@@ -348,7 +350,9 @@ class Leases:
                 self.failed_count += 1
                 self._retry_success_count = 0
                 lane.was_singled_out = is_singled_out
-            if error is not None and may_be_last and item.attempt >= self.queue.defined.settings.attempts_max:
+            if is_final is None:
+                is_final = item.attempt >= self.queue.defined.settings.attempts_max
+            if error is not None and is_final:
                 share.own_states()[sequence - share.first] |= DEAD
                 share.errors = share.errors or {}
                 share.errors[sequence] = error

@@ -59,7 +59,8 @@ class QueueCalls:
         digest_s : float, optional
             Hold an owner's notifications this long from the first, then hand them out together.
         webhook : mapping, optional
-            ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s`` and ``concurrency``.
+            ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``
+            and ``dead_letter_statuses``.
         """
         settings = {
             "owners": _listed(owners),

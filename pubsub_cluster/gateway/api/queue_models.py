@@ -70,6 +70,7 @@ class ShownWebhook(Struct):
     headers: list[str]
     timeout_s: float
     concurrency: int
+    dead_letter_statuses: list[int]
 
 
 class QueueSummary(Struct, kw_only=True):

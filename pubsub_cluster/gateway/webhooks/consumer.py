@@ -37,6 +37,7 @@ class Outcome(NamedTuple):
     action: str
     delay_s: float = 0.0
     error: str | None = None
+    is_final: bool = False
 
 
 ACK, RELEASE = Outcome("ack"), Outcome("release")

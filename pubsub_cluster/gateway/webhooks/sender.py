@@ -213,12 +213,20 @@ class Sender:
             self._has_logged = True
             extra = event("webhook_failed", tenant=self._queue.tenant, queue=self._queue.name)
             log.warning("the webhook of queue %r failed: %s", self._queue.name, failure.reason, extra=extra)
+        is_final = failure.status in self._webhook.dead_letter_statuses
         # Once stopped, the failure may be that of a URL that has been replaced.
-        if self._is_stopped or (failure.status == GONE and await self._suspend(failure.reason)):
+        if self._is_stopped or (
+            failure.status == GONE and not is_final and await self._suspend(failure.reason)
+        ):
             self._consumer.settle(batch, RELEASE)
             return True
-        self._breaker.failed(time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1)
-        is_down = failure.status in UNAVAILABLE
+        is_down = failure.status in UNAVAILABLE and not is_final
+        if is_final:
+            self._breaker.reset()
+        else:
+            self._breaker.failed(
+                time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1
+            )
         if len(batch) > 1 and not self._queue.digest_s:
             if not (is_down and failure.retry_after_s):
                 return False
@@ -227,7 +235,7 @@ class Sender:
             batch = batch[:1]
         self._recent_count += 0 if is_down else len(batch)
         delay_s = max(retry_delay_s(batch[0].attempt), failure.retry_after_s)
-        self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason))
+        self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason, is_final))
         return True
 
     async def _suspend(self, reason: str) -> bool:

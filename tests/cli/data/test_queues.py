@@ -123,4 +123,7 @@ def test_webhook_secret_is_shown_once_and_header_values_are_hidden(client, queue
     assert queue("rotate-secret", "q").stdout.startswith("whsec_")
     shown = queue("show", "q").output + queue(*hook, "--header", "hunter2", exit_code=2).output
     assert "whsec_" not in shown and "hunter2" not in shown + created
+    assert (
+        "HTTP 400, 422" in queue(*hook, "--dead-letter-status", "400", "--dead-letter-status", "422").output
+    )
     assert "require --webhook" in queue("put", "q", "--batch-max", "5", exit_code=2).stderr

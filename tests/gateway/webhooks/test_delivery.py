@@ -143,6 +143,20 @@ def test_only_rejected_notifications_use_up_attempts(client, server, seed, batch
     assert sorted(accepted, key=lambda one: one[0]) == sorted(accepted)
 
 
+@pytest.mark.parametrize(("status", "batch_max"), [(400, 2), (410, 50), (503, 50)])
+def test_a_listed_status_makes_a_dead_letter_at_once(client, server, status, batch_max):
+    answers = {0: status, 6: 404}
+    server.respond = lambda request: max(answers.get(event["n"], 200) for event in request.json)
+    webhook = {"url": server.url, "body": "event", "batch_max": batch_max, "dead_letter_statuses": [status]}
+    assert client.queue_put("q", webhook=webhook)["webhook"]["dead_letter_statuses"] == [status]
+    publish(client, "aaaaabc")
+    wait_for(client, acknowledged=5, backlog=1, dead_letters=1, leased=0, suspended=None)
+    [letter] = client.queue_dead_letters("q")
+    assert (letter.event["n"], letter.attempt, letter.error) == (0, 1, f"HTTP {status}")
+    with pytest.raises(CallerError, match="dead_letter_statuses"):
+        client.queue_put("q", webhook=webhook | {"dead_letter_statuses": [200]})
+
+
 def test_rejected_owners_do_not_pause_the_others(client, server):
     client.subscribe_many({"expr": 'to = "z"', "owner": f"z{number}"} for number in range(300))
     server.respond = lambda request: 200 if request.json["owner"] == "a" else 404
