@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import logging
 import secrets
 import time
@@ -11,12 +12,14 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
     ForbiddenError,
+    PreconditionError,
     ProtocolError,
     StoreError,
     UnknownQueueError,
@@ -85,7 +88,8 @@ class QueueHandler:
         result: dict[str, Any] | None = None
         match action:
             case "get":
-                result = describe(self.durable, self._find(header, scope), now_s, with_owners=True)
+                result = describe(self.durable, queue := self._find(header, scope), now_s, with_owners=True)
+                return Reply({"result": result, "tag": _tag(queue)})
             case "check":
                 result = {"change": self._change_by_put(header, scope)}
             case "list":
@@ -138,10 +142,18 @@ class QueueHandler:
         action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
         if key in self._changing:
             raise _being_changed()
+        named = self.durable.outbox.queues.named
+        if "if_tag" in header and header["if_tag"] != _tag(
+            None if named(*key) is None else self._find(header, scope)
+        ):
+            raise PreconditionError(
+                "the queue was changed by another request", seen=key[1], remedy="Read it again."
+            )
 
         def respond(result: dict[str, Any], error: StoreError | None) -> None:
             self._changing.remove(key)
-            self.reply(identity, Reply({"result": result}, error=error).frames(message.request))
+            fields = {"result": result, "tag": _tag(named(*key))}
+            self.reply(identity, Reply(fields, error=error).frames(message.request))
 
         if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):
             if action == "delete":
@@ -262,6 +274,15 @@ def _definition(number: int, tenant: str, token: str, settings: QueueSettings) -
     secret = None if settings.webhook is None else _new_secret()
     sole_owner = settings.owners[0] if settings.owners and len(settings.owners) == 1 else None
     return Definition(number, tenant, token, settings, secret, sole_owner=sole_owner)
+
+
+def _tag(queue: Queue | None) -> str:
+    """Return a text that changes with a queue's definition; it is empty if there is no queue."""
+    if queue is None or (defined := queue.definition) is None:
+        return ""
+    # With the secret in it, a reader cannot use the tag to test guesses of a webhook's headers.
+    parts = defined.token, defined.settings, defined.secret, defined.suspended
+    return hashlib.blake2b(msgspec.json.encode(parts), digest_size=12).hexdigest()
 
 
 def _new_secret() -> str:

@@ -30,7 +30,7 @@ from pubsub_cluster.coordinator.storage.change_log_format import Row
 from pubsub_cluster.language.subscription import DEFAULT_OWNER, Form, window_given
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
-from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart
+from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
@@ -250,7 +250,8 @@ class SetChange:
         fields = self._fields
         before = self._registry.sets.get(qualified(self._tenant, fields.name), Members())
         after = len(before.digests) + self._size_change, before.checksum ^ self._checksum_change
-        if after != (fields.size, fields.checksum):
+        is_as_read = fields.if_tag in (None, set_tag(len(before.digests), before.checksum))
+        if after != (fields.size, fields.checksum) or not is_as_read:
             raise PreconditionError(
                 "the set was changed by another request", seen=fields.name, remedy="Apply it again."
             )

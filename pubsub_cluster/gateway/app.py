@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import weakref
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 from typing import Any, get_origin
@@ -36,6 +37,7 @@ from pubsub_cluster.gateway.http.callers import Callers
 from pubsub_cluster.gateway.http.cors import CorsPolicy
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
+from pubsub_cluster.gateway.http.preconditions import check_untagged
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
@@ -65,7 +67,7 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
         docs_url=None,  # both viewers load scripts from a CDN
         redoc_url=None,
         redirect_slashes=False,
-        dependencies=[Depends(_check_query)],
+        dependencies=[Depends(_check_query), Depends(check_untagged)],
         lifespan=_lifespan,
         responses={"4XX": _PROBLEM, "5XX": _PROBLEM},
         generate_unique_id_function=lambda route: route.name,
@@ -77,6 +79,7 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     app.state.feeds = Feeds()
     app.state.drain = Drain()
     app.state.long_polls = LongPolls(app.state.drain)
+    app.state.set_locks = weakref.WeakValueDictionary()
     app.state.evaluation_lock = asyncio.Lock()
     app.add_middleware(
         GatewayMiddleware, callers=app.state.callers, drain=app.state.drain, cors=app.state.cors

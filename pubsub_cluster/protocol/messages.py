@@ -132,14 +132,14 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
     Op.QUEUE: Fields(
         frozenset({"action"}),
-        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version"}),
+        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version", "if_tag"}),
     ),
     Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
     Op.SETTLE: Fields(
         frozenset({"action", "name", "receipts"}),
         frozenset({"tenant", "delay_s", "lease_s", "error", "is_final"}),
     ),
-    Op.APPLY: Fields(frozenset({"name", "size", "checksum"}), frozenset({"dry_run", "adopt"})),
+    Op.APPLY: Fields(frozenset({"name", "size", "checksum"}), frozenset({"dry_run", "adopt", "if_tag"})),
     Op.SETS: Fields(optional=frozenset({"name"})),
 }
 REPLY_FIELDS: dict[Op, frozenset[str]] = {
@@ -183,7 +183,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.STOP: frozenset(),
     Op.WHOAMI: frozenset({"result"}),
     Op.ACCOUNT: frozenset({"result"}),
-    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include"}),
+    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag"}),
     Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
     Op.SETTLE: frozenset({"settled", "late"}),
     Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),

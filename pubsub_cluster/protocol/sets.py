@@ -22,6 +22,12 @@ class ApplyFields(msgspec.Struct, frozen=True):
     checksum: Annotated[int, msgspec.Meta(ge=0)]
     dry_run: bool = False
     adopt: bool = False
+    if_tag: str | None = None  # the `set_tag` that it must have before
+
+
+def set_tag(size: int, checksum: int) -> str:
+    """Return a text that changes with a set's rules; it is empty if the set does not exist."""
+    return f"{size}-{checksum:x}" if size else ""
 
 
 class ApplyPart(msgspec.Struct, forbid_unknown_fields=True):

@@ -222,7 +222,7 @@ export interface paths {
         };
         /**
          * Get Queue
-         * @description Return a queue's settings and figures.
+         * @description Return a queue's settings and figures. The ETag does not cover the figures.
          */
         get: operations["get_queue"];
         /**
@@ -2596,7 +2596,12 @@ export interface operations {
     get_queue: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
+            };
             path: {
                 name: string;
             };
@@ -2631,6 +2636,13 @@ export interface operations {
                     "application/json": components["schemas"]["Queue"];
                 };
             };
+            /** @description Not modified. */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
         };
     };
     put_queue: {
@@ -2639,6 +2651,10 @@ export interface operations {
             header?: {
                 /** @description A retry with the same key gets the first response. */
                 "idempotency-key"?: string;
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
             };
             path: {
                 name: string;
@@ -2695,6 +2711,10 @@ export interface operations {
             header?: {
                 /** @description A retry with the same key gets the first response. */
                 "idempotency-key"?: string;
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
             };
             path: {
                 name: string;
@@ -3254,7 +3274,12 @@ export interface operations {
     get_set: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
+            };
             path: {
                 name: string;
             };
@@ -3289,6 +3314,13 @@ export interface operations {
                     "application/json": components["schemas"]["SetMembers"];
                 };
             };
+            /** @description Not modified. */
+            304: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
         };
     };
     apply_set: {
@@ -3308,6 +3340,10 @@ export interface operations {
             header?: {
                 /** @description A retry with the same key gets the first response. */
                 "idempotency-key"?: string;
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
             };
             path: {
                 name: string;
@@ -3360,6 +3396,10 @@ export interface operations {
             header?: {
                 /** @description A retry with the same key gets the first response. */
                 "idempotency-key"?: string;
+                /** @description ETags, or * for any. */
+                "if-match"?: string[] | null;
+                /** @description ETags, or * to create only. */
+                "if-none-match"?: string[] | null;
             };
             path: {
                 name: string;

@@ -68,6 +68,16 @@ class SetCalls(PreviewCalls, QueueCalls):
             ``error`` of the refused rules.
         """
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
+        return await self._apply(definition, queues, dry_run, allow_empty, adopt)
+
+    async def _apply(
+        self,
+        definition: Definition,
+        queues: Mapping[str, Mapping[str, Any]] | None,
+        dry_run: bool,
+        allow_empty: bool,
+        adopt: bool,
+    ) -> Plan:
         queue_changes = await self._queue_changes(queues or {})
         if dry_run or queue_changes:
             plan = await self._apply_rules(definition, True, allow_empty or dry_run, adopt)

@@ -169,10 +169,14 @@ _documented: list[type[Struct]] = []
 
 
 def documented(
-    body: type[Struct] | None, result: type[Struct], statuses: tuple[int, ...] = (200,)
+    body: type[Struct] | None,
+    result: type[Struct],
+    statuses: tuple[int, ...] = (200,),
+    others: dict[int | str, dict[str, Any]] | None = None,
 ) -> dict[str, Any]:
     """Return the arguments that describe a route's body and result in the OpenAPI document."""
     described: dict[str, Any] = {"responses": {status: {"content": _content(result)} for status in statuses}}
+    described["responses"].update(others or {})
     if body is not None:
         is_required = any(field.required for field in msgspec.structs.fields(body))
         described["openapi_extra"] = {"requestBody": {"required": is_required, "content": _content(body)}}

@@ -17,6 +17,7 @@ from pubsub_cluster.gateway.api.queue_models import documented
 from pubsub_cluster.gateway.api.times import queue_with_times, time_text
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
+from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
 from pubsub_cluster.protocol.queues import (
@@ -38,7 +39,11 @@ async def list_queues(caller: CurrentCaller) -> Response:
 
 @router.put("/{name}", **documented(QueueSettings, models.StoredQueue, (200, 201)))
 async def put_queue(
-    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+    request: Request,
+    caller: CurrentCaller,
+    name: str,
+    conditions: Conditions,
+    idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Create a queue (201), or replace all its settings and keep its notifications (200)."""
     settings = await _json(request)
@@ -46,20 +51,24 @@ async def put_queue(
         names = QueueSettings.__struct_fields__
         settings = {key: value for key, value in settings.items() if value is not None or key not in names}
     read_fields(settings, QueueSettings, "queue settings")
-    stored = await caller.client.queue_put(name, **settings)
-    return json_response(queue_with_times(stored), 201 if stored["created"] else 200)
+    stored, tag = await caller.client.change_queue(name, "put", conditions, settings=settings)
+    return tagged_response(queue_with_times(stored), tag, 201 if stored["created"] else 200)
 
 
-@router.get("/{name}", **documented(None, models.Queue))
-async def get_queue(caller: CurrentCaller, name: str) -> Response:
-    """Return a queue's settings and figures."""
-    return json_response(queue_with_times(await caller.client.queue_get(name)))
+@router.get("/{name}", **documented(None, models.Queue, others=NOT_MODIFIED))
+async def get_queue(caller: CurrentCaller, name: str, conditions: Conditions) -> Response:
+    """Return a queue's settings and figures. The ETag does not cover the figures."""
+    found, tag = await caller.client.tagged_queue(name)
+    return tagged_response(queue_with_times(found), tag, 200, conditions, "queue")
 
 
 @router.delete("/{name}", status_code=204)
-async def delete_queue(caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = "") -> Response:
+async def delete_queue(
+    caller: CurrentCaller, name: str, conditions: Conditions, idempotency_key: IdempotencyKey = ""
+) -> Response:
     """Delete a queue and its notifications."""
-    if not await caller.client.queue_delete(name):
+    result, _ = await caller.client.change_queue(name, "delete", conditions)
+    if not result["deleted"]:
         raise UnknownQueueError("no queue has this name", seen=name)
     return Response(status_code=204)
 

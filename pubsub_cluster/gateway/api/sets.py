@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
@@ -13,8 +14,9 @@ from pydantic import BaseModel, Field
 from pubsub_cluster.api.plans import refusal
 from pubsub_cluster.base.errors import CallerError, PubSubError, UnknownIdError, error_from_dict
 from pubsub_cluster.gateway.api.models import Finding
-from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.gateway.http.callers import Caller, CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
+from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, tagged_response
 from pubsub_cluster.gateway.http.responses import (
     PROBLEM_TYPE,
     REPORTED_MAX,
@@ -105,12 +107,13 @@ async def list_sets(caller: CurrentCaller) -> Response:
     return json_response({"items": [{"name": name, "size": size} for name, size in sizes.items()]})
 
 
-@router.get("/{name}", response_model=SetMembers)
-async def get_set(caller: CurrentCaller, name: str) -> Response:
+@router.get("/{name}", response_model=SetMembers, responses=NOT_MODIFIED)
+async def get_set(caller: CurrentCaller, name: str, conditions: Conditions) -> Response:
     """Return the ids in a set."""
-    if not (ids := await caller.client.set_members(name)):
+    ids, tag = await caller.client.tagged_set(name)
+    if not ids:
         raise _unknown(name)
-    return json_response({"name": name, "ids": ids})
+    return tagged_response({"name": name, "ids": ids}, tag, 200, conditions, "set")
 
 
 @router.put(
@@ -122,6 +125,7 @@ async def apply_set(
     request: Request,
     caller: CurrentCaller,
     name: str,
+    conditions: Conditions,
     dry_run: Annotated[bool, Query(description="Check everything and change nothing.")] = False,
     allow_empty: Annotated[bool, Query(description="Confirm the removal of all rules.")] = False,
     adopt: Annotated[bool, Query(description="Take over ids that belong to no set.")] = False,
@@ -138,10 +142,11 @@ async def apply_set(
     skipped: list[str] = []
     rules = _rules(body.rules, dialect or None, skipped)
     try:
-        plan = await caller.client.apply(
-            name, rules, owner=owner or None, queues=body.queues,
-            dry_run=dry_run, allow_empty=allow_empty, adopt=adopt,
-        )  # fmt: skip
+        async with _lock(request, caller, name):
+            plan, tag = await caller.client.change_set(
+                name, rules, conditions, owner=owner or None, queues=body.queues,
+                dry_run=dry_run, allow_empty=allow_empty, adopt=adopt,
+            )  # fmt: skip
     except CallerError as error:
         if "errors" not in error.fields:
             raise
@@ -151,15 +156,33 @@ async def apply_set(
         problem = problem_of(error) | {"errors": errors}
         return Response(json.dumps(problem) + "\n", status_of(error), media_type=PROBLEM_TYPE)
     plan.warnings.extend({"id": None, "code": "skipped", "message": one} for one in skipped[:REPORTED_MAX])
-    return json_response(plan.to_json())
+    return tagged_response(plan.to_json(), tag) if tag and not dry_run else json_response(plan.to_json())
 
 
 @router.delete("/{name}", response_model=Plan)
-async def delete_set(caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = "") -> Response:
+async def delete_set(
+    request: Request,
+    caller: CurrentCaller,
+    name: str,
+    conditions: Conditions,
+    idempotency_key: IdempotencyKey = "",
+) -> Response:
     """Remove all subscriptions of a set in one atomic step. Its queues stay."""
-    if not (plan := await caller.client.apply(name, [], allow_empty=True)):
+    async with _lock(request, caller, name):
+        if conditions is not None and name not in await caller.client.sets():  # 404 takes precedence
+            raise _unknown(name)
+        plan, _ = await caller.client.change_set(name, [], conditions, allow_empty=True)
+    if not plan:
         raise _unknown(name)
     return json_response(plan.to_json())
+
+
+def _lock(request: Request, caller: Caller, name: str) -> asyncio.Lock:
+    """Return a set's lock. Queues are stored before rules, so the loser of a race would store its queues."""
+    lock: asyncio.Lock = request.app.state.set_locks.setdefault(
+        (caller.identity["tenant"], name), asyncio.Lock()
+    )
+    return lock
 
 
 def _rules(documents: list[msgspec.Raw], dialect: str | None, skipped: list[str]) -> Iterator[dict[str, Any]]:

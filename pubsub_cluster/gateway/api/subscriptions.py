@@ -34,7 +34,7 @@ from pubsub_cluster.gateway.api.models import (
 from pubsub_cluster.gateway.api.times import with_times
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
-from pubsub_cluster.gateway.http.preconditions import Conditions, Preconditions, entity_tag
+from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, Preconditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.language.dialects import in_dialect, item_fields
 from pubsub_cluster.language.lint.findings import findings_to_json
@@ -159,13 +159,11 @@ async def patch_subscription(
     return await _write_as_read(caller.client, id, conditions, write)
 
 
-@router.get("/{id:text}", response_model=Subscription, responses={304: {"description": "Not modified."}})
+@router.get("/{id:text}", response_model=Subscription, responses=NOT_MODIFIED)
 async def get_subscription(caller: CurrentCaller, id: str, conditions: Conditions) -> Response:
     """Return a subscription, with its expression as it was written."""
     found = await describe(caller.client, id)
-    if conditions is not None and conditions.is_known(found["revision"]):
-        return Response(status_code=304, headers=entity_tag(found["revision"]))
-    return _tagged(representation(found))
+    return tagged_response(representation(found), found["revision"], 200, conditions, "subscription")
 
 
 @router.delete("/{id:text}", status_code=204)
@@ -233,6 +231,4 @@ def _merged(target: Any, patch: Any) -> Any:
 
 
 def _tagged(body: dict[str, Any], status: int = 200) -> Response:
-    response = json_response(body, status)
-    response.headers.update(entity_tag(body["revision"]))
-    return response
+    return tagged_response(body, body["revision"], status)

@@ -19,7 +19,7 @@ ADMISSIONS_MAX = 1_024
 _CHECKED_HEADERS = (b"authorization", b"content-type")
 _FRAMEWORK_HEADERS = frozenset(
     {b"idempotency-key", b"expect", b"transfer-encoding", b"content-encoding", b"ce-specversion"}
-)
+) | {b"if-match", b"if-none-match"}
 
 Key: TypeAlias = tuple[bytes | None, ...]
 

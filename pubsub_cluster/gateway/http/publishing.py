@@ -7,13 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 from pubsub_cluster.api.encoding import publication_of
-from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.gateway.http.conditional import ConditionalClient
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import Answer
 
 
-class PublishingClient(AsyncClient):
+class PublishingClient(ConditionalClient):
     """An `AsyncClient` with the two halves of `publish` as separate calls.
 
     Attributes
