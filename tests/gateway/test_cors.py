@@ -30,6 +30,9 @@ def test_a_preflight_needs_an_allowed_origin_and_no_token(served: Cluster) -> No
             "Authorization, Content-Type, Content-Encoding, If-Match, If-None-Match, Idempotency-Key, "
             "Last-Event-ID"
         )
+        own = {"Access-Control-Request-Headers": "ce-id,ce-myextension", "Origin": ORIGIN, **asked}
+        echoed = page.options("/v1/events", headers=own).headers["access-control-allow-headers"]
+        assert {"ce-id", "ce-myextension"} <= set(map(str.strip, echoed.split(",")))
         for origin in ("http://app.test", f"{ORIGIN}:8443", f"{ORIGIN}.example", "null"):
             refused = page.options("/v1/notifications", headers={"Origin": origin, **asked})
             assert refused.status_code == 403 and "--cors-allow" in refused.json()["remedy"]

@@ -16,10 +16,12 @@ from pubsub_cluster.base.errors import CallerError
 Headers: TypeAlias = tuple[tuple[bytes, bytes], ...]
 ANY_ORIGIN = b"*"
 _EXPOSED = b"ETag, Retry-After, Idempotent-Replayed"
+_USUAL_HEADERS = (
+    "Authorization, Content-Type, Content-Encoding, If-Match, If-None-Match, Idempotency-Key, Last-Event-ID, "
+    "Cache-Control"  # SSE libraries send it
+)
 _PREFLIGHT = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
-    "Access-Control-Allow-Headers": "Authorization, Content-Type, Content-Encoding, If-Match, If-None-Match, "
-    "Idempotency-Key, Last-Event-ID, Cache-Control",  # SSE libraries send the last
     "Access-Control-Max-Age": "600",
 }
 
@@ -52,7 +54,10 @@ class CorsPolicy:
                 remedy="An operator can allow it with `start --cors-allow`, the setting `cors_allow`.",
                 status=403,
             )
-        return Response(status_code=204, headers=_PREFLIGHT)
+        # No fixed list can do: a CloudEvent in binary mode has a `ce-` header for each of its attributes.
+        asked = filter(None, request.headers.getlist("access-control-request-headers"))
+        allowed = {"Access-Control-Allow-Headers": ", ".join([_USUAL_HEADERS, *asked])}
+        return Response(status_code=204, headers=_PREFLIGHT | allowed)
 
 
 def is_preflight(request: Request) -> bool:
