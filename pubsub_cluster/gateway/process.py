@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import contextlib
 import gc
 import os
@@ -38,14 +39,14 @@ def serve(
     app = create_app(data_dir, cors_allow)
 
     class Server(uvicorn.Server):
+        async def main_loop(self) -> None:
+            _beat()
+            await super().main_loop()
+
         async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
             app.state.feeds.close()  # uvicorn waits for open responses
             app.state.drain.start()
             await super().shutdown(sockets)
-
-    async def heartbeat() -> None:
-        with contextlib.suppress(BlockingIOError):  # the parent is not reading
-            os.write(sys.stdout.fileno(), b"\n")
 
     config = uvicorn.Config(
         app,
@@ -59,14 +60,22 @@ def serve(
         proxy_headers=False,
         timeout_keep_alive=IDLE_S_MAX,
         timeout_graceful_shutdown=SHUTDOWN_S_MAX,
-        callback_notify=heartbeat,
-        timeout_notify=HEARTBEAT_S,
         ssl_certfile=cert,
         ssl_keyfile=key,
     )
     gc.freeze()
     os.set_blocking(sys.stdout.fileno(), False)
     Server(config).run([listener])
+
+
+def _beat() -> None:
+    """Tell the parent regularly that the event loop runs.
+
+    uvicorn's `callback_notify` goes by the wall clock, so it would fall silent when that is set back.
+    """
+    asyncio.get_running_loop().call_later(HEARTBEAT_S, _beat)
+    with contextlib.suppress(BlockingIOError):  # the parent is not reading
+        os.write(sys.stdout.fileno(), b"\n")
 
 
 def main() -> None:

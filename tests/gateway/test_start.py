@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import socket
 import ssl
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -59,6 +61,24 @@ def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None
         os.waitpid(ready["pids"]["coordinator"], 0)
     log = (tmp_data_dir / "coordinator.log").read_text()
     assert "Traceback" not in log and not any(token in log for token in tokens)
+
+
+@pytest.mark.cluster
+def test_the_heartbeat_ignores_the_wall_clock(tmp_path: Path) -> None:
+    program = """if True:
+        import itertools, pathlib, socket, sys, time
+        from pubsub_cluster.gateway import process
+        time.time = itertools.count(time.time(), -300).__next__  # set back at every reading
+        process.HEARTBEAT_S = 0.01
+        process.serve(pathlib.Path(sys.argv[1]), socket.create_server(("127.0.0.1", 0)), None, None, [])
+    """
+    with subprocess.Popen([sys.executable, "-c", program, tmp_path], stdout=subprocess.PIPE) as gateway:
+        try:
+            for _ in range(3):
+                assert select.select([gateway.stdout], [], [], 60)[0], "the heartbeat has stopped"
+                assert os.read(gateway.stdout.fileno(), 1) == b"\n"
+        finally:
+            gateway.kill()
 
 
 def test_login_links_expire(tmp_path: Path) -> None:
