@@ -171,10 +171,11 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks
+PARTS ?= cluster send shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
+FIGURES_send = benchmarks.send
 FIGURES_shared-index = benchmarks.shared_index
 FIGURES_words = benchmarks.words --languages english french
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate

@@ -172,6 +172,14 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "longest wait for the status": "longest wait for `status`, ms",
         },
     ),
+    "send": Table(
+        "send",
+        _part("send"),
+        {
+            "send, all processes": "`send`, CPU µs per event",
+            "send, all processes / Engine.match": "relative to `Engine.match`",
+        },
+    ),
     "cluster": Table(
         "engine",
         _part("cluster"),
