@@ -23,6 +23,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels.encoding import lookup
 from pubsub_cluster.workers.strings.bits import TextBits
+from pubsub_cluster.workers.strings.cache import warm_up_cache
 
 _ONE_ATTRIBUTE: dict[str, Any] = {
     "number_start": np.zeros(2, np.int32),
@@ -44,6 +45,7 @@ def warm_up_encoder() -> None:
         bits.evaluate_batch(batch)
     encoder.encode(one_event())
     bits.evaluate(one_event())
+    warm_up_cache()
 
 
 # The second one is tested on every text.

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 
 import numpy as np
 
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
-from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings import bits as kernels
 
 TEXTS_MAX = 1 << 17
@@ -30,34 +28,11 @@ class TextCache:
     Attributes
     ----------
     table : kernels.TextTable
-        Valid until the next `reserve` or `keep`.
+        Valid until the next `reserve`.
     """
 
     def __init__(self) -> None:
         self.table = _empty(_TEXTS_MIN, _HEAP_BYTES_MIN, _BITS_MIN, 0)
-
-    def keep(self, found: Mapping[tuple[int, bytes], list[int]]) -> None:
-        """Cache bits by (group, string), unless they exceed the cache's limits by themselves."""
-        texts = [text for _, text in found]
-        heap = sum(map(len, texts))
-        bit_count = sum(map(len, found.values()))
-        if len(texts) > TEXTS_MAX or heap + 4 * bit_count > SIZE_BYTES_MAX:
-            return  # the next batch will not repeat it all
-        self.reserve(len(texts), heap, bit_count)
-        offset = np.zeros(len(texts) + 1, np.int64)
-        np.cumsum([len(text) for text in texts], out=offset[1:])
-        bit_offset = np.zeros(len(texts) + 1, np.int64)
-        np.cumsum([len(bits) for bits in found.values()], out=bit_offset[1:])
-        group = np.array([group for group, _ in found], np.int32)
-        bit = np.array([bit for bits in found.values() for bit in bits], np.int32)
-        data = np.frombuffer(b"".join(texts), np.uint8)
-        status = _keep_texts(
-            self.table,
-            (kernel_input(data, np.uint8), frozen(offset), frozen(group)),
-            (bit, frozen(bit_offset)),
-            SEED,
-        )
-        assert status == OK, "capacity was reserved"
 
     def reserve(self, count: int, heap_bytes: int, bit_count: int) -> None:
         """Reserve space for more strings, bytes and bits, clearing the cache if a limit would be exceeded."""
@@ -87,6 +62,11 @@ class TextCache:
         )
         assert status == OK, "the new table is larger"
         self.table = new
+
+
+def warm_up_cache() -> None:
+    """Compile or load the kernel that fills a cache which has grown."""
+    TextCache().reserve(_TEXTS_MIN + 1, 0, 0)
 
 
 def _grown(size: int, wanted: int) -> int:
