@@ -370,6 +370,7 @@ class Coordinator:
         if self._was_ready or not (self._serving and parts.scheduler.pool_manager.has_started):
             return
         self._was_ready = True
+        parts.maintenance.cluster_is_ready()
         count, seconds = parts.registry.live_count, time.monotonic() - parts.started_s
         log.info(
             "ready after %.1f s: subscriptions=%d", seconds, count, extra=event("ready", subscriptions=count)

@@ -123,6 +123,7 @@ class MaintenanceService:
         self._seen = (0, 0.0)  # the latest version and when it was first seen
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
+        self._needs_check = False
 
     # ---- the start -----------------------------------------------------------------------------
 
@@ -159,7 +160,11 @@ class MaintenanceService:
         check_stored(self.config, registry)
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
         add_checksums(data_dir)
-        if registry.version:  # a start reads neither the log before the snapshot nor the outbox's bodies
+        self._needs_check = bool(registry.version)
+
+    def cluster_is_ready(self) -> None:
+        """Plan a check of what a start does not read: the log before the snapshot, and the outbox's bodies."""
+        if self._needs_check and self._check_at_s is None:
             self._check_at_s = time.monotonic() + CHECK_AFTER_S
 
     # ---- tasks ---------------------------------------------------------------------------------
