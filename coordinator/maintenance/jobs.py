@@ -163,7 +163,7 @@ class MaintenanceService:
         self._needs_check = bool(registry.version)
 
     def cluster_is_ready(self) -> None:
-        """Plan a check of what a start does not read: the log before the snapshot, and the outbox's bodies."""
+        """Plan a check of what a start does not read: the log before the snapshot, and stored events."""
         if self._needs_check and self._check_at_s is None:
             self._check_at_s = time.monotonic() + CHECK_AFTER_S
 
