@@ -55,8 +55,14 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         return block
 
 
-encode_blocks = msgspec.msgpack.Encoder().encode
+_WIRE_FIELD_COUNT = Block.__struct_fields__.index("nonce")
+_encode = msgspec.msgpack.Encoder().encode
 _decode_blocks = msgspec.msgpack.Decoder(list[Block]).decode
+
+
+def encode_blocks(blocks: Sequence[Block]) -> bytes:
+    """Encode blocks for a client. The nonce is only stored, so that a block has the items it always had."""
+    return _encode([msgspec.structs.astuple(block)[:_WIRE_FIELD_COUNT] for block in blocks])
 
 
 def decode_blocks(frame: Buffer) -> list[Block]:

@@ -21,7 +21,9 @@ def keys(driver, count):
     for _ in range(100):  # a receive is empty while the disk is being read
         driver.service.consumers.receive(queue, b"c", "r", Receive(max=count, lease_s=1e6), driver._now_s)
         driver.until(lambda: driver._leases)
-        if (header := driver._leases.pop().header)["sequences"]:
+        reply = driver._leases.pop()
+        if (header := reply.header)["sequences"]:
+            assert {len(block) for block in msgspec.msgpack.decode(reply.buffers[0])} == {7}
             return list(zip(header["sequences"], header["nonces"], strict=True))
     raise AssertionError("nothing was received")
 
