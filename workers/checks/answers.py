@@ -9,6 +9,7 @@ from time import perf_counter_ns
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
@@ -25,6 +26,8 @@ from pubsub_cluster.workers.strings.like import encode_like, encode_needle
 QUESTIONS_MIN, QUESTIONS_KEPT_MAX = 256, 1 << 14
 SCREEN_CHOICES_MAX, SCREEN_NEEDLES_MAX = 3, 8
 """A screen reads the text once for each needle, so with more of them the test itself is quicker."""
+SCREENS_AHEAD_MAX = 20_000
+"""At a time. They take a few seconds, during which a worker matches nothing."""
 
 
 class Answers:
@@ -77,6 +80,13 @@ class Answers:
         at = np.flatnonzero(is_open & ~is_new)
         held = self._run(table[at, : asked.ANSWER].tolist(), batch, outline, meter)
         table[at, asked.ANSWER] = [op.HOLDS if holds else op.FAILS for holds in held]
+
+    def screen_ahead(self, constants: I8, tests: I8) -> None:
+        """Write the screens that these tests lack now, instead of when an event first reaches them."""
+        first = _with_room(self.arrays[0].first, int(constants.max(initial=0)) + 1)
+        new = np.flatnonzero(first[constants] == 0)[:SCREENS_AHEAD_MAX]
+        if len(new):
+            self._add_screens(np.column_stack((constants[new], tests[new])).tolist())
 
     def _run(
         self, questions: list[list[int]], batch: EventBatch, outline: op.Outline, meter: RowMeter

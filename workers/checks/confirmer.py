@@ -16,13 +16,18 @@ from pubsub_cluster.workers.events.batch import EventBatch
 class Confirmer:
     """Runs the checks of one generation's candidates, and then their deferred predicates.
 
-    Generations of one catalogue share the `checker`, so that its programs survive a rebuild.
+    Generations of one catalogue share the `checker` and what `previous` has compiled, so that both survive a
+    rebuild.
     """
 
-    def __init__(self, checker: Checker, layout: LayoutView, base_rows: int) -> None:
+    def __init__(
+        self, checker: Checker, layout: LayoutView, base_rows: int, previous: Confirmer | None = None
+    ) -> None:
         self.checker = checker
         self.meter = RowMeter(checker.catalogue)
-        self.deferred = DeferredPredicates(checker.catalogue, layout, base_rows, self.meter)
+        self.deferred: DeferredPredicates = DeferredPredicates(
+            checker.catalogue, layout, base_rows, self.meter, previous.deferred if previous else None
+        )
 
     def is_needed(self, counts: CatalogueCounts) -> bool:
         """Return whether some candidate below `counts` may be no match."""

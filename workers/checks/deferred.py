@@ -32,6 +32,7 @@ _CANDIDATES_KEPT = 1_024
 _PREDICATES_CACHED = 4_096
 _ORDERS = frozen(np.array([op.ORDERS.get(name, 0) for name in TEXT_OPERATOR_NAMES], np.int32))
 _UNNAMED = -2
+_MATCHES = TEXT_OPERATOR_NAMES.index("matches")
 _find_deferred = FixedSignature(kernels.find_deferred)
 _run_deferred = FixedSignature(kernels.run_deferred)
 
@@ -40,10 +41,16 @@ class DeferredPredicates:
     """Confirms the candidates of one generation: of its layout, and of the delta from `base_rows` on.
 
     A layout does not list what it has deferred. That is every text predicate and comparison without a bit.
+    The screens and compiled patterns of `previous`, another generation of the same catalogue, are shared.
     """
 
     def __init__(
-        self, catalogue: CatalogueReader, layout: LayoutView, base_rows: int, meter: RowMeter
+        self,
+        catalogue: CatalogueReader,
+        layout: LayoutView,
+        base_rows: int,
+        meter: RowMeter,
+        previous: DeferredPredicates | None = None,
     ) -> None:
         self._catalogue, self._meter, columns = catalogue, meter, catalogue.columns
         is_deferred = columns.predicate_kind[: layout.counts.predicates] >= PredicateKind.TEXT
@@ -61,7 +68,12 @@ class DeferredPredicates:
         self._buffers = np.empty(_CANDIDATES_KEPT, np.int8), np.empty(_CANDIDATES_KEPT, np.int64)
         self._stack = np.empty(0, np.int8)
         predicate = lru_cache(_PREDICATES_CACHED)(catalogue.predicate)
-        self._answers = Answers(lambda _, test: predicate(~test), STEP_NAME)
+        self._answers: Answers = (
+            previous._answers if previous else Answers(lambda _, test: predicate(~test), STEP_NAME)
+        )
+        # Finding a regular expression's literals takes as long as matching dozens of events.
+        regexes = np.flatnonzero(is_deferred & (columns.predicate_operator[: len(is_deferred)] == _MATCHES))
+        self._answers.screen_ahead(columns.predicate_constant_start[regexes].astype(np.int64), ~regexes)
 
     def add(self, predicates: I4) -> None:
         """Note predicates that a part of the delta has deferred."""

@@ -368,9 +368,10 @@ class MatchEngine:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine
         base = LayoutIndex(self._catalogue, layout, mine)
         keyed = KeyedRows(self._catalogue, layout, base.lookup) if can_be_keyed(layout) else None
-        checkers = (each.confirmer.checker for each in self._generations.values())
-        checker = next((each for each in checkers if each.catalogue is self._catalogue), None)
-        confirmer = Confirmer(checker or Checker(self._catalogue), layout, base_rows)
+        confirmers = (each.confirmer for each in self._generations.values())
+        previous = next((each for each in confirmers if each.checker.catalogue is self._catalogue), None)
+        checker = previous.checker if previous else Checker(self._catalogue)
+        confirmer = Confirmer(checker, layout, base_rows, previous)
         delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed, confirmer.deferred.add)
         self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 

@@ -161,6 +161,20 @@ def test_a_pattern_runs_only_for_rules_that_match_otherwise_and_once_per_text(mo
     assert tested == [everything.encode()]
 
 
+def test_the_literals_of_deferred_patterns_are_found_once_and_before_matching(monkeypatch):
+    defer(monkeypatch, 1.0)
+    read, needles_of = [], answers.needles_of
+    monkeypatch.setattr(answers, "needles_of", lambda one: read.append(one) or needles_of(one))
+    matchers = Matchers([f"service = {at} AND message MATCHES 'a.{at}'" for at in range(50)])
+    assert len(read) == 50
+    engine = matchers.engine
+    engine.attach_layout(2, engine.layout(1))
+    for generation in (1, 2):
+        events = [{"service": at, "message": "a-7"} for at in range(50)]
+        assert matchers.compare(events, generation=generation) == 1
+    assert len(read) == 50
+
+
 def test_patterns_and_comparisons_inside_any_need_no_naive_matcher():
     tests = ["note MATCHES 'x\\\\d'", "ip IN_NETWORK '10.0.0.0/8'", "note = 'é' IGNORE ACCENTS", "low < high"]
     matchers = Matchers([f"{word} lines ({test})" for word in ("ANY", "ALL") for test in tests])
