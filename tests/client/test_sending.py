@@ -154,7 +154,7 @@ def test_without_a_callback_the_next_call_raises(recorder: Recorder, client: Cli
     for event in ({"n": 0}, {"n": 1, "bad": "event"}, {"n": 2, "bad": "event"}):
         client.send(event)
     recorder.is_open.set()
-    wait_until(lambda: not client._session.outgoing.is_busy, "the replies are read")  # type: ignore[union-attr]
+    wait_until(lambda: not client._session.outgoing.is_busy, "the replies are read")
     with pytest.raises(EventError) as raised:
         client.send({"n": 3})
     assert raised.value.fields == {"event": {"n": 1, "bad": "event"}, "failed_count": 2}
