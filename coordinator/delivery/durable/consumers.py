@@ -167,10 +167,6 @@ class Consumers:
         consumed.seen_s.pop(identity, None)
         consumed.seen_s[identity] = now_s
         consumed.consumer_count(now_s)
-        for waiter in consumed.waiters:
-            if waiter.request == request:  # resent, perhaps on a new connection
-                waiter.identity = identity
-                return
         consumed.waiters.append(Waiter(identity, request, options, now_s + options.wait_s, queue.kept))
         self._active[consumed] = None
         self._serve(consumed, now_s)
