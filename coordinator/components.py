@@ -12,6 +12,7 @@ from typing import Any
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.activity.load import LoadMeter
@@ -187,6 +188,7 @@ class Components:
         self.queue_handler = QueueHandler(
             durable=self.durable,
             feed=self.webhook_feed,
+            accounts=WebhookAccounts(self.access.accounts, self.durable, self.webhook_feed),
             limits=config.limits,
             reply=self.commands.send,
             check_webhook=AddressPolicy(config.webhook_allow).check,
@@ -201,6 +203,7 @@ class Components:
             frontend=self.frontend,
             backend=self.backend,
             multicast=self.multicast,
+            webhooks=self.queue_handler.accounts,
             subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
             publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.queues),
         )

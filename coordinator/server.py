@@ -216,6 +216,7 @@ class Coordinator:
         self._report_ready()  # a resize may have removed the last worker that was starting
         parts.delivery.tick(now_s)
         parts.durable.tick(now_s)
+        parts.queue_handler.tick()
         parts.webhook_feed.tick(now_s)
         parts.webhooks.tick(now_s)
         parts.watchdog.tick(now_s)

@@ -105,14 +105,21 @@ def rotate(name: str, data_dir: Path | None, as_json: bool) -> None:
 def revoke(name: str, data_dir: Path | None, as_json: bool) -> None:
     """Remove an account, also from open connections.
 
-    Its tenant's subscriptions and durable receivers stay.
+    The webhooks whose URL it chose are suspended. Its tenant's subscriptions, queues and
+    durable receivers stay.
 
     \b
     Example:
       pubsub-cluster account revoke ann
     """
     found = _call(data_dir, lambda calls: calls.account_revoke(name))
-    emit_json({**found, "revoked": True}) if as_json else click.echo(f"Revoked {name}.")
+    if as_json:
+        emit_json({**found, "revoked": True})
+        return
+    click.echo(f"Revoked {name}.")
+    if suspended := found.get("suspended_queues"):
+        click.echo(f"Suspended its webhooks: {', '.join(suspended)}.")
+        click.echo("Remove each with `pubsub-cluster queue delete`, or keep it with `queue resume`.")
 
 
 @account.command()

@@ -9,6 +9,7 @@ from typing import Any
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
+from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.transport.backend import Backend
@@ -27,6 +28,7 @@ class AccountHandler:
     frontend: Frontend
     backend: Backend
     multicast: Multicast
+    webhooks: WebhookAccounts
     subscription_quotas: SubscriptionQuotas
     publish_quotas: PublishQuotas
 
@@ -37,6 +39,8 @@ class AccountHandler:
         finally:  # the key may be stored even if the account was not
             if self.resources.is_tcp_open and self.access.accounts.server_key is not None:
                 self._require_keys()
+        if header["action"] == "revoke":
+            return answer | {"suspended_queues": self.webhooks.suspend_revoked()}
         return self.tenant_status(answer["tenant"]) if header["action"] == "quota" else answer
 
     def tenant_status(self, tenant: str) -> dict[str, Any]:

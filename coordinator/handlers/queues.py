@@ -9,6 +9,7 @@ import secrets
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -27,10 +28,12 @@ from pubsub_cluster.base.errors import (
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition, LastCommand, Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
@@ -62,6 +65,7 @@ class QueueHandler:
 
     durable: DurableService
     feed: WebhookFeed
+    accounts: WebhookAccounts
     limits: Limits
     reply: Callable[[bytes, Sequence[Buffer]], None]
     check_webhook: Callable[[Webhook], None]  # raises `CallerError`
@@ -103,8 +107,12 @@ class QueueHandler:
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
-                result = self._change(identity, message, scope)
+                result = self._change(identity, message, scope, self.accounts.name_of(who))
         return None if result is None else Reply({"result": result})
+
+    def tick(self) -> None:
+        """Store the suspensions of revoked accounts' webhooks."""
+        self.accounts.store(self._changing)
 
     def _find(self, header: dict[str, Any], scope: Scope) -> Queue:
         name = check_label(header.get("name"), "queue")
@@ -137,12 +145,18 @@ class QueueHandler:
 
     # ---- changes, which are answered once they are stored --------------------------------------
 
-    def _change(self, identity: bytes, message: Message, scope: Scope) -> dict[str, Any] | None:
+    def _change(self, identity: bytes, message: Message, scope: Scope, account: str) -> dict[str, Any] | None:
         header = message.header
         action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
         if key in self._changing:
             raise _being_changed()
         named = self.durable.outbox.queues.named
+        digest = hashlib.blake2b(msgspec.json.encode([account, header]), digest_size=16).hexdigest()
+        if (known := named(*key)) is not None and (
+            first := self._first_result(known, action, digest)
+        ) is not None:
+            self.reply(identity, Reply({"result": first, "tag": _tag(known)}).frames(message.request))
+            return None
         if "if_tag" in header and header["if_tag"] != _tag(
             None if named(*key) is None else self._find(header, scope)
         ):
@@ -155,19 +169,36 @@ class QueueHandler:
             fields = {"result": result, "tag": _tag(named(*key))}
             self.reply(identity, Reply(fields, error=error).frames(message.request))
 
+        def signed(before: Definition | None, after: Definition) -> Definition:
+            if action in ("put", "rotate"):
+                is_new = after.secret not in (None, before and before.secret)
+                after = replace(after, last_command=LastCommand(digest, time.time(), before is None, is_new))
+            return self.accounts.attributed(before, after, account)
+
         if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):
             if action == "delete":
                 return {"deleted": False}
-            self._create(*key, self._settings(header, scope), respond)
+            self._create(*key, self._settings(header, scope), partial(signed, None), respond)
         elif action == "delete":
             self._delete(self._find(header, scope), respond)
         else:
             queue = self._find(header, scope)
             if header.get("version", queue.version) != queue.version:  # a late answer of a replaced URL
                 raise CallerError("the queue has changed", seen=header["version"], limit=queue.version)
-            self._redefine(queue, self._redefined(queue.defined, header, scope), action, respond)
+            changed = self._redefined(queue.defined, header, scope, account)
+            self._redefine(queue, signed(queue.defined, changed), action, respond)
         self._changing.add(key)
         return None
+
+    def _first_result(self, queue: Queue, action: str, digest: str) -> dict[str, Any] | None:
+        """Return the result of a command that was carried out before a restart; None for a new one."""
+        last = queue.defined.last_command
+        if last is None or last.digest != digest or abs(time.time() - last.at) > KEPT_S:
+            return None
+        result = describe(self.durable, queue, time.monotonic(), True)
+        if action == "put":
+            result["created"] = last.created_queue
+        return result | {"secret": queue.defined.secret} if last.created_secret else result
 
     def _settings(self, header: dict[str, Any], scope: Scope) -> QueueSettings:
         given = header.get("settings", {})
@@ -188,15 +219,19 @@ class QueueHandler:
             self.check_webhook(settings.webhook)
         return settings
 
-    def _redefined(self, before: Definition, header: dict[str, Any], scope: Scope) -> Definition:
+    def _redefined(
+        self, before: Definition, header: dict[str, Any], scope: Scope, account: str
+    ) -> Definition:
         match header["action"]:
             case "put":
                 settings = self._settings(header, scope)
                 sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
                 kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
-                if settings.webhook is None:
-                    return replace(kept, secret=None, previous_secret=None, previous_until=0.0)
-                return replace(kept, secret=before.secret or _new_secret())
+                if settings.webhook is None or self.accounts.takes_over(before, kept, account):
+                    kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)
+                return (
+                    kept if settings.webhook is None or kept.secret else replace(kept, secret=_new_secret())
+                )
             case "resume":
                 return replace(before, suspended=None)
             case "suspend":
@@ -206,13 +241,20 @@ class QueueHandler:
         until = time.time() + PREVIOUS_SECRET_S
         return replace(before, secret=_new_secret(), previous_secret=before.secret, previous_until=until)
 
-    def _create(self, tenant: str, name: str, settings: QueueSettings, respond: Respond) -> None:
+    def _create(
+        self,
+        tenant: str,
+        name: str,
+        settings: QueueSettings,
+        signed: Callable[[Definition], Definition],
+        respond: Respond,
+    ) -> None:
         def done(error: StoreError | None) -> None:
             respond({} if error else self._changed(queue, None) | {"created": True}, error)
 
         token = secrets.token_hex(6)
         queue = self.durable.create(
-            "", name, lambda number: _definition(number, tenant, token, settings), done
+            "", name, lambda number: signed(_definition(number, tenant, token, settings)), done
         )
 
     def _redefine(self, queue: Queue, definition: Definition, action: str, respond: Respond) -> None:
@@ -242,6 +284,7 @@ class QueueHandler:
 
     def _changed(self, queue: Queue, known_secret: str | None) -> dict[str, Any]:
         """Return the description of a changed queue, with its secret if that is new."""
+        self.accounts.suspend_if_revoked(queue)  # while the change was being stored
         self._wake(queue)
         result, secret = describe(self.durable, queue, time.monotonic(), True), queue.defined.secret
         return result if secret in (None, known_secret) else result | {"secret": secret}

@@ -18,7 +18,26 @@ from pubsub_cluster.base.tenants import prefix_of, tenant_of
 from pubsub_cluster.coordinator.delivery.durable.shares import ShareLog
 from pubsub_cluster.protocol.queues import QueueSettings
 
+NO_ACCOUNT = ""
+"""Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
 _Key = TypeVar("_Key")
+
+
+class LastCommand(msgspec.Struct, frozen=True):
+    """The latest ``put`` or ``rotate`` of a queue, so that it gets its first reply if resent after a restart.
+
+    Attributes
+    ----------
+    digest : str
+        Of the sender and the request, including its id.
+    at : float
+        Seconds since the epoch.
+    """
+
+    digest: str
+    at: float
+    created_queue: bool
+    created_secret: bool
 
 
 class Definition(msgspec.Struct, frozen=True):
@@ -34,6 +53,8 @@ class Definition(msgspec.Struct, frozen=True):
         Why the webhook gets no requests.
     sole_owner : str or None
         The only owner that it has ever taken, whose accounts may therefore use it.
+    url_account, secret_account : str or None
+        Who chose the webhook's URL, and who was shown its secret. None if an earlier release stored them.
     """
 
     number: int
@@ -45,6 +66,9 @@ class Definition(msgspec.Struct, frozen=True):
     previous_until: float = 0.0
     suspended: str | None = None
     sole_owner: str | None = None
+    url_account: str | None = None
+    secret_account: str | None = None
+    last_command: LastCommand | None = None
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets

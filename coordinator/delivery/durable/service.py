@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import logging
 import secrets
 import time
@@ -163,6 +164,10 @@ class DurableService:
             done(error)
 
         self._submit(definition, finish)
+
+    def store_definition(self, queue: Queue, done: Done) -> None:
+        """Store a definition that is in effect already."""
+        self._submit(copy.copy(queue.defined), done)  # jobs are told apart by their identity
 
     def delete(self, queue: Queue, done: Done) -> None:
         """Remove a queue and its notifications once that is stored."""

@@ -58,7 +58,11 @@ class AccountCalls:
         return await self._account_request("rotate", name, public) | secret
 
     async def account_revoke(self, name: str) -> dict[str, Any]:
-        """Remove an account, also from open connections; return what it was. Its subscriptions stay."""
+        """Remove an account, also from open connections; return what it was.
+
+        Its subscriptions and queues stay. The webhooks whose URL it chose are suspended, and named in
+        ``suspended_queues``.
+        """
         return await self._account_request("revoke", name, {})
 
     async def temporary_token(self, valid_s: float = 43_200.0) -> dict[str, Any]:

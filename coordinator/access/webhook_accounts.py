@@ -1,0 +1,110 @@
+"""Ties each webhook to the account that set it up, so that it does not outlast that account's rights."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from msgspec.structs import replace
+
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.rules import Principal
+from pubsub_cluster.coordinator.delivery.durable.queues import NO_ACCOUNT, Definition, Queue
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.system.log_setup import event
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class WebhookAccounts:
+    """Records who chose a webhook's URL and who knows its secret, and suspends those of revoked accounts."""
+
+    def __init__(self, accounts: Accounts, durable: DurableService, feed: WebhookFeed) -> None:
+        self._accounts, self._durable, self._feed = accounts, durable, feed
+        self._unstored: set[Queue] = set()  # suspended only in memory so far
+        self._attribute_old_webhooks()
+        self.suspend_revoked()  # `account revoke` also works while the cluster is stopped
+
+    def name_of(self, who: Principal) -> str:
+        """Return the name to record for a sender. A temporary token stands for the cluster's owner."""
+        if who.account is None or self._accounts.by_name[who.account].expires_at is not None:
+            return NO_ACCOUNT
+        return who.account
+
+    def takes_over(self, before: Definition, after: Definition, account: str) -> bool:
+        """Return whether a ``put`` by `account` needs a secret that the previous holder does not know."""
+        holder = before.secret_account
+        if holder is None or holder == account:
+            return False
+        known = self._accounts.by_name.get(holder)
+        sees_all_owners = holder == NO_ACCOUNT or (known is not None and known.owner is None)
+        return _url(before) != _url(after) or (before.sole_owner != after.sole_owner and not sees_all_owners)
+
+    def attributed(self, before: Definition | None, after: Definition, account: str) -> Definition:
+        """Return a definition that `account` has made or changed, with its two account fields set."""
+        if after.settings.webhook is None:
+            return replace(after, url_account=None, secret_account=None)
+        if before is None or before.secret != after.secret:
+            after = replace(after, secret_account=account)
+        is_adopted = after.suspended is None and self._is_revoked(after)
+        if before is None or _url(before) != _url(after) or is_adopted:
+            after = replace(after, url_account=account)
+        return after
+
+    def suspend_revoked(self) -> list[str]:
+        """Suspend the webhooks whose account no longer exists; return the names of their queues."""
+        return [queue.name for queue in self._durable.outbox.queues if self.suspend_if_revoked(queue)]
+
+    def suspend_if_revoked(self, queue: Queue) -> bool:
+        """Suspend a webhook at once if its account no longer exists; `store` makes that durable."""
+        defined = queue.definition
+        if defined is None or not queue.is_open or not self._is_revoked(defined):
+            return False
+        reason = f"the account `{defined.url_account}` that chose its URL no longer exists"
+        if defined.suspended == reason:
+            return False
+        self._durable.outbox.redefine(queue, replace(defined, suspended=reason))
+        self._feed.touch(queue)
+        self._unstored.add(queue)
+        extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
+        log.warning("the queue %s is suspended: %s", queue.name, reason, extra=extra)
+        return True
+
+    def store(self, changing: set[tuple[str, str]]) -> None:
+        """Store the suspensions, so that a later account of the same name does not end them.
+
+        `changing` has the tenants and names of queues with a write in progress, which must not be undone.
+        """
+        for queue in [one for one in self._unstored if (one.tenant, one.name) not in changing]:
+            if queue in self._durable.outbox.queues:
+                try:
+                    self._durable.store_definition(queue, partial(self._on_stored, queue))
+                except StoreError:  # the write queue is full; the next call continues
+                    return
+            self._unstored.remove(queue)
+
+    def _on_stored(self, queue: Queue, error: StoreError | None) -> None:
+        if error is not None:
+            self._unstored.add(queue)
+
+    def _is_revoked(self, defined: Definition) -> bool:
+        if not defined.url_account:
+            return False
+        account = self._accounts.by_name.get(defined.url_account)
+        return account is None or account.tenant != defined.tenant
+
+    def _attribute_old_webhooks(self) -> None:
+        """Assume that a webhook without recorded accounts belongs to an account bound to its only owner."""
+        bound = {(one.tenant, one.owner): name for name, one in self._accounts.by_name.items() if one.owner}
+        for queue in self._durable.outbox.queues:
+            old = queue.definition
+            if old is None or old.settings.webhook is None or old.url_account is not None:
+                continue
+            if (name := bound.get((old.tenant, old.sole_owner or ""))) is not None:
+                queue.definition = replace(old, url_account=name, secret_account=old.secret_account or name)
+
+
+def _url(definition: Definition) -> str | None:
+    return None if definition.settings.webhook is None else definition.settings.webhook.url

@@ -1,0 +1,161 @@
+"""A webhook does not outlast its account's rights, and a resent command keeps its secret after a restart."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+import msgspec
+import orjson
+import pytest
+
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.tenants import Scope
+from pubsub_cluster.client.transport.credentials import new_secrets
+from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
+from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.handlers import queues
+from pubsub_cluster.protocol.messages import Message, Op
+from pubsub_cluster.protocol.queues import QueueSettings, Webhook
+from tests.support.outbox_driver import OutboxDriver
+
+ANN, DEPLOY = Principal("ann", scope=Scope(owner="ann")), Principal("deploy")
+HERS, OURS = {"url": "https://ann.invalid/"}, {"url": "https://shop.invalid/"}
+
+
+class Running:
+    """The parts of a coordinator that manage queues; nothing is posted."""
+
+    def __init__(self, data_dir, outbox):
+        self.outbox, self.accounts, self._replies = outbox, Accounts(data_dir), []
+        feed = WebhookFeed(outbox.service.outbox.queues, lambda *_: None)
+        self.handler = queues.QueueHandler(
+            durable=outbox.service,
+            feed=feed,
+            accounts=WebhookAccounts(self.accounts, outbox.service, feed),
+            limits=DEFAULT_LIMITS,
+            reply=lambda _, frames: self._replies.append(orjson.loads(frames[1])["result"]),
+            check_webhook=lambda _: None,
+        )
+
+    def send(self, who, action, request=None, **fields):
+        header = {"request": request or str(time.monotonic_ns()), "action": action, "name": "q", **fields}
+        self.handler.answer(b"c", Message(Op.QUEUE, header["request"], header, []), Op.QUEUE, who, 0.0)
+
+    def result(self):
+        self.outbox.until(lambda: self._replies)
+        return self._replies.pop()
+
+    def ask(self, who, action, request=None, **fields):
+        self.send(who, action, request, **fields)
+        return self.result()
+
+    def revoke(self, name):
+        self.accounts.answer({"action": "revoke", "name": name})
+        return self.handler.accounts.suspend_revoked()
+
+    @property
+    def defined(self):
+        return self.outbox.service.outbox.queues.named("default", "q").defined
+
+
+def add_account(data_dir, who):
+    settings = {"roles": ["subscriber"], "owner": who.scope.owner, **new_secrets()[0]}
+    Accounts(data_dir).answer({"action": "add", "name": who.account, "settings": settings})
+
+
+@pytest.fixture
+def start(tmp_path):
+    @contextlib.contextmanager
+    def started():
+        with OutboxDriver(tmp_path) as outbox:
+            yield (running := Running(tmp_path, outbox))
+            running.handler.tick()
+
+    for who in ANN, DEPLOY:
+        add_account(tmp_path, who)
+    return started
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "changes", "is_new"),
+    [
+        (ANN, LOCAL_OWNER, {"owners": None}, True),
+        (ANN, LOCAL_OWNER, {"webhook": OURS}, True),
+        (LOCAL_OWNER, ANN, {"webhook": OURS}, True),
+        (DEPLOY, LOCAL_OWNER, {"webhook": OURS}, True),
+        (ANN, LOCAL_OWNER, {"attempts_max": 3}, False),
+        (ANN, ANN, {"webhook": OURS}, False),
+        (DEPLOY, LOCAL_OWNER, {"owners": None}, False),
+        (LOCAL_OWNER, LOCAL_OWNER, {"owners": None, "webhook": OURS}, False),
+    ],
+)
+def test_only_a_takeover_replaces_the_secret(start, first, second, changes, is_new):
+    settings = {"owners": ["ann"], "webhook": HERS}
+    with start() as one:
+        known = {one.ask(first, "put", settings=settings)["secret"], one.ask(first, "rotate")["secret"]}
+        assert ("secret" in one.ask(second, "put", settings=settings | changes)) == is_new
+        assert known.isdisjoint([one.defined.secret, one.defined.previous_secret]) == is_new
+
+
+def test_a_revoked_accounts_webhook_stays_suspended_until_someone_adopts_it(start, tmp_path):
+    with start() as one:
+        one.ask(ANN, "put", settings={"webhook": HERS})
+        one.ask(LOCAL_OWNER, "put", settings={"webhook": HERS, "owners": ["ann"], "attempts_max": 3})
+        assert one.revoke("ann") == ["q"]
+    add_account(tmp_path, ANN)
+    with start() as one:
+        assert "`ann`" in one.defined.suspended
+        one.revoke("ann")
+        assert one.ask(DEPLOY, "resume")["suspended"] is None
+    with start() as one:
+        assert one.defined.suspended is None and one.revoke("deploy") == ["q"]
+        assert "secret" in one.ask(LOCAL_OWNER, "put", settings={"webhook": OURS})
+        assert one.defined.suspended is None
+
+
+def test_a_revocation_during_a_write_or_a_stop_suspends_too(start, tmp_path):
+    with start() as one:
+        one.send(ANN, "put", settings={"webhook": HERS})
+        one.revoke("ann")
+        assert "`ann`" in one.result()["suspended"]
+        one.ask(DEPLOY, "resume")
+    Accounts(tmp_path).answer({"action": "revoke", "name": "deploy"})
+    with start() as one:
+        assert "`deploy`" in one.defined.suspended
+
+
+def test_a_webhook_of_an_earlier_release_counts_as_the_bound_accounts(start):
+    settings = QueueSettings(owners=("ann",), webhook=Webhook(**HERS))
+    stored = {"tenant": "default", "token": "t", "settings": settings, "secret": "s", "sole_owner": "ann"}
+
+    def define(number):
+        return msgspec.msgpack.decode(msgspec.msgpack.encode({"number": number, **stored}), type=Definition)
+
+    with start() as one:
+        queue = one.outbox.service.create("", "q", define, bool)
+        one.outbox.until(lambda: queue.is_open)
+    with start() as one:
+        assert one.revoke("ann") == ["q"]
+        assert "secret" in one.ask(LOCAL_OWNER, "put", settings={"webhook": OURS})
+
+
+def test_a_command_resent_after_a_restart_gets_its_first_reply(start, monkeypatch):
+    commands = [
+        (ANN, "put", {"settings": {"webhook": HERS}, "if_tag": ""}),
+        (ANN, "put", {"settings": {"webhook": OURS}}),
+        (DEPLOY, "put", {"settings": {"webhook": HERS}}),
+        (DEPLOY, "rotate", {}),
+    ]
+    for who, action, fields in commands:
+        with start() as one:
+            first, defined = one.ask(who, action, "same", **fields), one.defined
+        with start() as one:
+            assert (one.ask(who, action, "same", **fields), one.defined) == (first, defined)
+    with start() as one:
+        secrets = {first["secret"], one.ask(LOCAL_OWNER, "rotate", "same")["secret"]}
+        monkeypatch.setattr(queues, "KEPT_S", 0.0)
+        assert len(secrets | {one.ask(LOCAL_OWNER, "rotate", "same")["secret"]}) == 3
