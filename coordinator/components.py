@@ -41,7 +41,8 @@ from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
 from pubsub_cluster.coordinator.handlers.tune import TuneHandler
 from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
-from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService
+from pubsub_cluster.coordinator.maintenance.backup import finish_restore
+from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService, report_restore
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.resources import Resources
@@ -114,6 +115,7 @@ class Components:
         self.self_check = SelfCheck(config.self_check_rows)
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
+        outbox = self._open_outbox()
         self.frontend = Frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.commands = CommandReplies(self.frontend.send, self.frontend.offer)
         self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
@@ -124,7 +126,7 @@ class Components:
         clock = Clock(config.injected_clock, self.store.marks)
         self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self._open_queues()
+        self._open_queues(outbox)
         self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)
@@ -171,10 +173,19 @@ class Components:
             outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),
         )
 
-    def _open_queues(self) -> None:
+    def _open_outbox(self) -> OutboxStore:
+        """Open the outbox, and complete a restore before any client can connect."""
+        data_dir, policy = self.resources.data_dir, AddressPolicy(self.config.webhook_allow)
+        outbox = OutboxStore(data_dir, self.config.durability, self.store.was_interrupted)
+        if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
+            self.access = AccessControl(Accounts(data_dir))
+            report_restore(self._jobs, summary)
+        return outbox
+
+    def _open_queues(self, outbox: OutboxStore) -> None:
         config, frontend = self.config, self.frontend
         self.durable = DurableService(
-            OutboxStore(self.resources.data_dir, config.durability, self.store.was_interrupted),
+            outbox,
             OutboxQuotas.of(config),
             RuleTextCache(self.resources, self.registry, self.store).of,
             self.delivery.pushed,

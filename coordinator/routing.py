@@ -134,10 +134,12 @@ class RequestRouter:
             case Op.RESIZE:
                 resize(parts.resources, parts.scheduler, parts.carry_out, header)
             case Op.BACKUP | Op.RESTORE | Op.VERIFY as op:
+                credentials = header.get("credentials", True)
                 if op is Op.RESTORE:  # its subscriptions may be outside the engine's language
                     needs_layout_engine(parts.config, "cannot restore a backup")
+                    credentials = who.is_local_owner  # a client of an open TCP port may not add accounts
                 job = parts.maintenance.submit(
-                    op.value, message.request, header.get("path"), header.get("sample")
+                    op.value, message.request, header.get("path"), header.get("sample"), credentials
                 )
                 return Reply({"job": job.number})
             case Op.JOB:

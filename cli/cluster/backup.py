@@ -1,4 +1,4 @@
-"""``backup``, ``restore`` and ``verify``: manage a running cluster's stored subscriptions."""
+"""``backup``, ``restore`` and ``verify``: manage a running cluster's stored data."""
 
 from __future__ import annotations
 
@@ -36,21 +36,31 @@ def _named(ctx: click.Context, _: click.Parameter, file: Path) -> Path:
 
 @click.command()
 @click.argument("file", type=FILE, callback=_named)
+@click.option(
+    "--no-credentials", is_flag=True, help="Leave out accounts, webhook secrets and webhook header values."
+)
 @cluster_options
 @json_option
-def backup(connect: Callable[[], Client], file: Path, as_json: bool) -> None:
-    """Write all subscriptions of a running cluster to FILE.
+def backup(connect: Callable[[], Client], file: Path, no_credentials: bool, as_json: bool) -> None:
+    """Write subscriptions, queue definitions and accounts to FILE.
 
-    The backup is a consistent snapshot, even while subscriptions change. FILE is a path on the cluster's
-    machine. An existing file is replaced only once the new backup is complete.
+    The backup has the subscriptions, sets, queue definitions, webhook secrets, accounts and quotas of all
+    tenants, so only the file's owner can read it. It has no waiting notifications, durable receivers,
+    retained events or tuning settings.
+
+    The subscriptions are a consistent snapshot, even while they change. FILE is a path on the running
+    cluster's machine. An existing file is replaced only once the new backup is complete.
 
     \b
     Example:
       pubsub-cluster backup /var/backups/subscriptions.packed
     """
     with connect() as client, continues_after_interrupt("backup"):
-        found = client.backup(file, timeout_s=WAIT_S_MAX)
+        found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
     _print_result(found, "Backed up", file, as_json)
+    if not as_json and "queues" in found:  # a cluster of an earlier release does not report them
+        note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
+        _note_omissions(found)
 
 
 @click.command()
@@ -59,11 +69,14 @@ def backup(connect: Callable[[], Client], file: Path, as_json: bool) -> None:
 @cluster_options
 @json_option
 def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool) -> None:
-    """Replace all subscriptions with those in the backup FILE.
+    """Replace all subscriptions with those in the backup FILE, and add its queues.
 
     Ids, handles, owners, validity windows and expressions are restored. Subscriptions that are not in the
-    backup are removed. FILE is validated first, and nothing changes if it is invalid. The cluster restarts,
-    which takes a few seconds; clients wait and retry.
+    backup are removed. Queues that the cluster lacks are added, empty; existing ones keep their settings,
+    secrets and notifications. Accounts are taken only if the cluster has never had any.
+
+    FILE is validated first, and nothing changes if it is invalid. The cluster restarts, which takes a few
+    seconds; clients wait and retry.
 
     \b
     Example:
@@ -74,6 +87,16 @@ def restore(connect: Callable[[], Client], file: Path, yes: bool, as_json: bool)
     with connect() as client, continues_after_interrupt("restore"):
         found = client.restore(file, timeout_s=WAIT_S_MAX)
     _print_result(found, "Restored", file, as_json)
+    if not as_json and "queues_added" in found:
+        suspended = f" ({found['queues_suspended']:,} suspended)" if found["queues_suspended"] else ""
+        note(
+            f"Added {counted(found['queues_added'], 'queue')}{suspended} and "
+            f"{counted(found['accounts'], 'account')}; kept {counted(found['queues_kept'], 'queue')} "
+            "that already existed."
+        )
+        _note_omissions(found)
+    for warning in found.get("warnings", ()):
+        note(f"Warning: {warning}")
 
 
 @click.command()
@@ -123,6 +146,10 @@ def _confirm() -> None:
         raise click.UsageError("cannot ask for confirmation without a terminal: pass --yes") from None
     if not is_wanted:
         raise click.Abort
+
+
+def _note_omissions(found: dict[str, Any]) -> None:
+    note(f"Not in the backup: {'; '.join(found['not_included'])}.")
 
 
 def _print_result(found: dict[str, Any], verb: str, file: Path, as_json: bool) -> None:

@@ -93,8 +93,13 @@ def read_server_key(data_dir: Path, stored: AccountFile) -> bytes | None:
 def create_server_key(data_dir: Path) -> bytes:
     """Generate, store and return the cluster's secret key, or raise `StoreError`."""
     _, secret = zmq.curve_keypair()
-    _write(data_dir / SERVER_KEY_FILE, secret)
+    write_server_key(data_dir, secret)
     return secret
+
+
+def write_server_key(data_dir: Path, secret: bytes) -> None:
+    """Replace the cluster's secret key durably, or raise `StoreError`."""
+    _write(data_dir / SERVER_KEY_FILE, secret)
 
 
 def _unreadable(path: Path, error: Exception) -> StoreError:

@@ -1,8 +1,12 @@
 """Writes and restores backups.
 
 A backup is one file with the latest change of every live subscription, so it is independent of the in-memory
-format. To restore it, the maintenance process validates checksums, schema, expressions and capacity, and
-writes a snapshot. The coordinator then replaces the change log in one transaction (`exchange`) and restarts.
+format, and with the queue definitions and accounts (`service_state`). To restore it, the maintenance process
+validates checksums, schema, expressions and capacity, and writes a snapshot and a copy of the backup. The
+coordinator then replaces the change log in one transaction (`exchange`) and restarts.
+
+That transaction decides the restore. The next start, also one after a crash, finds that the copy has the
+log's lineage, and adds its queues and accounts before it serves anyone (`finish_restore`).
 """
 
 from __future__ import annotations
@@ -10,7 +14,7 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +24,8 @@ import orjson
 
 from pubsub_cluster.base.errors import LimitError, StartError, StoreError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
+from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows
@@ -36,6 +42,8 @@ from pubsub_cluster.coordinator.storage.sqlite_file import write_lock
 from pubsub_cluster.coordinator.storage.statistics_file import PREFIX as STATISTICS_PREFIX
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
+from pubsub_cluster.protocol.paths import sync_directory
+from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import (
     RESTORE_FILE,
@@ -65,12 +73,12 @@ CAPACITY_GROWTH = 4
 
 @fault_point("backup.write")
 def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: LiveChanges) -> dict[str, Any]:
-    """Write the live changes up to ``task.version`` to ``task.path``; return a summary.
+    """Write the live changes up to ``task.version``, queues and accounts to ``task.path``; return a summary.
 
     Raises
     ------
     StoreError
-        The path is not allowed.
+        The path is not allowed, or the outbox or the accounts are damaged.
     sqlite3.Error
         The change log is damaged.
     OSError
@@ -86,11 +94,14 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
         "subscriptions": len(found.live),
         "clock_us": task.clock_us,
     }
+    service = service_state.collect(Path(task.data_dir), task.credentials)
     connection.execute("BEGIN")  # read a consistent snapshot
     with PackedWriter(path, BACKUP_KIND, concurrent=True, mode=0o600) as file:
         write_groups(file, kept_groups(connection, task.store_path, found))
+        service_state.write_state(file, service)
         size_bytes = file.finish(facts)
-    return {**{name: facts[name] for name in ("version", "subscriptions")}, "size_bytes": size_bytes}
+    counts = {name: facts[name] for name in ("version", "subscriptions")}
+    return {**counts, "size_bytes": size_bytes, **service_state.summary(service)}
 
 
 def _check_not_reserved(task: MaintenanceTask) -> None:
@@ -120,6 +131,10 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
     data_dir = Path(task.data_dir)
     with opened(Path(task.path), BACKUP_KIND) as file:
         check_groups(file)
+        if (service := service_state.state_in(file)) is not None:
+            service_state.check_room(service, data_dir, task.queues_max)
+            if not task.credentials:
+                service = msgspec.structs.replace(service, accounts={}, quotas={}, server_key=None)
         schema_text = file.facts["schema"]
         if task.given_schema is not None and not is_extension(
             Schema.from_json(orjson.loads(schema_text)), Schema.from_json(orjson.loads(task.given_schema))
@@ -138,7 +153,7 @@ def prepare_restore(task: MaintenanceTask) -> dict[str, Any]:
         rows = np.argsort(reader.columns.handle[: packed.counts.rows], kind="stable")
         row_version = np.array([registry.row_versions.version_of(row) for row in rows.tolist()], np.int64)
         next_handle = max(registry.next_handle, file.facts["next_handle"])
-        _copy(file, data_dir / RESTORE_FILE, lineage)
+        _copy(file, service, data_dir / RESTORE_FILE, lineage)
     facts = SnapshotInfo(lineage, registry.version, next_handle, schema_text)
     write_snapshot(data_dir, facts, packed, row_version, registry.details)
     return {"subscriptions": packed.counts.rows, "version": file.facts["version"], "lineage": lineage}
@@ -188,10 +203,12 @@ def _check_room(needed_bytes: int, task: MaintenanceTask) -> None:
 
 
 @fault_point("restore.copy")
-def _copy(file: PackedFile, path: Path, lineage: str) -> None:
+def _copy(file: PackedFile, service: service_state.ServiceState | None, path: Path, lineage: str) -> None:
     with PackedWriter(path, BACKUP_KIND, mode=0o600) as copy:
         for name in group_names(file):
             copy.add(name, file.column(name))
+        if service is not None:
+            service_state.write_state(copy, service)
         copy.finish({**file.facts, "lineage": lineage})
 
 
@@ -225,7 +242,38 @@ def exchange(data_dir: Path, lineage: str, version: int, next_handle: int) -> No
             schema=file.facts["schema"],
             handle=max(next_handle, file.facts["next_handle"]) - 1,
         )
-    path.unlink(missing_ok=True)
+
+
+def finish_restore(
+    data_dir: Path, lineage: str, outbox: OutboxStore, check_webhook: Callable[[Webhook], None]
+) -> dict[str, Any] | None:
+    """At a start, add the queues and accounts of a backup that `exchange` installed; return a summary.
+
+    Returns None if there is no such backup. `lineage` is that of the change log.
+
+    Raises
+    ------
+    StoreError
+        The cluster must not start, because it would lack them. The next start tries again.
+    """
+    path = data_dir / RESTORE_FILE
+    if not path.exists():
+        return None
+    try:
+        with opened(path, BACKUP_KIND) as file:
+            if file.facts.get("lineage") != lineage:  # it was never installed, and recovery removes it
+                return None
+            summary = service_state.install(service_state.state_in(file), data_dir, outbox, check_webhook)
+    except StoreError as error:
+        raise StoreError(
+            f"the queues and accounts of a restore could not be added: {error.condition}",
+            seen=error.seen,
+            remedy=f"Free disk space and start again, which completes the restore. To start without them, "
+            f"remove {path}.",
+        ) from error
+    path.unlink()
+    sync_directory(data_dir)  # or a power failure could bring back a queue that was deleted later
+    return summary
 
 
 def replace_changes(

@@ -80,6 +80,7 @@ class Job:
     request: str = ""
     path: str = ""
     sample: int = 0
+    credentials: bool = True
     state: str = "waiting"
     attempts: int = 0
     seconds: float = 0.0
@@ -169,13 +170,15 @@ class MaintenanceService:
 
     # ---- tasks ---------------------------------------------------------------------------------
 
-    def submit(self, kind: str, request: str, path: Any = None, sample: Any = None) -> Job:
+    def submit(
+        self, kind: str, request: str, path: Any = None, sample: Any = None, credentials: Any = True
+    ) -> Job:
         """Queue a client's job; a retried request returns the existing job.
 
         Raises
         ------
         ProtocolError
-            The path or sample size is invalid.
+            The path, the sample size or `credentials` is invalid.
         BusyError
             The job queue is full.
         """
@@ -189,6 +192,8 @@ class MaintenanceService:
         sample = SAMPLE_DEFAULT if sample is None else sample
         if type(sample) is not int or not 0 <= sample <= SAMPLE_MAX:
             raise ProtocolError("`sample` must be a number of subscriptions", seen=sample, limit=SAMPLE_MAX)
+        if type(credentials) is not bool:
+            raise ProtocolError("`credentials` must be true or false", seen=credentials)
         if len(self._waiting) >= JOBS_WAITING_MAX or self.restoring is not None:
             raise BusyError(
                 "too many maintenance jobs are queued",
@@ -198,7 +203,7 @@ class MaintenanceService:
                 retry_after_s=1.0,
             )
         last = max(self.jobs, default=random.randrange(JOB_NUMBERS))
-        job = Job(last + 1, kind, request, path or "", sample)
+        job = Job(last + 1, kind, request, path or "", sample, credentials)
         self.jobs[job.number] = job
         for number in list(self.jobs)[:-JOBS_KEPT]:
             del self.jobs[number]
@@ -243,6 +248,8 @@ class MaintenanceService:
         if self._process is not None:
             if self._process.poll() is not None:
                 self._finish(now_s)
+            return
+        if self.restoring is not None:  # another restore would overwrite its files
             return
         if self._waiting:
             self._start(self._waiting.popleft(), now_s)
@@ -302,6 +309,8 @@ class MaintenanceService:
             self._given_schema_json,
             # An injected clock is not stored, but it decides which rows the layout may lack.
             self.clock.last_us if job.kind == "verify" else self.store.marks.clock_us,
+            job.credentials,
+            self.config.queues_max,
         )
 
     @fault_point("keeper.message")
@@ -345,7 +354,7 @@ class MaintenanceService:
             self.snapshot_version, self.snapshot = answer["version"], {**answer, "seconds": job.seconds}
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
         if job.kind == "restore":
-            self.restoring = job  # completed by `exchange`
+            self.restoring = job  # continued by `exchange`
             self.restart()
             return
         if job.kind == "statistics":
@@ -405,8 +414,7 @@ class MaintenanceService:
             job.state, job.error = "failed", error.to_dict()
             log.error("restore: %s", error)
         else:
-            job.state = "done"
-            del job.answer["lineage"]
+            del job.answer["lineage"]  # `report_restore` completes the job at the next start
         return True
 
     def close(self) -> None:
@@ -417,6 +425,16 @@ class MaintenanceService:
             if self._process.stdout is not None:
                 self._process.stdout.close()
             self._process = None
+
+
+def report_restore(jobs: dict[int, Job], summary: dict[str, Any]) -> None:
+    """Log the summary of `finish_restore`, and complete the job with it unless a crash has ended that."""
+    log.info("a restore added %d queues and %d accounts", summary["queues_added"], summary["accounts"])
+    for warning in summary["warnings"]:
+        log.warning("restore: %s", warning)
+    for job in jobs.values():
+        if (job.kind, job.state) == ("restore", "running"):
+            job.state, job.answer = "done", job.answer | summary
 
 
 def _anonymous_file() -> IO[bytes]:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import msgspec
 
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 
 UNREADABLE_LOG = "the change log cannot be read"
@@ -35,6 +36,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         Subscriptions that `verify` compares one by one.
     given_schema : str or None
         The schema that the cluster was started with; None: whatever is stored.
+    credentials : bool
+        Whether a backup gets accounts and webhook secrets, or a restore may take accounts.
     """
 
     kind: str
@@ -53,6 +56,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     sample: int = 0
     given_schema: str | None = None
     clock_us: int = 0
+    credentials: bool = True
+    queues_max: int = INT64_MAX
 
     @property
     def store_path(self) -> Path:

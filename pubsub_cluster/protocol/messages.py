@@ -123,7 +123,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.TUNE: Fields(frozenset({"action"}), frozenset({"name", "value", "path"})),
     Op.SCHEMA: Fields(frozenset({"action"}), frozenset({"definition"})),
     Op.RESIZE: Fields(frozenset({"shards", "replicas"})),
-    Op.BACKUP: Fields(frozenset({"path"})),
+    Op.BACKUP: Fields(frozenset({"path"}), frozenset({"credentials"})),
     Op.RESTORE: Fields(frozenset({"path"})),
     Op.VERIFY: Fields(frozenset(), frozenset({"sample"})),
     Op.JOB: Fields(frozenset({"job"})),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import secrets
 from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
@@ -84,6 +86,11 @@ class DeadLetters(msgspec.Struct, frozen=True):
     after: Annotated[int, Meta(ge=0)] = 0
     max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT
     sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)] | None = None
+
+
+def new_webhook_secret() -> str:
+    """Return a random secret in the format of Standard Webhooks."""
+    return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
 
 
 def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:

@@ -66,7 +66,10 @@ POINTS = {
 """By kind: the names of instants while it serves, and (second) those of a start."""
 RESTORE_POINTS = {
     MAINTENANCE: "restore.prepare restore.copy packed.sync packed.rename snapshot.write keeper.send",
-    COORDINATOR: "keeper.message restore.write restore.exchange snapshot.foreign snapshot.read client.send",
+    COORDINATOR: (
+        "keeper.message restore.write restore.exchange restore.service snapshot.foreign snapshot.read "
+        "client.send"
+    ),
 }
 SHAPES = ((1, 1), (2, 1), (1, 2))
 POINT_WAIT_S = 2.0

@@ -239,6 +239,12 @@ class OutboxStore:
             outbox_format.delete_orphans(connection, self.state)
             write_state(connection, self.state)
 
+    def add_queues(self, queues: Sequence[AddQueue]) -> None:
+        """Store new queues in one transaction, before `start`; raises `StoreError`."""
+        if queues:
+            with self._file.explained("written"):
+                self._commit(queues)
+
     def start(self) -> None:
         """Start the thread."""
         self._file.check_room()

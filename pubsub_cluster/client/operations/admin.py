@@ -116,25 +116,38 @@ class AdminCalls:
         await self._session.ask(Op.TUNE, {"action": "clear_statistics"})
 
     async def backup(
-        self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
+        self, path: str | os.PathLike[str], *, credentials: bool = True, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Write all subscriptions to a file on the cluster's machine; return a summary.
+        """Write subscriptions, queue definitions, accounts and quotas to a file on the cluster's machine.
+
+        Only the file's owner can read it. The summary counts ``subscriptions``, ``queues`` and ``accounts``,
+        and lists what is ``not_included``, such as waiting notifications.
+
+        Parameters
+        ----------
+        credentials : bool
+            False leaves out accounts, webhook secrets and the values of webhook headers.
 
         Raises
         ------
         StoreError
-            The file cannot be written, or the change log is corrupt.
+            The file cannot be written, or the stored data is damaged.
         ReplyTimeoutError
             The backup is still running.
         """
-        return await self._job(Op.BACKUP, {"path": os.path.abspath(path)}, timeout_s)
+        options = {} if credentials else {"credentials": False}
+        return await self._job(Op.BACKUP, {"path": os.path.abspath(path), **options}, timeout_s)
 
     async def restore(
         self, path: str | os.PathLike[str], *, timeout_s: float = JOB_TIMEOUT_S
     ) -> dict[str, Any]:
-        """Replace all subscriptions with those of a backup; return a summary.
+        """Replace all subscriptions with those of a backup, and add the queues that the cluster lacks.
 
-        The cluster restarts. Clients wait for it and resend their requests.
+        Existing queues are kept. Accounts are taken only if the cluster has never had any. The cluster
+        restarts; clients wait for it and resend their requests.
+
+        The summary counts ``subscriptions``, ``queues_added``, ``queues_kept``, ``queues_suspended`` and
+        ``accounts``, and lists what is ``not_included``. Its ``warnings`` say what you still have to do.
 
         Raises
         ------

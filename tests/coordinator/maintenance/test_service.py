@@ -105,6 +105,8 @@ def test_invalid_path_or_number_is_refused() -> None:
     for path in (None, 5, "relative", "/a\0b"):
         with pytest.raises(ProtocolError, match="path"):
             service.submit("backup", "r1", path)
+    with pytest.raises(ProtocolError, match="credentials"):
+        service.submit("backup", "r1", "/a/file", credentials="no")
     job = service.submit("verify", "r2")
     for number in (True, "1", [job.number], {}, None, job.number + 1):
         with pytest.raises(ProtocolError, match="no such job"):
@@ -117,6 +119,15 @@ def test_task_requested_before_a_restore_runs_after_it() -> None:
     job = before.submit("backup", "r1", "/a/file")
     after = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
     assert list(after._waiting) == [job]
+
+
+def test_no_job_starts_between_a_prepared_restore_and_the_restart() -> None:
+    service = new_service()
+    service.restart = lambda: None
+    first, second = (service.submit("restore", request, "/a/file") for request in ("r1", "r2"))
+    service._done(service._waiting.popleft(), {}, 1.0)
+    service.tick(2.0)
+    assert service.restoring is first and list(service._waiting) == [second]
 
 
 def test_job_id_of_an_earlier_incarnation_is_not_reused() -> None:

@@ -1,0 +1,248 @@
+"""The part of a backup that is not subscriptions: queue definitions, accounts and quotas.
+
+It is one column of the file. Releases that do not know the column ignore it, so they can still restore the
+subscriptions. Definitions and accounts keep the encoding in which the data directory stores them.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+from msgspec.structs import replace
+
+from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.coordinator.access.account_file import (
+    Account,
+    read_accounts,
+    read_server_key,
+    write_accounts,
+    write_server_key,
+)
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+    OUTBOX_FILE,
+    AddQueue,
+    OutboxStore,
+    check_outbox,
+)
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
+from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
+from pubsub_cluster.protocol.queues import Webhook, new_webhook_secret
+from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
+from pubsub_cluster.shm.files.watermarks import read_marks
+from pubsub_cluster.system.fault_points import fault_point
+
+COLUMN = "service"
+NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
+NOT_ALLOWED = "restored with an address that `webhook_allow` does not permit here"
+StoredQueues = list[tuple[StoredQueue, Definition | None]]
+
+
+class ServiceState(msgspec.Struct, frozen=True):
+    """What a backup has besides its subscriptions.
+
+    Attributes
+    ----------
+    queues : list of (str, Definition)
+        The named queues of all tenants, each after its name.
+    accounts : dict of str to Account
+        Without temporary tokens.
+    server_key : bytes or None
+    has_credentials : bool
+        If not, it has no accounts, key, webhook secrets or values of webhook headers.
+    needs_accounts : bool
+        The cluster required keys on its TCP port.
+    receiver_count : int
+        Durable receivers, which are not included.
+    """
+
+    queues: list[tuple[str, Definition]]
+    accounts: dict[str, Account]
+    quotas: dict[str, dict[str, int]]
+    server_key: bytes | None
+    has_credentials: bool
+    needs_accounts: bool
+    receiver_count: int
+
+    def __repr__(self) -> str:
+        return "ServiceState()"  # it has secrets
+
+
+# ---- writing and reading -----------------------------------------------------------------------
+
+
+def collect(data_dir: Path, with_credentials: bool) -> ServiceState:
+    """Read the state from the files of a running cluster; raise `StoreError` if one is damaged."""
+    stored, found = read_accounts(data_dir), _stored_queues(data_dir)
+    key = read_server_key(data_dir, stored)
+    queues = [(row.name, definition) for row, definition in found if definition is not None]
+    accounts = {name: one for name, one in stored.accounts.items() if one.expires_at is None}
+    state = ServiceState(
+        queues, accounts, stored.quotas, key, True, key is not None, len(found) - len(queues)
+    )
+    if with_credentials:
+        return state
+    queues = [(name, _without_credentials(definition)) for name, definition in queues]
+    return replace(state, queues=queues, accounts={}, server_key=None, has_credentials=False)
+
+
+def _stored_queues(data_dir: Path) -> StoredQueues:
+    if not (data_dir / OUTBOX_FILE).exists():
+        if read_marks(data_dir).outbox_commit:
+            remedy = "Nothing was changed. Put it back, or restart the cluster to continue without queues."
+            raise StoreError("the outbox is missing", seen=str(data_dir / OUTBOX_FILE), remedy=remedy)
+        return []
+    with check_outbox(data_dir, "full").peeking() as connection:
+        connection.execute("BEGIN")  # the counts and the rows must be of one moment
+        return outbox_format.read_queues(connection, read_state(connection, outbox_format.OutboxState))
+
+
+def _without_credentials(definition: Definition) -> Definition:
+    if (webhook := definition.settings.webhook) is None:
+        return definition
+    # The names stay, so that the operator can see which headers to set again.
+    webhook = replace(webhook, headers=dict.fromkeys(webhook.headers, ""))
+    settings = replace(definition.settings, webhook=webhook)
+    return replace(definition, settings=settings, secret=None, previous_secret=None, previous_until=0.0)
+
+
+def write_state(file: PackedWriter, state: ServiceState) -> None:
+    """Append the state to a backup."""
+    file.add(COLUMN, np.frombuffer(outbox_format.encode(state), np.uint8))
+
+
+def state_in(file: PackedFile) -> ServiceState | None:
+    """Return a backup's state; None for a saved engine or an earlier release's. Raises `StoreError`."""
+    if COLUMN not in file.names():
+        return None
+    try:
+        return msgspec.msgpack.decode(file.column(COLUMN).tobytes(), type=ServiceState)
+    except msgspec.DecodeError as error:  # its checksum is right, so it is not damaged
+        raise StoreError(
+            "the backup has queues or accounts in an unknown format",
+            seen=f"{error} ({file.path})",
+            remedy="Nothing was changed. Restore it with the version of pubsub-cluster that wrote it.",
+        ) from None
+
+
+def summary(state: ServiceState) -> dict[str, Any]:
+    """Return the part of a backup's answer that describes the state."""
+    return {"queues": len(state.queues), "accounts": len(state.accounts), "not_included": _left_out(state)}
+
+
+def _left_out(state: ServiceState | None) -> list[str]:
+    always = ["waiting notifications and dead letters", "retained events", "tuning settings and statistics"]
+    if state is None:
+        return ["queues, webhook secrets, accounts and quotas", "durable receivers", *always]
+    credentials = [] if state.has_credentials else ["accounts, webhook secrets and webhook header values"]
+    receivers = [f"durable receivers ({state.receiver_count:,})"] if state.receiver_count else []
+    return [*credentials, *receivers, *always]
+
+
+# ---- restoring ---------------------------------------------------------------------------------
+
+
+def check_room(state: ServiceState, data_dir: Path, queues_max: int) -> None:
+    """Raise `StoreError` if the cluster would have too many queues with those that it lacks."""
+    existing = _stored_queues(data_dir)
+    added = len(_missing(state, existing))
+    count = added + sum(definition is not None for _, definition in existing)
+    if added and count > queues_max:
+        raise StoreError(
+            "the cluster would have too many queues with those of the backup",
+            seen=count,
+            limit=queues_max,
+            remedy="Nothing was changed. Raise queues_max, or remove queues with "
+            "`pubsub-cluster queue delete`.",
+        )
+
+
+def _missing(state: ServiceState, existing: StoredQueues) -> list[tuple[str, Definition]]:
+    names = {(definition.tenant, row.name) for row, definition in existing if definition is not None}
+    return [(name, definition) for name, definition in state.queues if (definition.tenant, name) not in names]
+
+
+@fault_point("restore.service")
+def install(
+    state: ServiceState | None, data_dir: Path, outbox: OutboxStore, check_webhook: Callable[[Webhook], None]
+) -> dict[str, Any]:
+    """Add what a starting cluster lacks, and return the part of a restore's answer that describes it.
+
+    It can be repeated after a crash at any point. Raises `StoreError`.
+    """
+    warnings: list[str] = []
+    added, account_count = [], 0
+    if state is not None:
+        account_count = _install_accounts(state, data_dir, warnings)
+        missing = enumerate(_missing(state, outbox.queues()), outbox.state.last_receiver + 1)
+        added = [
+            AddQueue(StoredQueue(number, "", name, 0, 1, 0), _renewed(definition, number, check_webhook))
+            for number, (name, definition) in missing
+        ]
+        outbox.add_queues(added)
+    reasons = [one.definition.suspended for one in added if one.definition and one.definition.suspended]
+    remedies = {
+        NO_SECRET: "have no secret. For each, run `queue rotate-secret` and give the target the new secret; "
+        "then run `queue put` with its headers, or `queue resume` if it has none",
+        NOT_ALLOWED: "have an address that is not allowed here. Restart with --webhook-allow, then run "
+        "`queue resume`",
+    }
+    warnings += [
+        f"Webhooks are suspended ({reasons.count(reason):,}) because they {remedy}."
+        for reason, remedy in remedies.items()
+        if reason in reasons
+    ]
+    return {
+        "queues_added": len(added),
+        "queues_kept": 0 if state is None else len(state.queues) - len(added),
+        "queues_suspended": len(reasons),
+        "accounts": account_count,
+        "not_included": _left_out(state),
+        "warnings": warnings,
+    }
+
+
+def _install_accounts(state: ServiceState, data_dir: Path, warnings: list[str]) -> int:
+    """Add the quotas of tenants that have none, and the accounts if the cluster has never had any."""
+    stored = read_accounts(data_dir)
+    key, quotas = read_server_key(data_dir, stored), state.quotas | stored.quotas
+    # `requires_keys` outlasts the last account, so a restore cannot undo a revocation.
+    if state.server_key is not None and not stored.requires_keys:
+        write_server_key(data_dir, state.server_key)  # first: this closes the port even after a crash
+        write_accounts(data_dir, stored.accounts | state.accounts, quotas, state.server_key)
+        return len(state.accounts)
+    if quotas != stored.quotas:
+        write_accounts(data_dir, stored.accounts, quotas, key)
+    if skipped := sum(stored.accounts.get(name) != one for name, one in state.accounts.items()):
+        warnings.append(
+            f"Accounts of the backup that are missing or different here ({skipped:,}) were not restored, "
+            "because this cluster has had accounts of its own. Add those you need with `account add`."
+        )
+    if state.needs_accounts and key is None:
+        warnings.append(
+            "The cluster of the backup had accounts, and this one has none: with --listen, anyone can "
+            "connect. Add them with `account add`, or restore a backup with credentials, using --data."
+        )
+    return 0
+
+
+def _renewed(definition: Definition, number: int, check_webhook: Callable[[Webhook], None]) -> Definition:
+    """Return the definition of a new queue that takes the place of one in a backup."""
+    # Its sequences begin again, so it needs another token to keep receipts and webhook ids distinct.
+    definition = replace(definition, number=number, token=secrets.token_hex(6))
+    if (webhook := definition.settings.webhook) is None:
+        return definition
+    # The target would reject every request until the notifications were dead letters, so they wait instead.
+    if definition.secret is None:
+        return replace(definition, secret=new_webhook_secret(), suspended=NO_SECRET)
+    try:
+        check_webhook(webhook)
+    except CallerError:
+        return replace(definition, suspended=definition.suspended or NOT_ALLOWED)
+    return definition
