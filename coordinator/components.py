@@ -216,7 +216,7 @@ class Components:
             multicast=self.multicast,
             webhooks=self.queue_handler.accounts,
             subscription_quotas=SubscriptionQuotas(self.access.accounts, self.registry, self.store),
-            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox.queues),
+            publish_quotas=PublishQuotas(self.access.accounts, self.durable.outbox),
         )
         self.accounts.listen()
         self.ledger = Ledger(

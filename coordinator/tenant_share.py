@@ -1,4 +1,4 @@
-"""Keeps one tenant from taking all slots under a cluster-wide limit."""
+"""Keeps one tenant, or one owner's accounts, from taking all slots under a cluster-wide limit."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ HELD_PER_FREE_MAX = 4
 
 def check_share(tenant: str, held: int, free: int, what: str, remedy: str, limit_name: str) -> None:
     """Raise `LimitError` unless a tenant that has `held` slots may take one of the `free` ones."""
-    if tenant != DEFAULT_TENANT and held >= max(1, HELD_PER_FREE_MAX * (free - 1)):
+    if tenant != DEFAULT_TENANT and not has_share(held, free):
         raise LimitError(
             f"too many {what} in this tenant; the remaining ones are reserved for others",
             seen=held + 1,
@@ -19,3 +19,27 @@ def check_share(tenant: str, held: int, free: int, what: str, remedy: str, limit
             remedy=remedy,
             limit_name=limit_name,
         )
+
+
+def free_for_tenant(tenant: str, held: int, free: int) -> int:
+    """Return how many of the `free` slots a tenant that has `held` ones can still take."""
+    if tenant == DEFAULT_TENANT:
+        return free
+    return (HELD_PER_FREE_MAX * free - held) // (HELD_PER_FREE_MAX + 1)
+
+
+def check_owner_share(held: int, free: int, what: str, remedy: str, limit_name: str) -> None:
+    """Raise `LimitError` unless an owner with `held` slots may take one of those that its tenant has left."""
+    if not has_share(held, free):
+        raise LimitError(
+            f"too many {what} of this owner; the remaining ones are reserved for others",
+            seen=held + 1,
+            limit=held,
+            remedy=remedy,
+            limit_name=limit_name,
+        )
+
+
+def has_share(held: int, free: int) -> bool:
+    """Return whether someone who has `held` slots would stay within four fifths with one more."""
+    return held < max(1, HELD_PER_FREE_MAX * (free - 1))

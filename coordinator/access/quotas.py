@@ -1,7 +1,8 @@
-"""Enforces each tenant's quotas. A refused request changes nothing, and nothing stored is dropped."""
+"""Enforces each tenant's quotas. A refused request changes nothing."""
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.tenants import Scope, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.queues import Queues
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.protocol.access import QUOTAS
 from pubsub_cluster.registry.registry import Registry
@@ -17,6 +18,8 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.files.change_groups import UNSUBSCRIBE, Change
 
 BACKLOG_RETRY_AFTER_S = 1.0
+PERSONAL_PART_MIN = 0.2  # of a backlog quota, so that a stuck shared queue does not empty the personal ones
+KEPT_PART = 0.95  # of their room; dropping a little more spares the next publications a search
 
 
 @dataclass(slots=True)
@@ -97,10 +100,13 @@ class PublishQuotas:
 
     The rate is a token bucket that holds one second's events. A full bucket admits a larger batch and goes
     into debt, so that no legal batch is refused forever.
+
+    Personal queues (`Queue.is_personal`) never get a publication refused. At a backlog quota, the largest
+    of them drop their oldest notifications.
     """
 
-    def __init__(self, accounts: Accounts, queues: Queues) -> None:
-        self._accounts, self._queues = accounts, queues
+    def __init__(self, accounts: Accounts, outbox: Outbox) -> None:
+        self._accounts, self._outbox, self._queues = accounts, outbox, outbox.queues
         self._spent: dict[str, tuple[float, float]] = {}  # events missing from the bucket, and when
         self._events: Counter[str] = Counter()
 
@@ -109,40 +115,52 @@ class PublishQuotas:
         limits = self._accounts.quotas.get(tenant)
         if not limits:
             return
-        for name, used in self._backlog(tenant).items():
-            if name in limits and used >= limits[name]:
-                remedy = "Acknowledge notifications, remove unused queues and receivers"
-                raise _exceeded(name, used, limits[name], remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
+        if "durable_backlog" in limits or "durable_bytes" in limits:
+            others, personal = self._queues.backlog_of(tenant), self._queues.backlog_of(tenant, True)
+            limit = limits.get("durable_backlog")
+            if limit and others.count + personal.count >= limit:
+                self._make_room(tenant, "durable_backlog", limit, others.count, personal.count)
+            limit = limits.get("durable_bytes")
+            if limit and others.size_bytes + personal.size_bytes >= limit:
+                self._make_room(tenant, "durable_bytes", limit, others.size_bytes, personal.size_bytes)
         if rate := limits.get("event_rate"):
-            excess = self._spent_at(tenant, rate, now_s) + min(event_count, rate) - rate
-            if excess > 0:
+            spent, at_s = self._spent.get(tenant, (0.0, now_s))
+            self._spent[tenant] = (spent := max(0.0, spent - (now_s - at_s) * rate)), now_s
+            if (excess := spent + min(event_count, rate) - rate) > 0:
                 remedy = f"Retry in {excess / rate:.3f} s"
                 raise _exceeded("event_rate", None, rate, remedy, retry_after_s=excess / rate)
 
     def charge(self, tenant: str, event_count: int, now_s: float) -> None:
-        """Count the events of an accepted publication."""
+        """Count the events of a publication that has just passed `check`."""
         self._events[tenant] += event_count
-        if rate := self._accounts.quotas.get(tenant, {}).get("event_rate"):
-            self._spent[tenant] = self._spent_at(tenant, rate, now_s) + event_count, now_s
+        if "event_rate" in self._accounts.quotas.get(tenant, ()):
+            self._spent[tenant] = self._spent[tenant][0] + event_count, now_s
 
     def usage(self, tenant: str) -> dict[str, int]:
         """Return the tenant's backlog, and its accepted events since the start."""
-        return {"events": self._events[tenant], **self._backlog(tenant)}
+        others, personal = self._queues.backlog_of(tenant), self._queues.backlog_of(tenant, True)
+        return {
+            "events": self._events[tenant],
+            "durable_backlog": others.count + personal.count,
+            "durable_bytes": others.size_bytes + personal.size_bytes,
+        }
 
     def blocked_count(self) -> int:
         """Return how many tenants cannot publish, because their backlog has reached a quota."""
         return sum(
-            any(name in limits and used >= limits[name] for name, used in self._backlog(tenant).items())
+            (backlog := self._queues.backlog_of(tenant)).count >= limits.get("durable_backlog", math.inf)
+            or backlog.size_bytes >= limits.get("durable_bytes", math.inf)
             for tenant, limits in self._accounts.quotas.items()
         )
 
-    def _spent_at(self, tenant: str, rate: int, now_s: float) -> float:
-        spent, at_s = self._spent.get(tenant, (0.0, now_s))
-        return max(0.0, spent - (now_s - at_s) * rate)
-
-    def _backlog(self, tenant: str) -> dict[str, int]:
-        backlog = self._queues.backlog_of(tenant)
-        return {"durable_backlog": backlog.count, "durable_bytes": backlog.size_bytes}
+    def _make_room(self, tenant: str, name: str, limit: int, others: int, personal: int) -> None:
+        """Drop from the personal queues, unless the others have reached the quota by themselves."""
+        if others >= limit:
+            remedy = "Acknowledge notifications, remove unused queues and receivers"
+            raise _exceeded(name, others + personal, limit, remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
+        room = max(limit - others, int(limit * PERSONAL_PART_MIN))
+        if personal >= room:
+            self._outbox.shed(tenant, personal - int(room * KEPT_PART), in_bytes=name == "durable_bytes")
 
 
 def _size_after(change: Change) -> int:

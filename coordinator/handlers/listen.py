@@ -62,7 +62,8 @@ class ListenHandler:
         name = self._name(header["durable"], "name of a durable receiver")
         match op:
             case Op.LISTEN:
-                fields = durable.listen(identity, message.request, owner, name, header.get("window"), in_bulk)
+                window, is_bound = header.get("window"), who.scope.owner is not None
+                fields = durable.listen(identity, message.request, owner, name, window, in_bulk, is_bound)
             case Op.UNLISTEN:
                 durable.unlisten(identity, owner, name)
             case _:

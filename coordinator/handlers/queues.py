@@ -178,6 +178,9 @@ class QueueHandler:
         if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):
             if action == "delete":
                 return {"deleted": False}
+            if scope.owner is not None:
+                outbox, owner = self.durable.outbox, qualified(scope.tenant, scope.owner)
+                outbox.bounds.check_owner_share(outbox.queues, owner, is_named=True)
             self._create(*key, self._settings(header, scope), partial(signed, None), respond)
         elif action == "delete":
             self._delete(self._find(header, scope), respond)

@@ -42,9 +42,18 @@ class ReceiverHandler:
                 on_owner(queue.owner, True)
 
     def listen(
-        self, identity: bytes, request: str, owner: str, name: str, window: Any, takes_bulk: bool = False
+        self,
+        identity: bytes,
+        request: str,
+        owner: str,
+        name: str,
+        window: Any,
+        takes_bulk: bool = False,
+        is_bound: bool = False,
     ) -> dict[str, Any] | None:
         """Attach a connection to a receiver; return the reply, or None if it is deferred.
+
+        `is_bound` says that the sender's account is bound to the owner.
 
         Raises
         ------
@@ -56,11 +65,15 @@ class ReceiverHandler:
             raise ProtocolError(
                 "`window` must be an integer in the allowed range", seen=window, limit=f"1 to {WINDOW_MAX:,}"
             )
-        receiver = self._queues.find(owner, name)
-        if receiver is not None and receiver.is_open:
-            return self._connected(receiver, identity, window, takes_bulk)
+        outbox, receiver = self._durable.outbox, self._queues.find(owner, name)
         if receiver is None:
-            self._durable.create(owner, name, None, partial(self._on_made, owner, name))
+            if is_bound:
+                outbox.bounds.check_owner_share(self._queues, owner, is_named=False)
+            receiver = self._durable.create(owner, name, None, partial(self._on_made, owner, name))
+        if is_bound:
+            outbox.mark_bound(receiver)
+        if receiver.is_open:
+            return self._connected(receiver, identity, window, takes_bulk)
         self._asking.setdefault((owner, name), []).append((identity, request, window, takes_bulk))
         return None
 

@@ -19,7 +19,8 @@ from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_name
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-RECORD_SIZE_BYTES_MAX = 64 << 20
+RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
+PERSONAL_TEXT_BYTES_MAX = 64 << 20  # of one record, for the `include` of personal queues
 CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a dead letter keeps on the disk
 MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
@@ -57,10 +58,14 @@ class Matched(NamedTuple):
 
 
 class Routed(NamedTuple):
-    """The notifications of a publication that some queue takes, and each queue's part."""
+    """The notifications of a publication that some queue takes, and each queue's part.
+
+    The parts in `left_out` are too large to store, and count as dropped.
+    """
 
     blocks: list[Block]
     shares: list[StoredShare]
+    left_out: Sequence[StoredShare] = ()
 
 
 class QueueIntake:
@@ -116,8 +121,8 @@ class QueueIntake:
             Block(*origin, dict(zip(indices[events], texts[events], strict=True)), built[own])
             for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
-        self._include(blocks, shares, catalogue, rows, offsets)
-        return Routed(blocks, shares)
+        left_out = self._include(blocks, shares, catalogue, rows, offsets)
+        return Routed(blocks, shares, left_out)
 
     def _route(self, owner: I4, matched: Matched) -> I4:
         catalogue, queues = matched.catalogue, self._queues
@@ -175,43 +180,87 @@ class QueueIntake:
         catalogue: CatalogueReader,
         rows: I4,
         offsets: I8,
-    ) -> None:
+    ) -> list[StoredShare]:
         """Add metadata and expressions, only for the notifications of the queues that include them.
 
-        Otherwise one owner's queue would make an event for many owners too large to store.
+        One owner's queue must not make a publication too large to store. If the texts are too large, the
+        personal queues with the most are removed from `shares`, and returned.
         """
         if not self._queues.named_count:
-            return
+            return []
         including = [
             (share, definition.settings.include)
             for share in shares
             if (definition := self._queues[share.queue].definition) and definition.settings.include
         ]
         if not including:
-            return
+            return []
+        added = self._add_texts(blocks, including, catalogue, rows, offsets)
+        left_out = self._too_large([share for share, _ in including], added)
+        if left_out:
+            numbers = {share.queue for share in left_out}
+            shares[:] = [share for share in shares if share.queue not in numbers]
+            for block in blocks:
+                block.metadata.clear()
+                block.expr.clear()
+            return left_out + self._include(blocks, shares, catalogue, rows, offsets)
+        check_record_size(int(added.sum()))
+        for share, _ in including:
+            share.size_bytes += int(added[_places(share)].sum())
+        return []
+
+    def _too_large(self, including: list[StoredShare], added: I8) -> list[StoredShare]:
+        """Return the shares to leave out, so that personal queues add at most `PERSONAL_TEXT_BYTES_MAX`."""
+        if added.sum() <= PERSONAL_TEXT_BYTES_MAX:
+            return []
+        by_owner: dict[str | None, list[StoredShare]] = {}
+        for share in including:
+            if (queue := self._queues[share.queue]).is_personal:
+                by_owner.setdefault(queue.sole_owner, []).append(share)
+        # The queues of one owner have the same notifications.
+        sizes = {owner: int(added[_places(own[0])].sum()) for owner, own in by_owner.items()}
+        excess, left_out = sum(sizes.values()) - PERSONAL_TEXT_BYTES_MAX, []
+        for owner in sorted(sizes, key=sizes.__getitem__, reverse=True):
+            if excess <= 0:
+                break
+            left_out += by_owner[owner]
+            excess -= sizes[owner]
+        return left_out
+
+    def _add_texts(
+        self,
+        blocks: list[Block],
+        including: Sequence[tuple[StoredShare, Sequence[str]]],
+        catalogue: CatalogueReader,
+        rows: I4,
+        offsets: I8,
+    ) -> I8:
+        """Put the texts into the blocks; return the bytes that each notification has added."""
         match_counts = np.diff(offsets)
         wanted = np.zeros((len(_INCLUDED), len(match_counts)), np.bool_)  # by field and notification
         for share, include in including:
-            places = slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
             for field in include:
-                wanted[_INCLUDED.index(field), places] = True
-        is_wanted = wanted.any(axis=0)
-        texts = iter(self._rule_texts(catalogue, rows[np.repeat(is_wanted, match_counts)]))
-        size_bytes = first = 0
+                wanted[_INCLUDED.index(field), _places(share)] = True
+        texts = iter(self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)]))
+        added: list[int] = []
         for block in blocks:
-            stop = first + len(block.rows)
-            for row, fields in zip(block.rows, wanted[:, first:stop].T.tolist(), strict=True):
+            own = wanted[:, len(added) : len(added) + len(block.rows)].T.tolist()
+            for row, fields in zip(block.rows, own, strict=True):
+                size_bytes = 0
                 for name in row.ids if any(fields) else ():
                     for kept, is_included, text in zip(
                         (block.metadata, block.expr), fields, next(texts), strict=True
                     ):
-                        if is_included and text is not None:
+                        if is_included and text is not None and name not in kept:
                             kept[name] = text
-            size_bytes += sum(map(len, block.metadata.values())) + sum(map(len, block.expr.values()))
-            first = stop
-        check_record_size(size_bytes)
-        for share, _ in including:
-            share.size_bytes += size_bytes * share.count // int(is_wanted.sum())
+                            size_bytes += len(text)
+                added.append(size_bytes)
+        return np.array(added, np.int64)
+
+
+def _places(share: StoredShare) -> slice | np.ndarray:
+    """Return the index of a share's notifications among those of its record."""
+    return slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
 
 
 def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:

@@ -12,13 +12,15 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
-from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Record, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Progress,
@@ -98,6 +100,7 @@ class Outbox:
         """
         for row, definition in queues:
             queue = Queue(*row[:3], definition, acked=row.acked, head=row.head, is_open=True)
+            queue.is_bound = row.is_bound
             self.queues.enter(queue)
             self._count_dropped(queue, row.dropped)
         self._moved.clear()
@@ -166,11 +169,30 @@ class Outbox:
 
     def redefine(self, queue: Queue, definition: Definition) -> None:
         """Replace a named queue's definition, and apply its limit."""
-        size_bytes, shares = queue.size_bytes, len(queue.shares)
-        self.usage.add(queue, -size_bytes, -shares)
-        self.queues.redefine(queue, definition)
-        self.usage.add(queue, size_bytes, shares)
+        with self._recounted(queue):
+            self.queues.redefine(queue, definition)
         self._keep_within_bounds(queue)
+
+    def mark_bound(self, receiver: Queue) -> None:
+        """Note that an account bound to its owner uses a receiver, which makes it personal."""
+        if not receiver.is_bound:
+            with self._recounted(receiver):
+                receiver.is_bound = True
+            self._moved.add(receiver)
+
+    @contextmanager
+    def _recounted(self, queue: Queue) -> Iterator[None]:
+        """Take a queue out of the totals while its kind changes."""
+        size_bytes = queue.size_bytes
+        self.usage.add_bytes(queue, -size_bytes)
+        for share in queue.shares:
+            self.usage.add_share(queue, share, -1)
+        queue.tenant_backlog.holders.pop(queue, None)
+        yield
+        queue.tenant_backlog = self.queues.backlog_of(queue.tenant, queue.is_personal)
+        self.usage.add_bytes(queue, size_bytes)
+        for share in queue.shares:
+            self.usage.add_share(queue, share, 1)
 
     def forget(self, queue: Queue) -> bytes | None:
         """Remove a queue and its notifications; return its connection."""
@@ -235,13 +257,12 @@ class Outbox:
     def _add(self, queue: Queue, share: Share) -> None:
         share.record.shares[queue.number] = share
         queue.shares.append(share)
-        queue.tenant_backlog.count += share.open_count
-        self.usage.add(queue, 0, 1)
+        self.usage.add_share(queue, share, 1)
 
     def _count_committed(self, queue: Queue, share: Share) -> None:
         queue.waiting_count += share.open_count
         queue.dead_count += share.dead_count
-        self.usage.add(queue, share.size_bytes, 0)
+        self.usage.add_bytes(queue, share.size_bytes)
 
     # ---- receivers -----------------------------------------------------------------------------
 
@@ -330,6 +351,20 @@ class Outbox:
             self._advance(queue, queue.head)
         return len(shares)
 
+    def shed(self, tenant: str, excess: int, in_bytes: bool) -> None:
+        """Drop this many notifications, or bytes, from the tenant's largest personal queues, oldest first."""
+        amount = attrgetter("size_bytes" if in_bytes else "held_count")
+        for queue, cut in list(fair_cuts(self.queues.backlog_of(tenant, is_personal=True), amount, excess)):
+            most = amount(queue) - cut
+            while queue.waiting_count and amount(queue) > most:
+                head = queue.shares.oldest.last + 1 if in_bytes else queue.head + queue.held_count - most
+                self._give_up(queue, min(head, queue.kept + 1))
+
+    def not_stored(self, queue: Queue, count: int) -> None:
+        """Count notifications as dropped that were left out of their record."""
+        self._count_dropped(queue, count)
+        self.overflowing.add(queue)
+
     def _count_dropped(self, queue: Queue, count: int) -> None:
         if count:
             queue.dropped += count
@@ -355,13 +390,11 @@ class Outbox:
             self._give_up(queue, queue.head + queue.waiting_count - most)
 
     def _keep_all_within_bounds(self) -> None:
-        while (record := self.usage.record_to_drop(self.bounds, self.queues)) is not None:
-            second = next(islice(self._records.values(), 1, None), None)
-            if second is None or not (second.is_committed and record.is_committed):
+        while (found := self.usage.share_to_drop(self.bounds, self.queues)) is not None:
+            (queue, share), second = found, next(islice(self._records.values(), 1, None), None)
+            if second is None or not (second.is_committed and share.record.is_committed):
                 return
-            for queue_number, share in list(record.shares.items()):
-                if not (queue := self.queues[queue_number]).refuses:
-                    self._give_up(queue, share.last + 1)
+            self._give_up(queue, share.last + 1)
 
     def _advance(self, queue: Queue, head: int) -> None:
         """Settle all notifications below `head`, and move the queue's head to its oldest open share."""
@@ -392,8 +425,8 @@ class Outbox:
         if record.is_committed:
             queue.waiting_count -= share.open_count
             queue.dead_count -= share.dead_count
-        self.usage.add(queue, -share.size_bytes if record.is_committed else 0, -1)
-        queue.tenant_backlog.count -= share.open_count
+            self.usage.add_bytes(queue, -share.size_bytes)
+        self.usage.add_share(queue, share, -1)
         share.open_count = share.dead_count = 0
         queue.shares.one_closed()
         del record.shares[queue.number]
@@ -430,7 +463,9 @@ class Outbox:
         self._moved.update(filter(None, [self.queues.get(row.number) for row in before.queues]))
         settled = Settled(
             [
-                StoredQueue(q.number, q.owner, q.name, q.acked, q.head, q.dropped, q.kept, q.waiting_count)
+                StoredQueue(
+                    q.number, q.owner, q.name, q.acked, q.head, q.dropped, q.kept, q.waiting_count, q.is_bound
+                )
                 for q in self._moved
                 if q in self.queues
             ],
@@ -459,12 +494,16 @@ class Outbox:
         for number, share in record.shares.items():
             needed |= share.needed_chunks(self.queues[number].head)
         unneeded = [at for at, size in enumerate(record.chunk_sizes) if size and at not in needed]
+        freed_bytes = sum(record.chunk_sizes[at] for at in unneeded)
+        self.usage.size_bytes -= freed_bytes
+        if record.refusing_count:
+            refusing = next(queue for number in record.shares if (queue := self.queues[number]).refuses)
+            self.usage.add_pinned(refusing.tenant_backlog, -freed_bytes)
         for at in unneeded:
-            self.usage.size_bytes -= record.chunk_sizes[at]
             record.chunk_sizes[at] = 0
         size_bytes = sum(record.chunk_sizes)
         for number, share in record.shares.items():
             if (queue := self.queues[number]).definition is not None and share.size_bytes > size_bytes:
-                self.usage.add(queue, size_bytes - share.size_bytes, 0)
+                self.usage.add_bytes(queue, size_bytes - share.size_bytes)
                 share.size_bytes = size_bytes
         return [(record.number, at) for at in unneeded]

@@ -7,7 +7,7 @@ acknowledges them cumulatively, and drops the oldest when it is full.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import TypeVar
@@ -76,10 +76,26 @@ class Definition(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Backlog:
-    """The sums of `Queue.held_count` and `Queue.size_bytes` over a tenant's queues."""
+    """What a tenant's personal queues hold together, or what its other queues do.
+
+    Attributes
+    ----------
+    count, size_bytes : int
+        The sums of `Queue.held_count` and `Queue.size_bytes`.
+    refusing_bytes, refusing_shares : int
+        Sums over the refusing queues. An event counts once for each queue that has it.
+    pinned_bytes : int
+        Of the records in which a refusing queue has a share; each counts once.
+    holders : dict of Queue to None
+        Includes every queue that has a share.
+    """
 
     count: int = 0
     size_bytes: int = 0
+    refusing_bytes: int = 0
+    refusing_shares: int = 0
+    pinned_bytes: int = 0
+    holders: dict[Queue, None] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
@@ -105,6 +121,8 @@ class Queue:
     identity : bytes or None
         A receiver's connection. `window` limits its unacknowledged notifications, `pushed` is the next
         sequence to send, `is_blocked` signals backpressure, and `takes_bulk` selects the format.
+    is_bound : bool
+        Whether an account that is bound to the owner has used this receiver.
     """
 
     number: int
@@ -127,6 +145,7 @@ class Queue:
     pushed: int = 1
     is_blocked: bool = False
     takes_bulk: bool = False
+    is_bound: bool = False
     tenant_backlog: Backlog = field(default_factory=Backlog)
 
     @property
@@ -144,6 +163,20 @@ class Queue:
     def refuses(self) -> bool:
         """Whether it refuses publications when it is full, instead of dropping notifications."""
         return self.definition is not None and self.definition.settings.on_full == "refuse"
+
+    @property
+    def sole_owner(self) -> str | None:
+        """The only owner that it has ever taken, qualified."""
+        if self.definition is None:
+            return self.owner
+        return self.definition.sole_owner and prefix_of(self.tenant) + self.definition.sole_owner
+
+    @property
+    def is_personal(self) -> bool:
+        """Whether it is one owner's own, and so loses notifications rather than get a publication refused."""
+        if self.definition is None:
+            return self.is_bound
+        return self.definition.sole_owner is not None and not self.refuses
 
     @property
     def held_count(self) -> int:
@@ -166,7 +199,8 @@ class Queues:
         self._by_name: dict[tuple[str, str, str], Queue] = {}
         self._by_tenant: dict[str, dict[Queue, None]] = {}
         self._named_counts: Counter[str] = Counter()
-        self._backlogs: dict[str, Backlog] = {}
+        self._owner_counts: Counter[tuple[str | None, bool]] = Counter()  # see `count_of_owner`
+        self._backlogs: defaultdict[tuple[str, bool], Backlog] = defaultdict(Backlog)
         self._by_owner: dict[str, dict[Queue, None]] = {}
         self._by_prefix: dict[tuple[str, str], dict[Queue, None]] = {}  # by tenant and qualified prefix
         self._prefix_lengths: set[int] = set()
@@ -209,9 +243,13 @@ class Queues:
         """Return a tenant's queues in creation order."""
         return self._by_tenant.get(tenant, ())
 
-    def backlog_of(self, tenant: str) -> Backlog:
-        """Return what a tenant's queues hold together, without visiting them."""
-        return self._backlogs.get(tenant) or Backlog()
+    def backlog_of(self, tenant: str, is_personal: bool = False) -> Backlog:
+        """Return the running totals of a tenant's personal queues, or of its other ones."""
+        return self._backlogs[tenant, is_personal]
+
+    def count_of_owner(self, owner: str, is_named: bool) -> int:
+        """Return how many named queues, or receivers, have a qualified owner as their sole owner."""
+        return self._owner_counts[owner, is_named]
 
     def named_count_of(self, tenant: str) -> int:
         """Return how many of a tenant's queues are named ones."""
@@ -242,7 +280,7 @@ class Queues:
     def enter(self, queue: Queue) -> None:
         """Add a queue of a new number and a new name."""
         self._by_number[queue.number] = queue
-        queue.tenant_backlog = self._backlogs.setdefault(queue.tenant, queue.tenant_backlog)
+        queue.tenant_backlog = self.backlog_of(queue.tenant, queue.is_personal)
         self._by_name[queue.tenant, queue.owner, queue.name] = queue
         _add(self._by_tenant, queue.tenant, queue)
         self._count_named(queue, 1)
@@ -253,6 +291,7 @@ class Queues:
         self.disconnect(queue, queue.identity)
         del self._by_number[queue.number], self._by_name[queue.tenant, queue.owner, queue.name]
         _discard(self._by_tenant, queue.tenant, queue)
+        queue.tenant_backlog.holders.pop(queue, None)
         self._count_named(queue, -1)
         self._select(queue, on=False)
 
@@ -269,7 +308,10 @@ class Queues:
 
     def _select(self, queue: Queue, on: bool) -> None:
         queue.version = self.revision = self.revision + 1
-        change = _add if on else _discard
+        change, kind = _add if on else _discard, (queue.sole_owner, queue.definition is not None)
+        self._owner_counts[kind] += 1 if on else -1
+        if not self._owner_counts[kind]:
+            del self._owner_counts[kind]
         if queue.definition is None:
             change(self._by_owner, queue.owner, queue)
             return

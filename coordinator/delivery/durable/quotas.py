@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 import heapq
-from collections import deque
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice, repeat
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from pubsub_cluster.base.errors import BusyError, LimitError
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of
 from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
-from pubsub_cluster.coordinator.delivery.durable.shares import Record, Share
-from pubsub_cluster.coordinator.tenant_share import HELD_PER_FREE_MAX, check_share
+from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.shares import Share
+from pubsub_cluster.coordinator.tenant_share import (
+    HELD_PER_FREE_MAX,
+    check_owner_share,
+    check_share,
+    free_for_tenant,
+)
 
 FULL_RETRY_AFTER_S = 0.5
 QUEUES_PER_CHOICE = 64
+LITTLE_BACKLOG_RATIO = 16
+"""A queue has little backlog if the mean of its tenant's queues is this many times as large."""
+_Holder = TypeVar("_Holder")
 
 
 class OutboxQuotas(NamedTuple):
@@ -51,18 +61,42 @@ class OutboxQuotas(NamedTuple):
 
     def check_new(self, queues: Queues, queue: Queue) -> None:
         """Raise `LimitError` if there is no room for another queue of this kind."""
-        count, held = queues.named_count, queues.named_count_of(queue.tenant)
-        what, limit, name, command = "queues", self.queues_max, "queues_max", "queue delete"
-        if queue.definition is None:
-            count, held = len(queues) - count, len(queues.of_tenant(queue.tenant)) - held
-            what, limit, name = "durable receivers", self.receivers_max, "durable_receivers_max"
-            command = "forget"
-        remedy = f"Remove unused ones with `pubsub-cluster {command}`, or raise {name}."
-        if queue.definition is None:
-            remedy += " One queue can serve all owners."
+        what, count, held, limit, name, remedy = self._kind(
+            queues, queue.tenant, queue.definition is not None
+        )
         if count >= limit:
             raise LimitError(f"too many {what}", seen=count, limit=limit, remedy=remedy, limit_name=name)
         check_share(queue.tenant, held, limit - count, what, remedy, name)
+
+    def check_owner_share(self, queues: Queues, owner: str, is_named: bool) -> None:
+        """Raise `LimitError` if an account bound to a qualified owner may not add a queue of this kind."""
+        kind, tenant = self._kind(queues, tenant_of(owner), is_named), tenant_of(owner)
+        free = free_for_tenant(tenant, kind.held, kind.limit - kind.count_all)
+        held = queues.count_of_owner(owner, is_named)
+        check_owner_share(held, free, kind.what, kind.remedy, kind.limit_name)
+
+    def _kind(self, queues: Queues, tenant: str, is_named: bool) -> _Kind:
+        count, held = queues.named_count, queues.named_count_of(tenant)
+        if is_named:
+            remedy = "Remove unused ones with `pubsub-cluster queue delete`, or raise queues_max."
+            return _Kind("queues", count, held, self.queues_max, "queues_max", remedy)
+        count, held = len(queues) - count, len(queues.of_tenant(tenant)) - held
+        remedy = (
+            "Remove unused ones with `pubsub-cluster forget`, or raise durable_receivers_max. "
+            "One queue can serve all owners."
+        )
+        return _Kind("durable receivers", count, held, self.receivers_max, "durable_receivers_max", remedy)
+
+
+class _Kind(NamedTuple):
+    """The named queues or the receivers: `count_all`, of which one tenant has `held`."""
+
+    what: str
+    count_all: int
+    held: int
+    limit: int
+    limit_name: str
+    remedy: str
 
 
 @dataclass(slots=True)
@@ -73,46 +107,71 @@ class Usage:
     ----------
     size_bytes, share_count : int
         Of all records.
-    refusing_bytes, dropping_bytes, refusing_shares : int
-        Sums over the queues of each kind. An event counts once for each queue that has it.
+    pinned_bytes, refusing_shares : int
+        The sums of these fields of every `Backlog`.
     """
 
     size_bytes: int = 0
     share_count: int = 0
-    refusing_bytes: int = 0
-    dropping_bytes: int = 0
+    pinned_bytes: int = 0
     refusing_shares: int = 0
     _chosen: deque[tuple[Queue, Share]] = field(default_factory=deque)  # the next to drop
 
-    def add(self, queue: Queue, size_bytes: int, shares: int) -> None:
+    def add_bytes(self, queue: Queue, size_bytes: int) -> None:
         """Count a change of a queue's size."""
         queue.size_bytes += size_bytes
         queue.tenant_backlog.size_bytes += size_bytes
-        self.share_count += shares
         if queue.refuses:
-            self.refusing_bytes += size_bytes
-            self.refusing_shares += shares
-        else:
-            self.dropping_bytes += size_bytes
+            queue.tenant_backlog.refusing_bytes += size_bytes
 
-    def check_room(self, bounds: OutboxQuotas, queue: Queue, count: int, size_bytes: int) -> None:
+    def add_share(self, queue: Queue, share: Share, sign: int) -> None:
+        """Count a share that a queue gains, with a `sign` of 1, or loses, with -1."""
+        backlog, record = queue.tenant_backlog, share.record
+        self.share_count += sign
+        backlog.count += sign * share.open_count
+        backlog.holders[queue] = None
+        if queue.refuses:
+            self.refusing_shares += sign
+            backlog.refusing_shares += sign
+            record.refusing_count += sign
+            if record.refusing_count == (sign > 0):  # the first or the last
+                self.add_pinned(backlog, sign * sum(record.chunk_sizes))
+
+    def add_pinned(self, backlog: Backlog, size_bytes: int) -> None:
+        """Count a change of the bytes that dropping cannot free."""
+        self.pinned_bytes += size_bytes
+        backlog.pinned_bytes += size_bytes
+
+    def check_room(
+        self, bounds: OutboxQuotas, queues: Queues, queue: Queue, count: int, size_bytes: int
+    ) -> None:
         """Raise `BusyError` if a refusing queue cannot take `count` notifications in a record of this size.
 
-        It gets four fifths of the room that other refusing queues leave, so that it cannot block them.
+        The queue gets four fifths of the room that other refusing queues leave, so that it cannot block them.
+        So does its tenant. Beyond that, only its queues with little backlog go on: they are not the cause.
         """
         held, most = queue.held_count, queue.defined.settings.backlog_max
         if held and held + count > most:
             raise _full(queue, held + count, most, "backlog_max")
-        # Bytes that dropping cannot free.
-        fixed = max(self.size_bytes - self.dropping_bytes, min(self.size_bytes, self.refusing_bytes))
-        free = bounds.all_size_bytes_max - fixed - size_bytes
-        if fixed and queue.size_bytes > HELD_PER_FREE_MAX * free:
-            raise _full(queue, fixed + size_bytes, bounds.all_size_bytes_max, "durable_all_bytes_max")
-        if len(queue.shares) >= HELD_PER_FREE_MAX * (bounds.shares_max - self.refusing_shares):
+        bytes_max = HELD_PER_FREE_MAX * (bounds.all_size_bytes_max - self.pinned_bytes - size_bytes)
+        shares_max = HELD_PER_FREE_MAX * (bounds.shares_max - self.refusing_shares)
+        own = queue.tenant_backlog
+        if own.pinned_bytes > bytes_max or own.refusing_shares >= shares_max:
+            tenant, queue_count = queue.tenant, queues.named_count_of(queue.tenant)
+            if tenant != DEFAULT_TENANT or len(queues.by_tenant()) > 1:
+                parts = LITTLE_BACKLOG_RATIO * queue_count
+                if own.pinned_bytes > bytes_max:
+                    bytes_max = min(bytes_max, own.refusing_bytes // parts)
+                if own.refusing_shares >= shares_max:
+                    shares_max = min(shares_max, 1 + own.refusing_shares // parts)
+        if self.pinned_bytes and queue.size_bytes > bytes_max:
+            seen = self.pinned_bytes + size_bytes
+            raise _full(queue, seen, bounds.all_size_bytes_max, "durable_all_bytes_max")
+        if len(queue.shares) >= shares_max:
             raise _full(queue, self.refusing_shares, bounds.shares_max, "shares_max")
 
-    def record_to_drop(self, bounds: OutboxQuotas, queues: Queues) -> Record | None:
-        """While a limit is exceeded, return the oldest droppable record of the tenant with the most."""
+    def share_to_drop(self, bounds: OutboxQuotas, queues: Queues) -> tuple[Queue, Share] | None:
+        """While a limit is exceeded, return an old droppable share of those who hold the most."""
         has_too_many = self.share_count > bounds.shares_max
         if not has_too_many and self.size_bytes <= bounds.all_size_bytes_max:
             if self._chosen:
@@ -121,25 +180,59 @@ class Usage:
         while self._chosen:
             queue, share = self._chosen.popleft()
             if share.open_count and not queue.refuses:
-                return share.record
+                return queue, share
         self._chosen = _oldest_droppable(queues, has_too_many)
-        return self._chosen.popleft()[1].record if self._chosen else None
+        return self._chosen.popleft() if self._chosen else None
 
 
 def _oldest_droppable(queues: Queues, by_count: bool) -> deque[tuple[Queue, Share]]:
-    """Return the oldest shares of the tenant with the most; enough to pay for looking at every queue."""
+    """Return the oldest shares of the largest tenant's largest holders; enough to pay for the search."""
+
+    def amount(own: list[Queue]) -> int:
+        return sum(len(one.shares) if by_count else one.size_bytes for one in own)
+
     tenants = [[one for one in own if one.shares and not one.refuses] for own in queues.by_tenant()]
-    largest = max(
-        tenants,
-        key=lambda own: sum(len(one.shares) if by_count else one.size_bytes for one in own),
-        default=[],
-    )
+    holders = [(amount(own), own) for own in _by_holder(max(tenants, key=amount, default=[]))]
+    most = max((held for held, _ in holders), default=0)
+    largest = [one for held, own in holders if 2 * held >= most for one in own]
     count = 1 + len(queues) // QUEUES_PER_CHOICE
     oldest = heapq.nsmallest(count, largest, lambda one: one.shares.oldest.record.number)
     merged = heapq.merge(
         *(zip(repeat(one), one.shares) for one in oldest), key=lambda one: one[1].record.number
     )
     return deque(islice(merged, count))
+
+
+def _by_holder(queues: Iterable[Queue]) -> list[list[Queue]]:
+    """Group one owner's queues, so that it gains nothing by having many. Any other queue stands alone."""
+    groups: defaultdict[str | Queue, list[Queue]] = defaultdict(list)
+    for queue in queues:
+        groups[queue.sole_owner or queue].append(queue)
+    return list(groups.values())
+
+
+def fair_cuts(backlog: Backlog, amount: Callable[[Queue], int], excess: int) -> Iterator[tuple[Queue, int]]:
+    """Yield queues and what each is to lose, so that `excess` goes, and the largest holders lose first."""
+    backlog.holders = {queue: None for queue in backlog.holders if queue.shares}
+    holders = _by_holder(backlog.holders)
+    for own, cut in _levelled([(own, sum(map(amount, own))) for own in holders], excess):
+        yield from _levelled([(queue, amount(queue)) for queue in own], cut)
+
+
+def _levelled(amounts: list[tuple[_Holder, int]], excess: int) -> Iterator[tuple[_Holder, int]]:
+    """Cut the largest amounts to a common level. For 9, 7 and 2 and an excess of 4, the cuts are 3 and 1."""
+    amounts.sort(key=lambda one: -one[1])
+    total = level = 0
+    for count, (_, amount) in enumerate(amounts, 1):
+        total += amount
+        level = max(0, (total - excess) // count)
+        if count == len(amounts) or level >= amounts[count][1]:
+            break
+    for holder, amount in amounts:
+        if (cut := min(excess, amount - level)) <= 0:
+            return
+        yield holder, cut
+        excess -= cut
 
 
 def _full(queue: Queue, seen: int, limit: int, limit_name: str) -> BusyError:

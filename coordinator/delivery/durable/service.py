@@ -198,7 +198,12 @@ class DurableService:
             The record is too large.
         """
         routed = self._intake.route(matched)
-        return 0 if routed is None else self.store_routed(*matched[:3], routed)
+        if routed is None:
+            return 0
+        number = self.store_routed(*matched[:3], routed)
+        for share in routed.left_out:
+            self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
+        return number
 
     def store_routed(self, publisher: str, batch_id: str, fingerprint: int, routed: Routed) -> int:
         """Do what `keep` does once the notifications are built."""
@@ -245,7 +250,7 @@ class DurableService:
         for share in header.shares:
             if (queue := outbox.queues[share.queue]).refuses:
                 try:
-                    outbox.usage.check_room(outbox.bounds, queue, share.count, size_bytes)
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, share.count, size_bytes)
                 except BusyError:
                     self.consumers.of(queue).refused += 1
                     self.refused[queue.tenant] += 1

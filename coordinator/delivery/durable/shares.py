@@ -36,6 +36,8 @@ class Record:
         The open ones, by queue number.
     trim_at : int
         Unsettled notifications at which to look for chunks that are no longer needed.
+    refusing_count : int
+        Open shares of refusing queues. While there is one, dropping cannot free the record.
     """
 
     number: int
@@ -45,6 +47,7 @@ class Record:
     is_committed: bool = False
     shares: dict[int, Share] = field(default_factory=dict)
     trim_at: int = 0
+    refusing_count: int = 0
 
     def __post_init__(self) -> None:
         self.trim_at = self.chunk_ends[-1] // 4 if len(self.chunk_ends) > 1 else 0

@@ -17,6 +17,8 @@ class StoredQueue(NamedTuple):
         used again.
     waiting : int or None
         Unsettled notifications up to `last`, which shows a loss; None if all from `head` on are.
+    is_bound : bool
+        See `Queue`.
     """
 
     number: int
@@ -27,6 +29,7 @@ class StoredQueue(NamedTuple):
     dropped: int
     last: int = 0
     waiting: int | None = None
+    is_bound: bool = False
 
 
 class StoredShare(msgspec.Struct, array_like=True, gc=False):

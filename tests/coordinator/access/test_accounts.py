@@ -18,7 +18,8 @@ from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, Au
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import Principal, authorise
-from pubsub_cluster.coordinator.delivery.durable.queues import Queues
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
 
 
@@ -112,7 +113,7 @@ def test_bad_credentials_do_not_fall_back_to_the_owners_rights(tmp_data_dir, tmp
 def test_rate_quota_admits_a_large_batch_and_reports_the_delay(tmp_path):
     accounts = Accounts(tmp_path)
     accounts.quotas["acme"] = {"event_rate": 100}
-    quotas = PublishQuotas(accounts, Queues())
+    quotas = PublishQuotas(accounts, Outbox(OutboxQuotas()))
     quotas.check("acme", 300, 0.0)
     quotas.charge("acme", 300, 0.0)
     with pytest.raises(QuotaError) as refused:

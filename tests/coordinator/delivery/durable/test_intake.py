@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 import random
+import uuid
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 from pubsub_cluster.base.tenants import qualified
-from pubsub_cluster.coordinator.delivery.durable import intake
+from pubsub_cluster.coordinator.delivery.durable import intake, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.notifications.notifications import Merged
@@ -47,9 +48,9 @@ class Catalogue:
         return Matched(publisher, "b", 0, 5, merged, self, len(NAMES), lambda at: [b"%d" % one for one in at])
 
 
-def add(queues, tenant, **settings):
+def add(queues, tenant, sole_owner=None, **settings):
     number = len(queues) + 1
-    definition = Definition(number, tenant, "t", QueueSettings(**settings))
+    definition = Definition(number, tenant, "t", QueueSettings(**settings), sole_owner=sole_owner)
     queues.enter(Queue(number, "", f"q{number}", definition, is_open=True))
     return number
 
@@ -70,7 +71,7 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
         else:
             takes[add(queues, tenant, owner_prefix=prefix)] = {one for one in NAMES if one.startswith(prefix)}
         events = [sorted(draw.sample(range(30), draw.choice([0, 1, 9]))) for _ in range(12)]
-        blocks, shares = router.route(catalogue.matched(tenant, events)) or ([], [])
+        blocks, shares, _ = router.route(catalogue.matched(tenant, events)) or ([], [], [])
         rows, found = [(block, row) for block in blocks for row in block.rows], {}
         for share in shares:
             places = range(len(rows)) if share.places is None else memoryview(share.places).cast("I")
@@ -99,6 +100,32 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
         assert found == {number: own for number, own in expected.items() if own}
 
 
+def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
+    monkeypatch.setattr(intake, "PERSONAL_TEXT_BYTES_MAX", 1_000)
+    monkeypatch.setattr(intake, "RECORD_SIZE_BYTES_MAX", 4_000)
+    queues, personal = Queues(), {"include": ("metadata",), "on_full": "drop_oldest"}
+    numbers = [add(queues, "default", owner, owners=(owner,), **personal) for owner in ("a", "a", "ab")]
+    everyone = add(queues, "default")
+    router = QueueIntake(queues, lambda _, rows: [(b"1" * (10 if row % 6 else 900), None) for row in rows])
+    blocks, shares, left_out = router.route(Catalogue("default").matched("default", [range(30)]))
+    assert [share.queue for share in left_out] == numbers[:2]
+    assert {share.queue for share in shares} == {numbers[2], everyone}
+    assert {name for block in blocks for name in block.metadata} == {f"s{row}" for row in range(1, 30, 6)}
+
+
+def test_a_record_has_room_for_a_million_owners_with_uuid_names_and_ids(monkeypatch):
+    count = 5_000
+    monkeypatch.setitem(globals(), "NAMES", [str(uuid.UUID(int=number)) for number in range(count)])
+    add(queues := Queues(), "default")
+    catalogue = Catalogue("default", count)
+    catalogue.subscription_ids = lambda rows, _=0: (36 * np.arange(len(rows) + 1), b"i" * 36 * len(rows))
+    matched = catalogue.matched("default", [range(count)])._replace(events_json=lambda _: [b"1" * 2_000])
+    size_bytes = sum(
+        len(outbox_format.encode(one)) for one in QueueIntake(queues, None).route(matched).blocks
+    )
+    assert 72 * count < size_bytes < intake.RECORD_SIZE_BYTES_MAX * count / 1e6 / 2
+
+
 def test_a_retry_with_other_matches_has_another_digest():
     queues, catalogue = Queues(), Catalogue("default")
     add(queues, "default")
@@ -117,6 +144,6 @@ def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_byte
     add(queues := Queues(), "default")
     matched = Catalogue("default", 3_000).matched("default", [[0], range(3_000), [1]])
     matched = matched._replace(events_json=lambda at: [b"1" * event_bytes for _ in at])
-    blocks, _ = QueueIntake(queues, lambda *_: []).route(matched)
+    blocks = QueueIntake(queues, lambda *_: []).route(matched).blocks
     assert [len(block.rows) for block in blocks] == row_counts
     assert all(block.events.keys() == {row.event_index for row in block.rows} for block in blocks)
