@@ -271,10 +271,10 @@ class ChangeQueue:
         return not self._rest_s(now_s, others_wait)
 
     def _rest_s(self, now_s: float, others_wait: bool) -> float:
-        held_s = self.backpressure.rest_s(now_s)
-        is_in_the_way = self._is_set_in_flight or (self._exclusive is not None and len(self._queues) > 1)
-        if is_in_the_way:  # slowing this set down would hold up every other change
-            held_s = 0.0
+        is_staging = self._exclusive is not None
+        if (is_staging or self._is_set_in_flight) and len(self._queues) > is_staging:
+            return 0.0  # slowing this set down would hold up the changes that wait for it
+        held_s = 0.0 if self._is_set_in_flight else self.backpressure.rest_s(now_s)
         if held_s and any(now_s - queue[0].received_s > HELD_S_MAX for queue in self._queues.values()):
             held_s = 0.0
         return max(self._throttle.rest_s(now_s, others_wait), held_s)
@@ -320,6 +320,7 @@ class ChangeQueue:
                 return
             if not is_staging and request.error is None:
                 self._exclusive = identity
+                change.begin_staging()
                 return
         while is_staging and not request.outstanding:
             change.discard_next()
@@ -327,7 +328,10 @@ class ChangeQueue:
                 break
             if time.monotonic() > until_s:
                 return
-        self._dequeue(identity)
+        if request.error is None and change.resume_after_rehearsal():
+            self._exclusive = None
+        else:
+            self._dequeue(identity)
 
     def _advance_set(
         self, request: ChangeRequest, change: SetChange, is_staging: bool, until_s: float

@@ -3,6 +3,10 @@
 It runs in two passes, both in short steps. The first compiles, lints and validates, beside other requests.
 The second stages the changes, and needs the registry to itself, because one refusal discards everything
 staged. Other clients' changes wait for the second pass, so as much as possible is done in the first.
+
+With many new rules, most of that wait would go into storing their predicates. Such a request is first staged
+as a rehearsal and discarded. If nothing was refused, its predicates are stored beside other requests, and it
+is staged again. Without the rehearsal, a refused set would leave its predicates in the catalogue.
 """
 
 from __future__ import annotations
@@ -11,7 +15,7 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice, takewhile
-from operator import attrgetter
+from operator import add, attrgetter
 from typing import Any, NamedTuple
 
 import msgspec
@@ -19,9 +23,11 @@ import msgspec
 from pubsub_cluster.base.errors import (
     DuplicateIdError,
     ExpressionError,
+    LimitError,
     PreconditionError,
     ProtocolError,
     PubSubError,
+    SegmentError,
 )
 from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
@@ -32,11 +38,16 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
+from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
 
 BATCH_RULES = 256
 """New rules that are staged, or changes that are discarded, in one step."""
+
+REHEARSED_RULES_MIN = 4_096
+STORED_ITEMS = 256
+"""Predicates and constants that are stored in one step."""
 
 _prepared_of = attrgetter("prepared")
 _CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
@@ -74,6 +85,10 @@ class SetChange:
         self._decoded: deque[tuple[int, ChangeItem]] = deque()
         self._removals: deque[str] = deque()
         self._compiled: deque[_Rule] = deque()
+        self._capacity = NO_COUNTS  # that the prepared rules need
+        self._rehearsed: tuple[deque[str], deque[_Rule]] | None = None  # to stage again after the rehearsal
+        self._unstored: deque[_Rule] = deque()
+        self._may_rehearse = not fields.dry_run
         self._unbatched = 0  # leading rules that are staged one by one, since their batch was not taken
         self._log_rows: list[Row] = []
         self._logged = 0  # changes in these rows
@@ -87,7 +102,7 @@ class SetChange:
     @property
     def is_compiled(self) -> bool:
         """Whether the first pass is complete."""
-        return not self._buffers and not self._decoded
+        return not self._buffers and not self._decoded and not self._unstored
 
     @property
     def is_staged(self) -> bool:
@@ -95,13 +110,16 @@ class SetChange:
         return self.is_compiled and not self._removals and not self._compiled
 
     def compile_next(self) -> None:
-        """Decode a buffer or compile an expression. After `NotQuick`, the same step must be repeated.
+        """Decode a buffer, compile an expression or store predicates. After `NotQuick`, repeat the step.
 
         Raises
         ------
         ProtocolError
             A buffer is malformed.
         """
+        if self._unstored:
+            self._store_predicates()
+            return
         if not self._decoded:
             try:
                 part = _decode_part(self._buffers.popleft())
@@ -137,7 +155,45 @@ class SetChange:
             self._scoped.who.check_owner(prepared.change.owner)
         except PubSubError:
             return None
+        self._capacity = CatalogueCounts._make(map(add, self._capacity, prepared.capacity))
         return prepared
+
+    def begin_staging(self) -> None:
+        """Decide whether the second pass is a rehearsal."""
+        new_count, count = self._capacity.rows, len(self._compiled) + len(self._removals)
+        # Updates and removals are slow to stage, so doing it twice pays only where most rules are new.
+        if self._may_rehearse and new_count >= max(REHEARSED_RULES_MIN, count / 2):
+            self._rehearsed = self._removals.copy(), self._compiled.copy()
+        self._may_rehearse = False
+
+    def resume_after_rehearsal(self) -> bool:
+        """Return to the first pass if a rehearsal has succeeded and is discarded; return whether it has."""
+        if self._rehearsed is None or self._error_count:
+            return False
+        (self._removals, self._unstored), self._rehearsed = self._rehearsed, None
+        self._size_change = self._checksum_change = self._unbatched = 0
+        self._discarded_forms = None
+        return True
+
+    def _store_predicates(self) -> None:
+        """Store those of the next new rules, as long as the catalogue keeps room to stage the whole set."""
+        rules: list[_Rule] = []
+        item_count = 0
+        while self._unstored and item_count < STORED_ITEMS:
+            rules.append(rule := self._unstored.popleft())
+            item_count += 1 + (rule.prepared.capacity.constants if rule.prepared else 0)
+        new = list(filter(None, map(_prepared_of, rules)))
+        needed = CatalogueCounts._make(
+            map(sum, zip(self._capacity, *[one.capacity for one in new], strict=True))
+        )
+        try:
+            forms = iter(self._registry.store_predicates([one.form for one in new], needed))
+        except (LimitError, SegmentError):
+            self._compiled += rules
+            return
+        for digest, body, compiled, prepared in rules:
+            stored = prepared and Prepared(prepared.change, next(forms), prepared.capacity)
+            self._compiled.append(_Rule(digest, body, compiled, stored))
 
     def stage_next(self) -> None:
         """Stage one id or a batch of new ones. Removals come first, to make room within limits and quotas."""
@@ -155,8 +211,12 @@ class SetChange:
             self._refuse(name, error)
         finally:
             staging.guard = None
-        if len(self.changes) - self._logged >= GROUP_CHANGES and not self._fields.dry_run:
+        if len(self.changes) - self._logged >= GROUP_CHANGES and self._is_real:
             self._encode(GROUP_CHANGES)
+
+    @property
+    def _is_real(self) -> bool:
+        return not self._fields.dry_run and self._rehearsed is None
 
     def _stage_batch(self) -> bool:
         """Stage the next rules as far as they are prepared; return whether any was staged."""
@@ -255,7 +315,7 @@ class SetChange:
             raise PreconditionError(
                 "the set was changed by another request", seen=fields.name, remedy="Apply it again."
             )
-        return bool(self.changes) and not fields.dry_run
+        return bool(self.changes) and self._is_real
 
     @property
     def is_discarding(self) -> bool:

@@ -6,11 +6,11 @@ they change step by step, and this remembers what they said before.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from pubsub_cluster.base.tenants import qualified, tenant_of
 from pubsub_cluster.language.subscription import Form
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Details, Members
 
 STEP_CHANGES_MAX, STEP_SIZE_BYTES_MAX = 256, 16_384
@@ -67,11 +67,12 @@ class HeldChanges:
         self._done += len(changes)
         return changes, [self._forms.pop() for _ in changes]
 
-    def remember(self, changes: Sequence[Change], rows: Sequence[int]) -> None:
-        """Keep what some changes are about to replace, given the current row of each one's id."""
+    def remember(self, changes: Sequence[Change], rows_of: Callable[[list[str]], list[int]]) -> None:
+        """Keep what some changes are about to replace; `rows_of` finds the current rows of ids."""
         details = self._details
         touched = {(change.owner, change.member[0]) for change in changes if change.member}
-        for change, row in zip(changes, rows, strict=True):
+        replacing = [change for change in changes if change.operation != SUBSCRIBE]
+        for change, row in zip(replacing, rows_of([one.subscription_id for one in replacing]), strict=True):
             if 0 <= row < self.row_count and change.subscription_id not in self.before:
                 _, _, member = known = details.of(change.subscription_id)
                 self.before[change.subscription_id] = row, known

@@ -272,6 +272,17 @@ class Registry:
     def _ensure_capacity(self, needed: CatalogueCounts) -> None:
         self.catalogue.ensure_capacity(needed)
 
+    def store_predicates(self, forms: Sequence[Form], needed: CatalogueCounts) -> list[Form]:
+        """Do `CatalogueWriter.store_predicates`, if there is room for `needed` beside the staged changes.
+
+        Raises
+        ------
+        LimitError, SegmentError
+            There is not; nothing has changed.
+        """
+        self.catalogue.ensure_capacity(CatalogueCounts(*map(operator.add, self.staging.reserved, needed)))
+        return self.catalogue.store_predicates(forms)
+
     def rows_of(self, names: Sequence[str]) -> list[int]:
         """Return the row of each applied subscription; -1 for an unknown id."""
         return self._live.find_many(names, self._reader.subscription_ids)
@@ -325,7 +336,7 @@ class Registry:
         held = self._held
         if not held.is_done:
             changes, forms = held.next_step()
-            held.remember(changes, self.rows_of([change.subscription_id for change in changes]))
+            held.remember(changes, self.rows_of)
             for _ in self._written_runs(changes, forms):
                 pass
             return False

@@ -48,6 +48,9 @@ class NumberedRows(NamedTuple):
     program_rows: Any
 
 
+NO_ROWS = NumberedRows((), (), (), (), (), (), b"", (), (), (), ())
+
+
 class NewRow(NamedTuple):
     """A subscription to append.
 
@@ -79,6 +82,13 @@ class NewRows(NamedTuple):
     forms: Sequence[NormalForm | Conjunction]
     valid_from: Sequence[int | None]
     valid_until: Sequence[int | None]
+
+
+class StoredPredicates(tuple[Predicate, ...]):
+    """The predicates of a form, with the positive literals that one catalogue has given them."""
+
+    literals: list[int]
+    numberer: object
 
 
 def capacity_needed(new_row: NewRow) -> CatalogueCounts:
@@ -226,6 +236,15 @@ class Draft:
             *shared_counts,
         )
 
+    def numbered(self, form: NormalForm | Conjunction) -> NormalForm | Conjunction:
+        """Intern a form's predicates; return an equal form that remembers their numbers."""
+        if isinstance(form, Conjunction):
+            self._number_spelled(form.vocabulary, form.numbers)
+            return form
+        stored = StoredPredicates(form.predicates)
+        stored.literals, stored.numberer = self.number_predicates(form.predicates), self._literals
+        return form._replace(predicates=stored)
+
     def write_shared(
         self, owner: str | None, form: NormalForm | Conjunction, store: CatalogueStore
     ) -> tuple[int, list[int], list[int], CatalogueCounts]:
@@ -319,6 +338,8 @@ class Draft:
     def number_predicates(self, predicates: Sequence[Predicate]) -> list[int]:
         """Return the positive literal of each predicate."""
         known = self._literals
+        if type(predicates) is StoredPredicates and predicates.numberer is known:
+            return predicates.literals
         fresh = 2 * (self._counts.predicates + len(self.new_predicates))
         positive = []
         for predicate in predicates:

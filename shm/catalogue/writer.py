@@ -22,7 +22,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Lim
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
-from pubsub_cluster.shm.catalogue.draft import LITERAL_SHARDS, Draft, NewRow, NewRows, Slices
+from pubsub_cluster.shm.catalogue.draft import LITERAL_SHARDS, NO_ROWS, Draft, NewRow, NewRows, Slices
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items
 from pubsub_cluster.shm.catalogue.store import (
     NO_COUNTS,
@@ -240,6 +240,20 @@ class CatalogueWriter:
     def append_rows(self, rows: NewRows) -> int:
         """Like `append_many`, with one sequence per field."""
         return self.write(lambda draft: draft.collect(rows, self.columns))
+
+    def store_predicates(self, forms: Sequence[NormalForm | Conjunction]) -> list[NormalForm | Conjunction]:
+        """Store the predicates of future rows; return equal forms that are quick to append.
+
+        Predicates that no row comes to use stay until the next compaction. Errors: `append_many`.
+        """
+        numbered: list[NormalForm | Conjunction] = []
+
+        def collect(draft: Draft) -> tuple[Slices, CatalogueCounts]:
+            numbered.extend(map(draft.numbered, forms))
+            return draft.slices_of(NO_ROWS, self.columns)
+
+        self.write(collect)
+        return numbered
 
     def append_columns(self, rows: RowColumns) -> int:
         """Append subscriptions given as columns; return the row of the first one.

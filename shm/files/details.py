@@ -13,7 +13,7 @@ from typing import Self
 import msgspec
 import numpy as np
 
-from pubsub_cluster.base.tenants import prefix_of, qualified, tenant_of, unqualified
+from pubsub_cluster.base.tenants import MARK, prefix_of, qualified, tenant_of, unqualified
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
@@ -72,9 +72,12 @@ class Details:
                 self._join(name, *change.member)
 
     def _join(self, name: str, set_name: str, digest: int) -> None:
-        key = qualified(tenant_of(name), set_name)
+        key, short_name = set_name, name
+        if name.startswith(MARK):
+            short_name = unqualified(name)
+            key = name[: len(name) - len(short_name)] + set_name
         members = self.sets.get(key) or self.sets.setdefault(key, Members())
-        members.digests[unqualified(name)] = digest
+        members.digests[short_name] = digest
         members.checksum ^= digest
         self.set_of[name] = sys.intern(set_name)
 

@@ -15,7 +15,7 @@ from typing import Any
 import orjson
 import pytest
 
-from pubsub_cluster.base.errors import StoreError, UnknownIdError
+from pubsub_cluster.base.errors import LimitError, StoreError, UnknownIdError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
 from pubsub_cluster.coordinator.access.audit import AuditLog
@@ -35,7 +35,7 @@ from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry import held
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.catalogue import CatalogueWriter
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
@@ -58,6 +58,10 @@ def second_rules() -> Rules:
         if n >= 2 * SIZE // 3
     }
     return {name: rules[name] for name in NAMES[SIZE // 3 :]}
+
+
+def stored_form(registry: Registry, name: str) -> Any:
+    return CatalogueReader.of(registry.catalogue).normal_form(registry.live(name)[1])
 
 
 class Loop:
@@ -120,7 +124,7 @@ class Loop:
                 continue
         counts = registry.catalogue.counts()
         return (
-            (registry.version, registry.live_count, counts, described),
+            (registry.version, registry.live_count, counts.rows, described),
             registry.catalogue.columns.removed_version[: counts.rows].tolist(),
             (dict(sets(registry.sets, "s", self.tenant)), sets(registry.sets, None, self.tenant)),
             len(list_page(registry, self.store, None, Scope(self.tenant))["items"]),
@@ -134,16 +138,23 @@ class Loop:
         for name in sets(restarted.sets, "s", self.tenant):
             stored = qualified(self.tenant, name)
             assert restarted.live(stored)[2] == self.registry.live(stored)[2]
+            assert stored_form(restarted, stored) == stored_form(self.registry, stored)
+
+
+@pytest.fixture(params=[STEP, 10**6], ids=["rehearsed", "direct"])
+def rehearsal(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(set_change, "REHEARSED_RULES_MIN", request.param)
 
 
 @pytest.fixture(params=[DEFAULT_SCOPE.tenant, "shop"])
-def loop(request: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
+def loop(request: Any, rehearsal: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
     monkeypatch.setattr(change_queue, "SET_SLICE_S", -1)  # one step in each turn
     for module, name in (
         (change_queue, "STEP_CHANGES_MAX"),
         (held, "STEP_CHANGES_MAX"),
         (set_change, "BATCH_RULES"),
         (set_change, "GROUP_CHANGES"),
+        (set_change, "STORED_ITEMS"),
     ):
         monkeypatch.setattr(module, name, STEP)
     store = ChangeLog(tmp_path, "normal")
@@ -165,6 +176,7 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
     counted(change_log, "encode_changes", len)
     counted(loop.registry.details, "follow", len)
     counted(loop.registry.catalogue, "append_rows", lambda rows: len(rows.handles))
+    counted(loop.registry.catalogue, "store_predicates", len)
     seen: set[str] = set()
     for rules in (first_rules(), second_rules()):
         loop.submit(rules, dry_run)
@@ -173,9 +185,46 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
             seen.update(work)
             work.clear()
         assert not loop.answers["set"]["error"] and not loop.answers["set"]["errors"]
-    assert seen == (
-        {"charge", "refund"} if dry_run else {"charge", "encode_changes", "follow", "append_rows"}
-    )
+    stored = {"charge", "encode_changes", "follow", "append_rows"}
+    if set_change.REHEARSED_RULES_MIN == STEP:
+        stored |= {"refund", "store_predicates"}
+    assert seen == ({"charge", "refund"} if dry_run else stored)
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+@pytest.mark.parametrize("rule", ["a = {n}", "a IN ({n}, -1) OR b LIKE 'x{n}%'", "ANY b (c = {n})"])
+def test_other_changes_do_not_wait_while_the_predicates_of_new_rules_are_stored(
+    loop: Loop, rule: str
+) -> None:
+    rules = {name: (n + 1, {"expr": rule.format(n=n)}) for n, name in enumerate(NAMES)}
+    catalogue = loop.registry.catalogue
+    loop.submit(rules)
+    loop.run(until=lambda: len(catalogue.predicates) > 0)
+    loop.subscribe("meanwhile")
+    loop.run(until=lambda: len(loop.registry.staged_changes()) > 1)
+    assert list(loop.answers) == ["meanwhile"]
+    stored_count = len(catalogue.predicates)
+    loop.run()
+    assert loop.answers["set"]["applied_count"] == len(rules) and len(catalogue.predicates) == stored_count
+    loop.assert_log_agrees()
+
+
+@pytest.mark.parametrize("rehearsal", [STEP], indirect=True)
+def test_a_set_that_only_just_fits_is_applied(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
+    catalogue, needs = loop.registry.catalogue, []
+    ensure_capacity = catalogue.ensure_capacity
+    monkeypatch.setattr(catalogue, "ensure_capacity", lambda needed: needs.append(needed.predicates))
+    loop.submit(first_rules(), dry_run=True)
+    loop.run()
+
+    def limited(needed: Any) -> None:
+        if len(catalogue.predicates) + needed.predicates > max(needs) + 3 * STEP:
+            raise LimitError("the catalogue is full")
+        ensure_capacity(needed)
+
+    monkeypatch.setattr(catalogue, "ensure_capacity", limited)
+    assert loop.apply(first_rules())["applied_count"] == SIZE
+    loop.assert_log_agrees()
 
 
 def test_every_turn_shows_the_old_set_or_the_new_one(loop: Loop) -> None:
@@ -226,11 +275,13 @@ def test_a_refusal_a_dry_run_and_a_failed_commit_leave_nothing(
 ) -> None:
     loop.apply(first_rules())
     before = loop.view(), loop.quotas.usage(loop.tenant)
+    counts = loop.registry.catalogue.counts()
     loop.limits["subscriptions"] = len(second_rules()) - 3
     assert [one["id"] for one in loop.apply(second_rules())["errors"]] == NAMES[-3:]
     del loop.limits["subscriptions"]
     loop.submit(second_rules(), dry_run=True)
     loop.run()
+    assert loop.registry.catalogue.counts() == counts
     assert (loop.view(), loop.quotas.usage(loop.tenant)) == before and loop.registry.next_handle == SIZE + 1
 
     def fail(*_: Any) -> None:
@@ -268,15 +319,17 @@ def test_closing_finishes_the_steps_and_answers(loop: Loop) -> None:
     loop.assert_log_agrees()
 
 
-@pytest.mark.parametrize("first_turn", [0, 100, 130, TURNS_MAX])
-def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int) -> None:
+@pytest.mark.parametrize("first_turn", [0, 100, 130, "while storing", TURNS_MAX])
+def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int | str) -> None:
     registry = loop.registry
     loop.apply(first_rules())
     scheduler: Any = SimpleNamespace(is_mapped=False, release_held=list)
     compactor = CatalogueCompactor(registry, scheduler, lambda: None, pytest.fail, lambda now_s: False)
     loop.submit(second_rules())
     for turn, _ in enumerate(loop.turns()):
-        if not scheduler.is_mapped and (turn == first_turn or registry.is_holding):
+        is_storing = len(registry.catalogue.predicates) > SIZE + 2 * STEP
+        is_due = is_storing if first_turn == "while storing" else turn == first_turn
+        if not scheduler.is_mapped and (is_due or registry.is_holding):
             old, store = registry.catalogue, CatalogueStore.private(1_000)
             counts, numbers = copy_live_rows(old.columns, old.counts(), registry.version, store)
             compactor._move = registry.begin_move(Copy(store, counts, numbers, registry.version))
