@@ -4,7 +4,7 @@ It runs in two passes, both in short steps. The first compiles, lints and valida
 The second stages the changes, and needs the registry to itself, because one refusal discards everything
 staged. Other clients' changes wait for the second pass, so as much as possible is done in the first.
 
-With many new rules, most of that wait would go into storing their predicates. Such a request is first staged
+With many rules, most of that wait would go into storing their predicates. Such a request is first staged
 as a rehearsal and discarded. If nothing was refused, its predicates are stored beside other requests, and it
 is staged again. Without the rehearsal, a refused set would leave its predicates in the catalogue.
 """
@@ -16,12 +16,11 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import islice, takewhile
 from operator import add, attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from pubsub_cluster.base.errors import (
-    DuplicateIdError,
     ExpressionError,
     LimitError,
     PreconditionError,
@@ -29,36 +28,29 @@ from pubsub_cluster.base.errors import (
     PubSubError,
     SegmentError,
 )
-from pubsub_cluster.base.tenants import qualified, unqualified
+from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.storage.change_log import encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import Row
-from pubsub_cluster.language.subscription import DEFAULT_OWNER, Form, window_given
+from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, SetEntries
+from pubsub_cluster.language.subscription import Form, window_given
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
-from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
+from pubsub_cluster.registry.staging import Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
 
 BATCH_RULES = 256
-"""New rules that are staged, or changes that are discarded, in one step."""
+"""Entries that are staged, or changes that are discarded, in one step."""
 
 REHEARSED_RULES_MIN = 4_096
 STORED_ITEMS = 256
 """Predicates and constants that are stored in one step."""
 
 _prepared_of = attrgetter("prepared")
-_CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
-
-
-class _Rule(NamedTuple):
-    digest: int
-    body: dict[str, Any]
-    compiled: Compiled
-    prepared: Prepared | None
 
 
 class SetChange:
@@ -83,13 +75,15 @@ class SetChange:
         self.changes: list[Change] = []
         self._buffers = deque(buffers)
         self._decoded: deque[tuple[int, ChangeItem]] = deque()
-        self._removals: deque[str] = deque()
-        self._compiled: deque[_Rule] = deque()
+        self._decoded_removals: deque[str] = deque()
+        self._entries = SetEntries(scoped, fields)
+        self._removals: list[Entry] = []
+        self._waiting: deque[Entry] = deque()  # to be staged
         self._capacity = NO_COUNTS  # that the prepared rules need
-        self._rehearsed: tuple[deque[str], deque[_Rule]] | None = None  # to stage again after the rehearsal
-        self._unstored: deque[_Rule] = deque()
+        self._rehearsed: deque[Entry] | None = None  # to stage again after the rehearsal
+        self._unstored: deque[Entry] = deque()  # rehearsed; their predicates are next
         self._may_rehearse = not fields.dry_run
-        self._unbatched = 0  # leading rules that are staged one by one, since their batch was not taken
+        self._unbatched = 0  # leading entries that are staged one by one, since their batch was not taken
         self._log_rows: list[Row] = []
         self._logged = 0  # changes in these rows
         self._discarded_forms: list[Form | None] | None = None
@@ -102,15 +96,15 @@ class SetChange:
     @property
     def is_compiled(self) -> bool:
         """Whether the first pass is complete."""
-        return not self._buffers and not self._decoded and not self._unstored
+        return not (self._buffers or self._decoded or self._decoded_removals or self._unstored)
 
     @property
     def is_staged(self) -> bool:
         """Whether both passes are complete."""
-        return self.is_compiled and not self._removals and not self._compiled
+        return self.is_compiled and not self._waiting
 
     def compile_next(self) -> None:
-        """Decode a buffer, compile an expression or store predicates. After `NotQuick`, repeat the step.
+        """Decode a buffer, prepare an entry or store predicates. After `NotQuick`, repeat the step.
 
         Raises
         ------
@@ -120,12 +114,15 @@ class SetChange:
         if self._unstored:
             self._store_predicates()
             return
+        if self._decoded_removals:
+            self._removals.append(self._prepare(self._decoded_removals.popleft(), None))
+            return
         if not self._decoded:
             try:
                 part = _decode_part(self._buffers.popleft())
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 raise ProtocolError("a buffer of `apply` is malformed", seen=str(error)) from None
-            self._removals += part.remove
+            self._decoded_removals += part.remove
             self._decoded += part.put
             return
         digest, item = self._decoded[0]
@@ -139,78 +136,61 @@ class SetChange:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})
-            self._compiled.append(_Rule(digest, body, compiled, self._prepared(digest, body, compiled)))
+            self._waiting.append(self._prepare(item.id, Rule(digest, body, compiled)))
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
 
-    def _prepared(self, digest: int, body: dict[str, Any], compiled: Compiled) -> Prepared | None:
-        """Return a rule that is ready for bulk staging; None if its id exists or `_put` may refuse it."""
-        try:
-            names = {
-                "id": qualified(self._tenant, body["id"]),
-                "owner": qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
-            }
-            prepared = self._registry.staging.prepare(body | names, compiled, (self._fields.name, digest))
-            self._scoped.who.check_owner(prepared.change.owner)
-        except PubSubError:
-            return None
-        self._capacity = CatalogueCounts._make(map(add, self._capacity, prepared.capacity))
-        return prepared
+    def _prepare(self, name: str, rule: Rule | None) -> Entry:
+        entry = self._entries.prepare(name, rule)
+        if entry.prepared is not None and rule is not None:
+            self._capacity = CatalogueCounts._make(map(add, self._capacity, entry.prepared.capacity))
+        return entry
 
     def begin_staging(self) -> None:
-        """Decide whether the second pass is a rehearsal."""
-        new_count, count = self._capacity.rows, len(self._compiled) + len(self._removals)
-        # Updates and removals are slow to stage, so doing it twice pays only where most rules are new.
-        if self._may_rehearse and new_count >= max(REHEARSED_RULES_MIN, count / 2):
-            self._rehearsed = self._removals.copy(), self._compiled.copy()
+        """Order the entries, and decide whether the second pass is a rehearsal."""
+        self._waiting.extendleft(reversed(self._removals))  # first, to make room within limits and quotas
+        self._removals.clear()
+        if self._may_rehearse and self._capacity.rows >= REHEARSED_RULES_MIN:
+            self._rehearsed = self._waiting.copy()
         self._may_rehearse = False
 
     def resume_after_rehearsal(self) -> bool:
         """Return to the first pass if a rehearsal has succeeded and is discarded; return whether it has."""
         if self._rehearsed is None or self._error_count:
             return False
-        (self._removals, self._unstored), self._rehearsed = self._rehearsed, None
+        self._unstored, self._rehearsed = self._rehearsed, None
         self._size_change = self._checksum_change = self._unbatched = 0
         self._discarded_forms = None
         return True
 
     def _store_predicates(self) -> None:
-        """Store those of the next new rules, as long as the catalogue keeps room to stage the whole set."""
-        rules: list[_Rule] = []
+        """Store those of the next prepared rules, if the catalogue keeps room to stage the whole set."""
+        entries: list[Entry] = []
         item_count = 0
         while self._unstored and item_count < STORED_ITEMS:
-            rules.append(rule := self._unstored.popleft())
-            item_count += 1 + (rule.prepared.capacity.constants if rule.prepared else 0)
-        new = list(filter(None, map(_prepared_of, rules)))
-        needed = CatalogueCounts._make(
-            map(sum, zip(self._capacity, *[one.capacity for one in new], strict=True))
-        )
+            entries.append(entry := self._unstored.popleft())
+            item_count += 1 + (entry.prepared.capacity.constants if entry.prepared else 0)
+        prepared = list(filter(None, map(_prepared_of, entries)))
+        needed = map(sum, zip(self._capacity, *[one.capacity for one in prepared], strict=True))
         try:
-            forms = iter(self._registry.store_predicates([one.form for one in new], needed))
+            forms = [one.form for one in prepared if one.form is not None]
+            stored = iter(self._registry.store_predicates(forms, CatalogueCounts._make(needed)))
         except (LimitError, SegmentError):
-            self._compiled += rules
+            self._waiting += entries
             return
-        for digest, body, compiled, prepared in rules:
-            stored = prepared and Prepared(prepared.change, next(forms), prepared.capacity)
-            self._compiled.append(_Rule(digest, body, compiled, stored))
+        for name, rule, one, replaced in entries:
+            if one is not None and one.form is not None:
+                one = Prepared(one.change, next(stored), one.capacity, one.revision)
+            self._waiting.append(Entry(name, rule, one, replaced))
 
     def stage_next(self) -> None:
-        """Stage one id or a batch of new ones. Removals come first, to make room within limits and quotas."""
-        staging = self._registry.staging
-        staging.guard, name = self._scoped.admit, None
+        """Stage a batch of prepared entries, or one other entry."""
         try:
-            if self._removals:
-                self._remove(name := self._removals.popleft())
-            elif self._unbatched or not self._stage_batch():
-                self._unbatched = max(0, self._unbatched - 1)
-                digest, body, compiled, _ = self._compiled.popleft()
-                staging.guard, name = self._scoped.admit, body["id"]
-                self._put(digest, body, compiled)
-        except PubSubError as error:
-            self._refuse(name, error)
+            if self._unbatched or not self._stage_batch():
+                self._stage_one()
         finally:
-            staging.guard = None
+            self._registry.staging.guard = None
         if len(self.changes) - self._logged >= GROUP_CHANGES and self._is_real:
             self._encode(GROUP_CHANGES)
 
@@ -219,18 +199,25 @@ class SetChange:
         return not self._fields.dry_run and self._rehearsed is None
 
     def _stage_batch(self) -> bool:
-        """Stage the next rules as far as they are prepared; return whether any was staged."""
-        batch = list(filter(None, takewhile(bool, map(_prepared_of, islice(self._compiled, BATCH_RULES)))))
+        """Stage the next entries as far as they are prepared; return whether any was staged."""
+        batch = list(takewhile(bool, map(_prepared_of, islice(self._waiting, BATCH_RULES))))
         staging, quotas = self._registry.staging, self._scoped.quotas
         # Of what `ScopedChanges.admit` checks, the owner has passed already.
         staging.guard = partial(quotas.charge, self._tenant) if quotas.applies_to(self._tenant) else None
-        changes = staging.subscribe_prepared(batch) if batch else []
+        changes = staging.stage_prepared(batch) if batch else []
         self._unbatched = len(batch) - len(changes)
-        self.changes += changes
-        self._size_change += len(changes)
-        for _ in changes:
-            self._checksum_change ^= self._compiled.popleft().digest
+        for change in changes:
+            self._add(change, self._waiting.popleft().replaced)
         return bool(changes)
+
+    def _stage_one(self) -> None:
+        self._unbatched = max(0, self._unbatched - 1)
+        self._registry.staging.guard, entry = self._scoped.admit, self._waiting.popleft()
+        try:
+            for change, replaced in self._entries.stage(entry):
+                self._add(change, replaced)
+        except PubSubError as error:
+            self._refuse(entry.name, error)
 
     def _encode(self, count: int) -> None:
         self._log_rows += encoded_rows(self.changes[self._logged : self._logged + count])
@@ -242,55 +229,14 @@ class SetChange:
         rows, self._log_rows = self._log_rows, []
         return rows
 
-    def _remove(self, name: str) -> None:
-        stored = qualified(self._tenant, name)
-        live = self._registry.staging.find(stored)
-        if live is not None and live.member is not None and live.member[0] == self._fields.name:
-            self._add(self._registry.staging.unsubscribe(stored)[0], live)
-
-    def _put(self, digest: int, body: dict[str, Any], compiled: Compiled) -> None:
-        staging, name, member = self._registry.staging, body["id"], (self._fields.name, digest)
-        stored, owner = (
-            qualified(self._tenant, name),
-            qualified(self._tenant, body.get("owner", DEFAULT_OWNER)),
-        )
-        live = staging.find(stored)
-        if live is not None:
-            if live.member == member:  # the request was repeated after a restart
-                return
-            self._check_claim(live, "owner" in body or owner == live.owner)
-            if owner != live.owner:  # an update cannot change it
-                self._add(staging.unsubscribe(stored)[0], live)
-                live = None
-        if live is None:
-            change, _ = staging.subscribe(body | {"id": stored, "owner": owner}, compiled, member)
-        else:
-            fields = {field: body.get(field, cleared) for field, cleared in _CLEARED.items()}
-            change, _ = staging.update({"id": stored, "expr": body["expr"], **fields}, compiled, member)
-        self._add(change, live)
-
-    def _check_claim(self, live: LiveSubscription, is_owner_intended: bool) -> None:
-        """Raise `DuplicateIdError` unless the set may replace this subscription."""
-        if live.member is not None:
-            if live.member[0] != self._fields.name:
-                remedy = "Choose another id, or remove it from that set first."
-                raise DuplicateIdError("this id belongs to another set", seen=live.member[0], remedy=remedy)
-        elif not self._fields.adopt:
-            remedy = "Choose another id, or take the subscription over with `adopt` (--adopt)."
-            raise DuplicateIdError("a subscription outside the set has this id", remedy=remedy)
-        elif not is_owner_intended:
-            raise DuplicateIdError(
-                "the subscription to adopt has an owner, and the rule names none",
-                seen=unqualified(live.owner),
-                remedy="Give the rule an owner.",
-            )
-
-    def _add(self, change: Change, before: LiveSubscription | None) -> None:
+    def _add(self, change: Change, replaced: Member) -> None:
         self.changes.append(change)
-        for member, step in ((before and before.member, -1), (change.member, 1)):
-            if member:
-                self._size_change += step
-                self._checksum_change ^= member[1]
+        if replaced:
+            self._size_change -= 1
+            self._checksum_change ^= replaced[1]
+        if change.member:
+            self._size_change += 1
+            self._checksum_change ^= change.member[1]
 
     def _refuse(self, name: Any, error: PubSubError) -> None:
         self._error_count += 1

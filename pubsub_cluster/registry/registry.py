@@ -30,7 +30,7 @@ from pubsub_cluster.registry.snapshots import Snapshot
 from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Staging
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
-from pubsub_cluster.shm.catalogue.id_index import IdIndex
+from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
@@ -371,7 +371,8 @@ class Registry:
             if adds:
                 self._append(run, list(filter(None, forms[first:stop])))
             else:
-                self._remove_many(run)
+                self._remove_rows(run)
+                self.details.follow(run)
             yield run
 
     def _show(self, written: list[Change]) -> None:
@@ -386,14 +387,19 @@ class Registry:
         first_row = self.catalogue.append_rows(
             NewRows(handles, names, owners, forms, valid_from, valid_until)
         )
-        if set(operations) != {SUBSCRIBE}:
+        has_updates = UPDATE in operations
+        if has_updates and (len(names) < MANY_IDS or len(set(names)) < len(names)):
             for row, change in enumerate(changes, first_row):
                 self._apply_one(change, row)
             return
+        if has_updates:  # in a replay, an update's original may have been skipped
+            self._remove_rows(
+                [one for one, row in zip(changes, self.rows_of(names), strict=True) if row >= 0]
+            )
         self._live.add_many(names, first_row)
         self.row_versions.add_many(first_row, versions)
         metadata, enabled, members = details
-        if any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
+        if has_updates or any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
             self.details.follow(changes)
 
     def _apply_one(self, change: Change, row: int) -> None:
@@ -407,14 +413,14 @@ class Registry:
             self._remove(before, change.version)
             self._live.move(change.subscription_id, row)
 
-    def _remove_many(self, changes: list[Change]) -> None:
+    def _remove_rows(self, changes: list[Change]) -> None:
+        """Remove the rows that some changes of distinct ids remove or replace."""
         names = [change.subscription_id for change in changes]
         handles = np.array([change.handle for change in changes])
         rows = self._live.remove_many(
             names, lambda rows: np.array_equal(self.catalogue.columns.handle[rows], handles)
         )
         self.catalogue.remove_many(rows, [change.version for change in changes])
-        self.details.follow(changes)
         self.removed_count += len(rows)
         self.removed_in_base += int(np.count_nonzero(rows < self.base_rows))
 

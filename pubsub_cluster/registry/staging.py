@@ -64,6 +64,7 @@ QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 # Many owners often have the same rule. One with a check is in no vocabulary, so its whole form is kept,
 # unless it has a `$seq` or `$str`, which may stand for much more.
 KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
+NEW, UNSETTLED = 0, -1  # revisions that no subscription has
 
 Answer: TypeAlias = dict[str, Any]
 _Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
@@ -185,11 +186,23 @@ _new_compiled = partial(tuple.__new__, Compiled)
 
 
 class Prepared(NamedTuple):
-    """A valid new subscription, whose version and handle are not final, and the space that it needs."""
+    """A valid change, whose version and new handle are not final.
+
+    Attributes
+    ----------
+    change : Change
+    form : Form or None
+        As it is stored; None for a removal.
+    capacity : CatalogueCounts
+        The space that it needs.
+    revision : int
+        Of the subscription that it replaces or removes, or `NEW`. The change holds only for this revision.
+    """
 
     change: Change
-    form: Form
+    form: Form | None
     capacity: CatalogueCounts
+    revision: int
 
 
 class _Plain(NamedTuple):
@@ -461,13 +474,13 @@ class Staging:
         del forms[len(changes) :], answers[len(changes) :]
         if not is_default:
             forms = [form if one.enabled else PAUSED for one, form in zip(changes, forms, strict=True)]
-        self._stage_new(changes, forms)
-        return [*zip(changes, answers, strict=True), *refusals]
-
-    def _stage_new(self, changes: list[Change], forms: list[Form]) -> None:
-        self.next_version += len(changes)
         self.next_handle += len(changes)
         self._staged_live += len(changes)
+        self._stage_all(changes, forms)
+        return [*zip(changes, answers, strict=True), *refusals]
+
+    def _stage_all(self, changes: list[Change], forms: Sequence[Form | None]) -> None:
+        self.next_version += len(changes)
         self._overlay.update(zip(map(_id_of, changes), changes, strict=True))
         self._changes += changes
         self._forms += forms
@@ -534,44 +547,61 @@ class Staging:
         )  # fmt: skip
         return change, form
 
-    def prepare(self, item: Any, compiled: Compiled, member: tuple[str, int]) -> Prepared:
-        """Do the part of `subscribe` that other changes cannot affect; raises as it does."""
-        change, form = self.new_subscription(item, compiled, member)
+    def prepare(self, change: Change, form: Form | None) -> Prepared:
+        """Do the part of staging a valid change that only a change of the same id can affect."""
+        name, revision = change.subscription_id, NEW
+        if name in self._overlay:  # a rollback may give its version to another change
+            revision = UNSETTLED
+        elif change.operation != SUBSCRIBE:
+            revision = self._revision_of(self._find_row(name))
+        if form is None:
+            return Prepared(change, None, NO_COUNTS, revision)
         stored = owned_form(form, change.owner)
         stored = stored if change.enabled else PAUSED
-        return Prepared(change, stored, capacity_bound(change, stored))
+        return Prepared(change, stored, capacity_bound(change, stored), revision)
 
-    def subscribe_prepared(self, prepared: Sequence[Prepared]) -> list[Change]:
-        """Stage new subscriptions in bulk; return the changes of the first ones, which may be none.
+    def stage_prepared(self, prepared: Sequence[Prepared]) -> list[Change]:
+        """Stage changes in bulk; return the first ones as they were staged, which may be none.
 
-        The next one then needs `subscribe`, for example because its id has been taken since.
+        The next one then has to be staged by itself, for example because its id has been taken since.
         """
-        ids = [one.change.subscription_id for one in prepared]
+        drafts, forms, capacities, revisions = zip(*prepared, strict=True)
+        ids, are_new = list(map(_id_of, drafts)), [one.operation == SUBSCRIBE for one in drafts]
         if (
-            self._count_live() + self._staged_live + len(ids) > self.limits.subscriptions_max
+            self._count_live() + self._staged_live + sum(are_new) > self.limits.subscriptions_max
             or len(set(ids)) < len(ids)
             or not self._overlay.keys().isdisjoint(ids)
-            or max(self._find_rows(ids)) >= 0
+            or [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != [*revisions]
         ):
             return []
-        reserved = _new_counts(map(sum, zip(*[one.capacity for one in prepared], strict=True)))
+        reserved = _new_counts(map(sum, zip(*capacities, strict=True)))
         try:
             self._reserve(reserved)
         except (LimitError, SegmentError):
             return []
+        handles = count(self.next_handle)
         changes: list[Change] = [
-            _new_change((self.next_version + number, SUBSCRIBE, self.next_handle + number, *one.change[3:]))
-            for number, one in enumerate(prepared)
+            _new_change((version, one.operation, next(handles) if is_new else one.handle, *one[3:]))
+            for version, one, is_new in zip(count(self.next_version), drafts, are_new, strict=False)
         ]
         self._drop_refused(changes)
         self._reservations.append((self.next_version + len(changes) - 1, reserved))
-        self._stage_new(changes, [one.form for one in prepared[: len(changes)]])
+        self.next_handle += sum(are_new[: len(changes)])
+        self._staged_live += sum([ADDED[change.operation] for change in changes])
+        self._stage_all(changes, forms[: len(changes)])
         return changes
 
     def update(
         self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
     ) -> tuple[Change, Answer]:
         """Stage new values for some fields of a live subscription; it keeps its handle, owner and set."""
+        change, form = self.changed_subscription(item, compiled, member)
+        return change, self._stage_row(change, form, is_linted=compiled is not None)
+
+    def changed_subscription(
+        self, item: Any, compiled: Compiled | None = None, member: tuple[str, int] | None = None
+    ) -> tuple[Change, Form]:
+        """Return the change that `update` would stage, and the form of its expression."""
         body = body_of(item, _UPDATE_KEYS)
         name, live = self._known(body.get("id"), body.get("if_revision"))
         window = window_given(
@@ -590,15 +620,19 @@ class Staging:
             self.next_version, UPDATE, live.handle, name, live.owner, expression, *window, metadata, enabled,
             member,
         )  # fmt: skip
-        return change, self._stage_row(change, form, is_linted=compiled is not None)
+        return change, form
 
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
+        change = self.removal(item)
+        self._stage(change, None)
+        return change, {"ok": True, "id": change.subscription_id, "handle": change.handle}
+
+    def removal(self, item: Any) -> Change:
+        """Return the change that `unsubscribe` would stage."""
         body = body_of(item, _UNSUBSCRIBE_KEYS) if isinstance(item, dict) else {"id": item}
         name, live = self._known(body.get("id"), body.get("if_revision"))
-        change = Change(self.next_version, UNSUBSCRIBE, live.handle, name, live.owner, None, None, None)
-        self._stage(change, None)
-        return change, {"ok": True, "id": name, "handle": live.handle}
+        return Change(self.next_version, UNSUBSCRIBE, live.handle, name, live.owner, None, None, None)
 
     def _stage_row(self, change: Change, form: Form, is_linted: bool) -> Answer:
         stored = owned_form(form, change.owner)  # also of a paused one, so that resuming it cannot fail

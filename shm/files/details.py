@@ -13,7 +13,7 @@ from typing import Self
 import msgspec
 import numpy as np
 
-from pubsub_cluster.base.tenants import MARK, prefix_of, qualified, tenant_of, unqualified
+from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_of, unqualified
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
@@ -31,6 +31,14 @@ class Members(msgspec.Struct):
 
     digests: dict[str, int] = {}
     checksum: int = 0
+
+
+def _set_and_id(name: str, set_name: str) -> tuple[str, str]:
+    """Return the qualified name of a subscription's set, and its id without the tenant."""
+    if not name.startswith(MARK):
+        return set_name, name
+    short_name = unqualified(name)
+    return name[: len(name) - len(short_name)] + set_name, short_name
 
 
 class Details:
@@ -72,19 +80,16 @@ class Details:
                 self._join(name, *change.member)
 
     def _join(self, name: str, set_name: str, digest: int) -> None:
-        key, short_name = set_name, name
-        if name.startswith(MARK):
-            short_name = unqualified(name)
-            key = name[: len(name) - len(short_name)] + set_name
+        key, short_name = _set_and_id(name, set_name)
         members = self.sets.get(key) or self.sets.setdefault(key, Members())
         members.digests[short_name] = digest
         members.checksum ^= digest
         self.set_of[name] = sys.intern(set_name)
 
     def _leave(self, name: str) -> None:
-        key = qualified(tenant_of(name), self.set_of.pop(name))
+        key, short_name = _set_and_id(name, self.set_of.pop(name))
         members = self.sets[key]
-        members.checksum ^= members.digests.pop(unqualified(name))
+        members.checksum ^= members.digests.pop(short_name)
         if not members.digests:
             del self.sets[key]
 
@@ -92,7 +97,8 @@ class Details:
         """Return ``metadata``, ``enabled`` and ``member`` of a subscription, as in `Change`."""
         member = None
         if (set_name := self.set_of.get(name)) is not None:
-            member = set_name, self.sets[qualified(tenant_of(name), set_name)].digests[unqualified(name)]
+            key, short_name = _set_and_id(name, set_name)
+            member = set_name, self.sets[key].digests[short_name]
         return self.metadata.get(name), name not in self.paused, member
 
     def add(self, other: Details) -> None:

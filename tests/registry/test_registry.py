@@ -405,6 +405,20 @@ def test_replay_loads_only_live_subscriptions(group: int, monkeypatch: pytest.Mo
     assert answer["handle"] == 5, "a handle is never given twice, not even that of a removed subscription"
 
 
+@pytest.mark.parametrize("loaded", [0, 12, 20])
+def test_replay_of_many_updates_replaces_the_originals_that_were_loaded(loaded: int) -> None:
+    registry, again, names = new_registry(), new_registry(), [f"n{number}" for number in range(20)]
+    changes = [registry.stage_subscribe({"id": name, "expr": EXPR, "metadata": {}})[0] for name in names]
+    changes += [registry.stage_update({"id": name, "expr": "z = 1", "metadata": None})[0] for name in names]
+    for _ in changes:
+        registry.apply(1)
+    again.replay(lambda: changes[:loaded])
+    again.replay(lambda: changes[loaded:])
+    assert (again.live_count, again.dead_count) == (20, loaded)
+    assert [again.live(name)[2] for name in names] == [registry.live(name)[2] for name in names]
+    assert [again.row_versions.version_of(row) for row in again.rows_of(names)] == list(range(21, 41))
+
+
 def test_a_stored_subscription_that_does_not_fit_is_named() -> None:
     registry = new_registry()
     change, _ = registry.stage_subscribe({"id": "wide", "expr": {"or": [EXPR] * 30}})

@@ -6,9 +6,12 @@ import math
 import select
 from collections import Counter
 from collections.abc import Callable, Iterator
-from functools import reduce
+from contextlib import closing
+from functools import partial, reduce
+from itertools import islice
 from operator import xor
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 
@@ -29,6 +32,7 @@ from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
+from pubsub_cluster.coordinator.subscriptions.set_entries import Entry
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
@@ -79,6 +83,9 @@ class Loop:
         self.scoped = ScopedChanges(Principal(scope=Scope(tenant)), self.registry, self.quotas, AuditLog())
 
     def submit(self, rules: Rules, dry_run: bool = False) -> None:
+        self.queue.submit_set(b"set", ("set",), self.set_change(rules, dry_run))
+
+    def set_change(self, rules: Rules, dry_run: bool = False) -> SetChange:
         known = sets(self.registry.sets, "s", self.tenant)
         put = [
             [digest, {"id": name, **item}]
@@ -87,11 +94,14 @@ class Loop:
         ]
         buffers = [orjson.dumps({"remove": [name for name in known if name not in rules], "put": put})]
         fields = ApplyFields("s", len(rules), reduce(xor, [digest for digest, _ in rules.values()]), dry_run)
-        self.queue.submit_set(b"set", ("set",), SetChange(self.scoped, fields, buffers))
+        return SetChange(self.scoped, fields, buffers)
 
     def subscribe(self, name: str) -> None:
         items = [{"id": name, "expr": "z = 1"}]
         self.queue.submit(name.encode(), (name,), Op.SUBSCRIBE, items, 0, self.scoped.stage_many)
+
+    def change(self, op: Op, item: Any) -> None:
+        self.queue.submit(b"other", ("other",), op, [item], 0, self.scoped.stage_many)
 
     def turns(self, until: Callable[[], bool] = lambda: False) -> Iterator[None]:
         for _ in range(TURNS_MAX):
@@ -268,6 +278,46 @@ def test_an_id_that_is_taken_between_the_passes_refuses_the_set(loop: Loop) -> N
         ("r3", "duplicate_id")
     ]
     assert (loop.registry.live_count, loop.registry.next_handle) == (1, 2)
+
+
+def test_prepared_entries_give_the_result_of_entries_staged_one_by_one(loop: Loop, tmp_path: Path) -> None:
+    """Another client changes an id at a random moment. The reference gets the two requests in turn."""
+    (tmp_path / "reference").mkdir()
+    store = ChangeLog(tmp_path / "reference", "normal")
+    store.start()
+    reference, random, outcomes = Loop(store, loop.tenant), Random(1), set()
+    with closing(store):
+        for number in range(24):
+            rules = {
+                name: (
+                    digest,
+                    {"expr": f"a = {digest}", "owner": f"o{digest % 29 == 0}", "metadata": {"n": number}},
+                )
+                for name in NAMES[: 4 * STEP]
+                if (digest := random.getrandbits(40)) % 5
+            }
+            op, name = random.choice([Op.UPDATE, Op.UPDATE, Op.UNSUBSCRIBE]), random.choice(list(rules))
+            item = name if op is Op.UNSUBSCRIBE else {"id": name, "expr": f"z = {number}"}
+            plain = reference.set_change(rules)
+            plain._entries.prepare = Entry
+            requests = {
+                "set": partial(reference.queue.submit_set, b"set", ("set",), plain),
+                "other": partial(reference.change, op, item),
+            }
+            loop.submit(rules)
+            list(islice(loop.turns(), random.randrange(70)))
+            loop.change(op, item)
+            loop.run()
+            for key in loop.answers:
+                requests[key]()
+                reference.run()
+            assert loop.answers == reference.answers and loop.view() == reference.view()
+            assert loop.quotas.usage(loop.tenant) == reference.quotas.usage(loop.tenant)
+            outcomes.add((next(iter(loop.answers)), loop.answers["set"]["applied_count"] > 0))
+            loop.answers.clear()
+            reference.answers.clear()
+    assert outcomes >= {("set", True), ("other", True)}
+    loop.assert_log_agrees()
 
 
 def test_a_refusal_a_dry_run_and_a_failed_commit_leave_nothing(

@@ -1,0 +1,137 @@
+"""Turns each rule or removal of an `apply` request into a catalogue change.
+
+An entry is *prepared* beside other requests, so that it can later be staged in bulk. An entry that could not
+be prepared, or whose subscription has changed since, is staged by itself, and only that can refuse it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple, TypeAlias
+
+from pubsub_cluster.base.errors import DuplicateIdError, PubSubError
+from pubsub_cluster.base.tenants import qualified, unqualified
+from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
+from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.protocol.sets import ApplyFields
+from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
+from pubsub_cluster.shm.files.change_groups import Change
+
+Member: TypeAlias = tuple[str, int] | None
+_CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
+
+
+class Rule(NamedTuple):
+    """A rule as the request gives it, and its compiled expression."""
+
+    digest: int
+    body: dict[str, Any]
+    compiled: Compiled
+
+
+class Entry(NamedTuple):
+    """What a request wants for one id.
+
+    Attributes
+    ----------
+    name : str
+    rule : Rule or None
+        None removes the id from the set.
+    prepared : Prepared or None
+    replaced : tuple of str and int, or None
+        The set and digest of the subscription that the prepared change replaces or removes.
+    """
+
+    name: str
+    rule: Rule | None
+    prepared: Prepared | None = None
+    replaced: Member = None
+
+
+class SetEntries:
+    """Prepares and stages the entries of one request."""
+
+    def __init__(self, scoped: ScopedChanges, fields: ApplyFields) -> None:
+        self._who, self._staging, self._fields = scoped.who, scoped.registry.staging, fields
+        self._tenant = scoped.who.scope.tenant
+
+    def prepare(self, name: str, rule: Rule | None) -> Entry:
+        """Return an entry, prepared if it makes exactly one valid change of the catalogue as it is now."""
+        staging = self._staging
+        try:
+            stored = qualified(self._tenant, name)
+            live = staging.find(stored)
+            if self._is_done(rule, live):
+                return Entry(name, rule)
+            if rule is None:
+                prepared = staging.prepare(staging.removal(stored), None)
+            elif live is None:
+                prepared = staging.prepare(*staging.new_subscription(*self._new(stored, rule)))
+            elif self._keeps_owner(rule, live):
+                prepared = staging.prepare(*staging.changed_subscription(*self._update(stored, rule)))
+            else:
+                return Entry(name, rule)
+            self._who.check_owner(prepared.change.owner)
+        except PubSubError:
+            return Entry(name, rule)
+        return Entry(name, rule, prepared, live and live.member)
+
+    def stage(self, entry: Entry) -> Iterator[tuple[Change, Member]]:
+        """Stage one entry; yield each change with the member that it replaces. Raises `PubSubError`."""
+        staging, rule, stored = self._staging, entry.rule, qualified(self._tenant, entry.name)
+        live = staging.find(stored)
+        if self._is_done(rule, live):
+            return
+        if live is not None:
+            if rule is not None and self._keeps_owner(rule, live):
+                yield staging.update(*self._update(stored, rule))[0], live.member
+                return
+            yield staging.unsubscribe(stored)[0], live.member  # an update cannot change the owner
+        if rule is not None:
+            yield staging.subscribe(*self._new(stored, rule))[0], None
+
+    def _is_done(self, rule: Rule | None, live: LiveSubscription | None) -> bool:
+        """Return whether nothing is left to change, as when a request is repeated after a restart."""
+        member = live and live.member
+        if rule is None:
+            return member is None or member[0] != self._fields.name
+        return member == (self._fields.name, rule.digest)
+
+    def _owner(self, rule: Rule) -> Any:
+        return qualified(self._tenant, rule.body.get("owner", DEFAULT_OWNER))
+
+    def _new(self, stored: str, rule: Rule) -> tuple[dict[str, Any], Compiled, Member]:
+        item = rule.body | {"id": stored, "owner": self._owner(rule)}
+        return item, rule.compiled, (self._fields.name, rule.digest)
+
+    def _update(self, stored: str, rule: Rule) -> tuple[dict[str, Any], Compiled, Member]:
+        item = {field: rule.body.get(field, cleared) for field, cleared in _CLEARED.items()}
+        return (
+            item | {"id": stored, "expr": rule.body["expr"]},
+            rule.compiled,
+            (self._fields.name, rule.digest),
+        )
+
+    def _keeps_owner(self, rule: Rule, live: LiveSubscription) -> bool:
+        """Return whether a rule has the owner of what it replaces.
+
+        Raises
+        ------
+        DuplicateIdError
+            The set may not replace this subscription.
+        """
+        is_same_owner: bool = self._owner(rule) == live.owner
+        if live.member is not None:
+            if live.member[0] != self._fields.name:
+                remedy = "Choose another id, or remove it from that set first."
+                raise DuplicateIdError("this id belongs to another set", seen=live.member[0], remedy=remedy)
+        elif not self._fields.adopt:
+            remedy = "Choose another id, or take the subscription over with `adopt` (--adopt)."
+            raise DuplicateIdError("a subscription outside the set has this id", remedy=remedy)
+        elif not is_same_owner and "owner" not in rule.body:
+            raise DuplicateIdError(
+                "the subscription to adopt has an owner, and the rule names none",
+                seen=unqualified(live.owner),
+                remedy="Give the rule an owner.",
+            )
+        return is_same_owner
