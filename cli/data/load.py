@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import (
     PubSubError,
 )
 from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, error_text, json_option, note
+from pubsub_cluster.cli.data.loaded_sets import restore_set
 from pubsub_cluster.cli.data.replacing import replace_existing
 from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
@@ -82,12 +83,13 @@ def load_items(
     from pubsub_cluster.readers import BadLine
 
     in_flight: deque[Entry] = deque()
+    sets: dict[str, tuple[str, int, list[str]]] = {}  # the place of the first member, and the ids
 
     def items() -> Iterator[dict[str, Any]]:
         entries = reader.items(owner, not isinstance(client, _DryRun), "" if replace else None)
         for entry in _noting_repeats(entries, tally.findings) if replace else entries:
             in_flight.append(entry)
-            yield entry[2]
+            yield _without_set(entry[2])
 
     def on_other_owner(position: int, text: str) -> None:
         block, number, _ = entries[position]
@@ -100,21 +102,30 @@ def load_items(
         entries = [in_flight.popleft() for _ in results]
         if replace:
             tally.replaced_count += replace_existing(
-                client, [item for _, _, item in entries], results, on_other_owner
+                client, [_without_set(item) for _, _, item in entries], results, on_other_owner
             )
         size_bytes = 0
-        for (block, number, _), result in zip(entries, results, strict=True):
+        for (block, number, item), result in zip(entries, results, strict=True):
             if block is not last_block:
                 last_block, size_bytes = block, size_bytes + block.stored_bytes
             if isinstance(result, PubSubError):
                 tally.refuse(BadLine(block.file, number, result, block.path))
             else:
                 tally.loaded_count += 1
+                if "set" in item:
+                    sets.setdefault(item["set"], (block.path, number, []))[2].append(result.id)
                 if result.warnings:
                     tally.findings.add(block.path, number, result.warnings)
         tally.line_number = entries[-1][1]
         on_chunk(size_bytes)
     tally.errors.sort(key=lambda bad: (bad.path, bad.line == 0, bad.line))
+    for name, (path, number, ids) in sets.items():
+        if (warning := restore_set(client, name, ids)) is not None:
+            tally.findings.add(path, number, [("set_not_restored", warning)])
+
+
+def _without_set(item: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in item.items() if name != "set"} if "set" in item else item
 
 
 def _noting_repeats(entries: Iterator[Entry], findings: FindingLog) -> Iterator[Entry]:
@@ -204,6 +215,8 @@ def load(
     RFC 3339 or microseconds since the epoch). Lines that start with # are comments. Bad lines are skipped and
     reported by number, and the exit code is then 1.
 
+    Lines that `list` printed for the members of a set make that set again, unless it exists.
+
     A "dialect" member overrides --dialect. CloudFormation and SAM templates, `terraform show -json`, Lambda
     filter criteria and the AWS CLI's exports need neither (see docs/guides/dialects.md).
 
@@ -252,7 +265,9 @@ def load(
     from pubsub_cluster.readers import SubscriptionReader
 
     begin, tally = time.monotonic(), LoadTotals()
-    reader = SubscriptionReader(paths, read_options, on_bad=tally.refuse, on_note=print_note, dialect=dialect)
+    reader = SubscriptionReader(
+        paths, read_options, on_bad=tally.refuse, on_note=print_note, dialect=dialect, keeps_sets=not dry_run
+    )
     with contextlib.ExitStack() as stack:
         if dry_run:
             client = cast("Client", _DryRun(schema_in(schema_file)))

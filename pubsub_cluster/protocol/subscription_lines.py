@@ -40,6 +40,7 @@ def read_item(
     on_skip: Callable[[str], None] | None = None,
     on_queue: Callable[[str, dict[str, Any]], None] | None = None,
     on_collection: Callable[[dict[str, Any]], None] | None = None,
+    keeps_set: bool = False,
 ) -> dict[str, Any] | None:
     """Return the subscription of one line, as `Client.subscribe_many` takes it; None if it has none.
 
@@ -52,7 +53,7 @@ def read_item(
     exported from AWS is recognised, and `on_skip` is told of one that is left out. `on_queue` takes the name
     and the settings of a line that declares a queue, ``{"queue": NAME, ...}``; without it, that is left out.
     `on_collection` takes a template or a list of rules, for `readers.rules.collections`; without it, that is
-    an error.
+    an error. With `keeps_set`, the result has the member ``set`` of a line that `list` printed.
 
     Raises
     ------
@@ -64,7 +65,7 @@ def read_item(
         return None
     item = _plain_item(line) if as_it_is and dialect is None else None
     if item is None:
-        if (item := _any_item(line, dialect, on_skip, on_collection)) is None:
+        if (item := _any_item(line, dialect, on_skip, on_collection, keeps_set)) is None:
             return None
         if "expr" not in item:
             name = item.pop("queue")
@@ -132,6 +133,7 @@ def _any_item(
     dialect: str | None = None,
     on_skip: Callable[[str], None] | None = None,
     on_collection: Callable[[dict[str, Any]], None] | None = None,
+    keeps_set: bool = False,
 ) -> dict[str, Any] | None:
     starts_with_name = dialect in SQL_DIALECTS and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
     if starts_with_name or line[:1] not in (b"{", b'"', b"["):
@@ -162,7 +164,7 @@ def _any_item(
                 "the subscription has no member `expr`", seen=list(item), remedy='Name its expression "expr".'
             )
         return {"expr": item}
-    item = without_reported(item)
+    set_name, item = item.get("set"), without_reported(item)
     unknown = sorted(item.keys() - ITEM_KEYS)
     if unknown:
         raise ExpressionError(
@@ -171,7 +173,7 @@ def _any_item(
             limit=sorted(ITEM_KEYS),
             remedy='Correct them, or move them into "metadata".',
         )
-    return item
+    return item | {"set": set_name} if keeps_set and isinstance(set_name, str) else item
 
 
 def _is_pattern(found: dict[str, Any]) -> bool:

@@ -57,8 +57,9 @@ class SubscriptionReader(Reader):
 
     `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
     record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
-    of a command's events, in place of `options`: their date formats and sheet apply if they fit. The other
-    parameters are those of `Reader`.
+    of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
+    `keeps_sets`, an item has the member ``set`` that `list` printed for it. The other parameters are those of
+    `Reader`.
     """
 
     def __init__(
@@ -71,10 +72,11 @@ class SubscriptionReader(Reader):
         dialect: str | None = None,
         on_queue: OnQueue | None = None,
         event_options: ReadOptions | None = None,
+        keeps_sets: bool = False,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
-        self._dialect, self._on_queue = dialect, on_queue
+        self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
         self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
@@ -129,7 +131,16 @@ class SubscriptionReader(Reader):
                 try:
                     record = _row_item(line, self._dialect) if is_table else line
                     record = with_iso_bounds(record, self._dates)
-                    item = read_item(record, owner, as_it_is, self._dialect, on_skip, on_queue, on_collection)
+                    item = read_item(
+                        record,
+                        owner,
+                        as_it_is,
+                        self._dialect,
+                        on_skip,
+                        on_queue,
+                        on_collection,
+                        self._keeps_sets,
+                    )
                 except CallerError as error:
                     if isinstance(error, WindowError):
                         advise_format(error)

@@ -9,6 +9,7 @@ import threading
 
 import orjson
 import pytest
+from click.testing import CliRunner
 
 from pubsub_cluster import AsyncClient, Client, Cluster, Engine, PreconditionError, attr
 from pubsub_cluster.api.plans import Definition
@@ -21,6 +22,7 @@ from pubsub_cluster.base.errors import (
     QuotaError,
     UnknownIdError,
 )
+from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.operations.sets import SetCalls
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -148,6 +150,25 @@ def test_one_bad_rule_changes_nothing(client, bad):
     assert [one["id"] for one in caught.value.fields["errors"]] == [bad["id"]]
     assert (version(client), matching(client, n=1), client.queue_list()) == (before, ["a", "b"], [])
     assert client.apply("s", rules(a="n = 2", new="n = 2")).added == ["new"]
+
+
+def test_list_and_load_carry_sets_and_remove_nothing(cluster, client, tenant):
+    def command(tenant, *words, input=None):
+        result = CliRunner().invoke(cli, [*words, "--data", str(cluster.data_dir), "--tenant", tenant], input)
+        assert result.exit_code == 0, result.output
+        return result
+
+    client.apply("s", [{"id": "a", "expr": "n = 1", "owner": "ann", "metadata": {"k": 1}}, *rules(b="n = 2")])
+    client.apply("t", [{"id": "c", "expr": "n = 3", "enabled": False}])
+    client.subscribe("n = 4", id="loose")
+    listing, copy = command(tenant, "list").stdout, next(_tenants)
+    assert "4 valid" in CliRunner().invoke(cli, ["load", "-", "--dry-run"], listing).stdout
+    for flags in ([], ["--replace"]):
+        assert "Warning" not in command(copy, "load", "-", *flags, input=listing).stderr
+        assert sorted(command(copy, "list").stdout.splitlines()) == sorted(listing.splitlines())
+    added = '{"id": "new", "expr": "n = 5", "enabled": true, "set": "s"}'
+    assert "not in their set s" in command(tenant, "load", "-", input=added).stderr
+    assert client.set_members("s") == ["a", "b"] and matching(client, n=5) == ["new"]
 
 
 def test_adopting_takes_over_subscriptions_but_no_other_set_or_unnamed_owner(client):
