@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import hashlib
 import logging
 import secrets
@@ -44,6 +43,7 @@ from pubsub_cluster.protocol.queues import (
     Receive,
     Settle,
     Webhook,
+    new_webhook_secret,
     read_fields,
     read_settings,
 )
@@ -233,7 +233,9 @@ class QueueHandler:
                 if settings.webhook is None or self.accounts.takes_over(before, kept, account):
                     kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)
                 return (
-                    kept if settings.webhook is None or kept.secret else replace(kept, secret=_new_secret())
+                    kept
+                    if settings.webhook is None or kept.secret
+                    else replace(kept, secret=new_webhook_secret())
                 )
             case "resume":
                 return replace(before, suspended=None)
@@ -242,7 +244,9 @@ class QueueHandler:
         if before.secret is None:
             raise CallerError("the queue has no webhook, and so no secret", seen=header["name"])
         until = time.time() + PREVIOUS_SECRET_S
-        return replace(before, secret=_new_secret(), previous_secret=before.secret, previous_until=until)
+        return replace(
+            before, secret=new_webhook_secret(), previous_secret=before.secret, previous_until=until
+        )
 
     def _create(
         self,
@@ -317,7 +321,7 @@ def _is_visible(queue: Queue, scope: Scope) -> bool:
 
 
 def _definition(number: int, tenant: str, token: str, settings: QueueSettings) -> Definition:
-    secret = None if settings.webhook is None else _new_secret()
+    secret = None if settings.webhook is None else new_webhook_secret()
     sole_owner = settings.owners[0] if settings.owners and len(settings.owners) == 1 else None
     return Definition(number, tenant, token, settings, secret, sole_owner=sole_owner)
 
@@ -329,10 +333,6 @@ def _tag(queue: Queue | None) -> str:
     # With the secret in it, a reader cannot use the tag to test guesses of a webhook's headers.
     parts = defined.token, defined.settings, defined.secret, defined.suspended
     return hashlib.blake2b(msgspec.json.encode(parts), digest_size=12).hexdigest()
-
-
-def _new_secret() -> str:
-    return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
 
 
 def _being_changed() -> BusyError:

@@ -41,6 +41,7 @@ from pubsub_cluster.system.fault_points import fault_point
 COLUMN = "service"
 NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 NOT_ALLOWED = "restored with an address that `webhook_allow` does not permit here"
+OTHER_ACCOUNT = "restored, but the account that chose its URL is missing or has changed"
 StoredQueues = list[tuple[StoredQueue, Definition | None]]
 
 
@@ -180,16 +181,20 @@ def install(
     added, account_count = [], 0
     if state is not None:
         account_count = _install_accounts(state, data_dir, warnings)
+        # An account of the same name may be someone else's, and the queue's own may have been revoked.
+        here = read_accounts(data_dir).accounts
+        unchanged = {name for name, account in state.accounts.items() if here.get(name) == account}
         missing = enumerate(_missing(state, outbox.queues()), outbox.state.last_receiver + 1)
-        added = [
-            AddQueue(StoredQueue(number, "", name, 0, 1, 0), _renewed(definition, number, check_webhook))
-            for number, (name, definition) in missing
-        ]
+        for number, (name, definition) in missing:
+            renewed = _renewed(definition, number, unchanged, check_webhook)
+            added.append(AddQueue(StoredQueue(number, "", name, 0, 1, 0), renewed))
         outbox.add_queues(added)
     reasons = [one.definition.suspended for one in added if one.definition and one.definition.suspended]
     remedies = {
         NO_SECRET: "have no secret. For each, run `queue rotate-secret` and give the target the new secret; "
         "then run `queue put` with its headers, or `queue resume` if it has none",
+        OTHER_ACCOUNT: "were set up by an account that is missing or has changed. Check each URL, then run "
+        "`queue resume` or `queue delete`",
         NOT_ALLOWED: "have an address that is not allowed here. Restart with --webhook-allow, then run "
         "`queue resume`",
     }
@@ -232,15 +237,19 @@ def _install_accounts(state: ServiceState, data_dir: Path, warnings: list[str]) 
     return 0
 
 
-def _renewed(definition: Definition, number: int, check_webhook: Callable[[Webhook], None]) -> Definition:
+def _renewed(
+    definition: Definition, number: int, accounts: set[str], check_webhook: Callable[[Webhook], None]
+) -> Definition:
     """Return the definition of a new queue that takes the place of one in a backup."""
     # Its sequences begin again, so it needs another token to keep receipts and webhook ids distinct.
-    definition = replace(definition, number=number, token=secrets.token_hex(6))
+    definition = replace(definition, number=number, token=secrets.token_hex(6), last_command=None)
     if (webhook := definition.settings.webhook) is None:
         return definition
     # The target would reject every request until the notifications were dead letters, so they wait instead.
     if definition.secret is None:
         return replace(definition, secret=new_webhook_secret(), suspended=NO_SECRET)
+    if definition.url_account and definition.url_account not in accounts:
+        return replace(definition, suspended=definition.suspended or OTHER_ACCOUNT)
     try:
         check_webhook(webhook)
     except CallerError:

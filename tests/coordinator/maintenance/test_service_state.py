@@ -32,7 +32,7 @@ HOOK = QueueSettings(webhook=Webhook("http://127.0.0.1:1/", headers={"Authorizat
 SECRET, PREVIOUS = new_webhook_secret(), new_webhook_secret()
 QUEUES = {
     ("default", "mail"): Definition(1, "default", "a", QueueSettings(owners=("ann",)), sole_owner="ann"),
-    ("acme", "mail"): Definition(2, "acme", "b", HOOK, SECRET, PREVIOUS, 5.0),
+    ("acme", "mail"): Definition(2, "acme", "b", HOOK, SECRET, PREVIOUS, 5.0, url_account="shop"),
 }
 
 
@@ -134,6 +134,12 @@ def test_existing_queues_accounts_and_quotas_are_kept(old: Path, new: Path) -> N
 def test_restore_does_not_undo_the_revocation_of_the_last_account(old: Path) -> None:
     Accounts(old).answer({"action": "revoke", "name": "shop"})
     assert restore(old)["accounts"] == 0 and "shop" not in Accounts(old).by_name
+
+
+def test_webhook_of_an_account_that_was_replaced_is_suspended(old: Path, new: Path) -> None:
+    add_account(new, "shop", tenant="acme")
+    assert "missing or has changed" in restore(new)["warnings"][1]
+    assert queues_of(new)["acme", "mail"].suspended == service_state.OTHER_ACCOUNT
 
 
 def test_backup_without_credentials_has_none_and_suspends_its_webhooks(old: Path, new: Path) -> None:
