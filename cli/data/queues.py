@@ -1,9 +1,10 @@
-"""``queue``: manage queues, consume from them and handle their dead letters."""
+"""``queue``: manage queues, consume from them, and handle their backlogs and dead letters."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -27,10 +28,19 @@ if TYPE_CHECKING:
     from pubsub_cluster.client import Client, QueueItem
 
 SECRET_NOTE = "Keep the secret, to verify the webhook's signatures. It cannot be shown again."
-DEAD_LETTERS_PER_PAGE = 1_000
+ITEMS_PER_PAGE = 1_000
 QUEUES_SHOWN = 200  # a table takes about a millisecond per row
 _SECONDS: dict[str, Any] = {"type": click.FloatRange(min=0.0), "metavar": "SECONDS"}
 _RECEIPTS = click.argument("receipts", nargs=-1, required=True)
+_PAGING = (
+    click.option(
+        "--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one."
+    ),
+    click.option(
+        "--max", "max_count", type=click.IntRange(1), metavar="N",
+        help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",
+    ),
+)  # fmt: skip
 _DEAD_LETTERS = (
     click.argument("sequences", nargs=-1, type=click.IntRange(1)),
     click.option("--all", "takes_all", is_flag=True, help="All dead letters of the queue."),
@@ -369,42 +379,100 @@ def _print_settled(counts: dict[str, int], verb: str, if_late: str, as_json: boo
         note(f"Receipts whose lease had ended: {counts['late']:,}; {if_late}.")
 
 
+@_queue_command(click.option("--owner", help="List only this owner's."), *_PAGING)
+def waiting(
+    connect: Callable[[], Client],
+    name: str,
+    owner: str | None,
+    after: int,
+    max_count: int | None,
+    as_json: bool,
+) -> None:
+    """List waiting notifications, oldest first, without leasing them.
+
+    These include leased ones, and those held for a retry or a digest. --json prints one whole notification
+    per line.
+
+    \b
+    Example:
+      pubsub-cluster queue waiting mail --owner ann
+    """
+    with connect() as client:
+        _print_pages(partial(client.queue_waiting, name, owner=owner), after, max_count, as_json, False)
+
+
+@_queue_command(click.argument("sequences", nargs=-1, required=True, type=click.IntRange(1)))
+def skip(connect: Callable[[], Client], name: str, sequences: tuple[int, ...], as_json: bool) -> None:
+    """Make dead letters of waiting notifications.
+
+    Their owners' later notifications continue at once. `queue waiting` lists the SEQUENCES.
+
+    \b
+    Example:
+      pubsub-cluster queue skip mail 17
+    """
+    with connect() as client:
+        _print_count(
+            "Skipped", client.queue_skip(name, sequences), sequences, as_json, "waiting notification"
+        )
+
+
 @_queue_command(
-    click.option(
-        "--after", type=click.IntRange(0), default=0, metavar="SEQUENCE", help="Start after this one."
-    ),
-    click.option(
-        "--max", "max_count", type=click.IntRange(1), metavar="N",
-        help=f"List at most N [default: {RECEIVE_DEFAULT}; all with --json].",
-    ),
-)  # fmt: skip
+    click.option("--owner", help="Those of this owner."),
+    click.option("--all", "takes_all", is_flag=True, help="Those of all owners."),
+)
+def discard(
+    connect: Callable[[], Client], name: str, owner: str | None, takes_all: bool, as_json: bool
+) -> None:
+    """Delete the waiting notifications of one owner, or of all.
+
+    This cannot be undone. Dead letters stay, and so do the queue's settings and secret.
+
+    \b
+    Example:
+      pubsub-cluster queue discard mail --owner ann
+      pubsub-cluster queue discard mail --all
+    """
+    if (owner is not None) == takes_all:
+        raise click.UsageError("Specify either --owner or --all.")
+    with connect() as client:
+        count = client.queue_discard(name, owner=owner, all_owners=takes_all)
+    _print_count("Discarded", count, (), as_json, "waiting notification")
+
+
+@_queue_command(*_PAGING)
 def dead(connect: Callable[[], Client], name: str, after: int, max_count: int | None, as_json: bool) -> None:
     """List dead letters, oldest first.
 
-    These are the notifications that have used up their attempts. --json prints one whole letter per line.
+    These are the notifications that have used up their attempts or were skipped. --json prints one whole
+    letter per line.
 
     \b
     Example:
       pubsub-cluster queue dead mail
       pubsub-cluster queue dead mail --json > dead.ndjson
     """
+    with connect() as client:
+        _print_pages(partial(client.queue_dead_letters, name), after, max_count, as_json, True)
+
+
+def _print_pages(
+    read: Callable[..., Sequence[QueueItem]], after: int, max_count: int | None, as_json: bool, are_dead: bool
+) -> None:
     left = max_count or (sys.maxsize if as_json else RECEIVE_DEFAULT)
     shown: list[QueueItem] = []
-    with connect() as client:
-        while page := client.queue_dead_letters(
-            name, after=after, max=min(left + 1, DEAD_LETTERS_PER_PAGE), raw=True
-        ):
-            has_more, taken = len(page) > left, page[:left]
-            _write(taken) if as_json else shown.extend(taken)
-            left, after = left - len(taken), taken[-1].sequence if taken else after
-            if has_more:
-                break
+    while page := read(after=after, max=min(left + 1, ITEMS_PER_PAGE), raw=True):
+        has_more, taken = len(page) > left, page[:left]
+        _write(taken) if as_json else shown.extend(taken)
+        left, after = left - len(taken), taken[-1].sequence if taken else after
+        if has_more:
+            break
     if shown:
-        click.echo(queue_text.dead_letters(shown))
+        click.echo(queue_text.notifications(shown, with_errors=are_dead))
     if page:
         note(f"There are more; continue with --after {after}.")
     elif not (shown or as_json):
-        note("There are no dead letters.")
+        note("There are no dead letters." if are_dead else "No notification is waiting.")
 
 
 def _selection(sequences: tuple[int, ...], takes_all: bool) -> tuple[int, ...] | None:
@@ -413,10 +481,12 @@ def _selection(sequences: tuple[int, ...], takes_all: bool) -> tuple[int, ...] |
     return sequences or None
 
 
-def _print_count(verb: str, count: int, sequences: tuple[int, ...], as_json: bool) -> None:
-    _print_result({"count": count}, f"{verb} {counted(count, 'dead letter')}.", as_json)
+def _print_count(
+    verb: str, count: int, sequences: tuple[int, ...], as_json: bool, what: str = "dead letter"
+) -> None:
+    _print_result({"count": count}, f"{verb} {counted(count, what)}.", as_json)
     if (missing_count := len(set(sequences)) - count) > 0:
-        note(f"No dead letter was found for {counted(missing_count, 'sequence')}.")
+        note(f"No {what} was found for {counted(missing_count, 'sequence')}.")
 
 
 @_queue_command(*_DEAD_LETTERS)

@@ -67,8 +67,8 @@ def page(queue: dict[str, Any]) -> str:
     return fields(shown)
 
 
-def dead_letters(items: Sequence[QueueItem]) -> str:
-    """Return a table of dead letters whose events are undecoded."""
+def notifications(items: Sequence[QueueItem], with_errors: bool) -> str:
+    """Return a table of waiting notifications or dead letters, whose events are undecoded."""
     rows = [
         # A sequence is typed into other commands, so it has no separators.
         (
@@ -76,12 +76,12 @@ def dead_letters(items: Sequence[QueueItem]) -> str:
             one.owner,
             age(max(0.0, time.time() - one.matched_at / 1e6)),
             one.attempt,
-            one.error,
+            *([one.error] if with_errors else []),
             str(one.event, "utf-8"),
         )
         for one in items
     ]
-    headers = ("sequence", "owner", "age", "attempts", "error", "event")
+    headers = ("sequence", "owner", "age", "attempts", *(["error"] if with_errors else []), "event")
     return table(headers, rows, width_max=terminal_width())
 
 

@@ -13,7 +13,7 @@ from pubsub_cluster.system.log_setup import event
 INTERVAL_S = 10.0
 DENIALS_PER_INTERVAL_MAX = 100
 VALUE_LENGTH_MAX = 200
-_ARGUMENTS = ("action", "name", "value", "path", "shards", "replicas", "settings")
+_ARGUMENTS = ("action", "name", "value", "path", "shards", "replicas", "settings", "owner", "sequences")
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 

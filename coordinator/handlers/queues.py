@@ -21,6 +21,7 @@ from pubsub_cluster.base.errors import (
     ForbiddenError,
     PreconditionError,
     ProtocolError,
+    PubSubError,
     StoreError,
     UnknownQueueError,
 )
@@ -30,6 +31,7 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, LastCommand, Queue
+from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
@@ -42,6 +44,7 @@ from pubsub_cluster.protocol.queues import (
     QueueSettings,
     Receive,
     Settle,
+    Waiting,
     Webhook,
     new_webhook_secret,
     read_fields,
@@ -49,9 +52,10 @@ from pubsub_cluster.protocol.queues import (
 )
 from pubsub_cluster.system.log_setup import event
 
+SEARCHES = ("waiting", "skip", "discard")
 ACTIONS = (
     "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch",
+    "watch", *SEARCHES,
 )  # fmt: skip
 LISTED_MAX = 500
 PREVIOUS_SECRET_S = 86_400.0
@@ -88,6 +92,11 @@ class QueueHandler:
         action = header["action"]
         if action not in ACTIONS:
             raise ProtocolError("no such action for queues", seen=action, limit=list(ACTIONS))
+        if action in SEARCHES:
+            self._search(identity, message, self._find(header, scope), now_s)
+            return None
+        if unused := sorted(header.keys() & {"owner", "all_owners", "through"}):  # `purge` would take all
+            raise ProtocolError(f"`{action}` has no field `{unused[0]}`", remedy="Omit it.")
         page = read_fields(header, DeadLetters, f"options of `{action}`")
         result: dict[str, Any] | None = None
         match action:
@@ -138,6 +147,30 @@ class QueueHandler:
         page = list(islice(chosen, LISTED_MAX))
         following = page[-1].number if len(page) == LISTED_MAX else None
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
+
+    def _search(self, identity: bytes, message: Message, queue: Queue, now_s: float) -> None:
+        """List, skip or discard waiting notifications. A change is answered once it is stored."""
+        action, durable = message.header["action"], self.durable
+        options = _search_options(message.header)
+
+        def respond(result: dict[str, Any], error: PubSubError | None) -> None:
+            self.reply(identity, Reply({"result": result}, error=error).frames(message.request))
+
+        def done(search: Search, error: StoreError | None) -> None:
+            if queue not in durable.outbox.queues:
+                respond({}, _unknown(queue.name))
+                return
+            if search.count:
+                self._wake(queue)
+            if error is not None:
+                respond({}, error)
+            elif action == "waiting":
+                durable.consumers.list_waiting(queue, identity, message.request, search)
+            else:
+                result = {"count": search.count, "next": search.next, "through": search.through}
+                durable.when_settled(partial(respond, result))
+
+        durable.searches.start(durable.consumers.of(queue).leases, action, options, done, now_s)
 
     def _wake(self, queue: Queue) -> None:
         self.durable.consumers.wake(queue)
@@ -312,6 +345,24 @@ def _scope(header: dict[str, Any], who: Principal) -> Scope:
     if not who.is_local_owner:
         raise ForbiddenError("only the cluster's owner may name a tenant", remedy="Omit `tenant`.")
     return Scope(check_label(header["tenant"], "tenant"))
+
+
+def _search_options(header: dict[str, Any]) -> Waiting:
+    """Read a search's options. A missing one must never widen what is skipped or discarded."""
+    action = header["action"]
+    options = read_fields(header, Waiting, f"options of `{action}`")
+    if action == "discard":
+        if (options.owner is not None) == options.all_owners or options.sequences is not None:
+            raise CallerError(
+                "`discard` needs either `owner` or `all_owners`",
+                remedy="Give one of them. To remove single notifications, skip them.",
+            )
+        return options
+    if action == "skip" and options.sequences is None:
+        raise CallerError(
+            "`skip` needs `sequences`", remedy="Take them from the list of waiting notifications."
+        )
+    return replace(options, all_owners=False)
 
 
 def _is_visible(queue: Queue, scope: Scope) -> bool:

@@ -26,7 +26,7 @@ COMMANDS = frozenset(
         Op.BACKUP, Op.RESTORE, Op.VERIFY,
     }
 )  # fmt: skip
-READING_ACTIONS = ("show", "get", "list", "check", "dead", "watch")
+READING_ACTIONS = ("show", "get", "list", "check", "dead", "waiting", "watch")
 KEPT_S = 600.0
 """Longer than a client resends. After this time, a script may use the same request ids again."""
 

@@ -26,13 +26,13 @@ class QueueItem(msgspec.Struct, omit_defaults=True):
     matched_at : int
         Microseconds since the epoch.
     attempt : int
-        1 for the first delivery. For a dead letter, the deliveries made.
+        1 for the first delivery. In a list of waiting notifications or dead letters, the deliveries made.
     sequence : int
         Numbers the queue's notifications. It stays the same on redelivery.
     publisher, batch_id, event_index
         With `owner`, the key by which to detect a repeat.
     receipt : str or None
-        Settles this delivery. Dead letters have none.
+        Settles this delivery. Listed notifications have none.
     metadata, expr : list or None
         For each of `ids`, as it was when it matched, if the queue includes it.
     error : str or None

@@ -132,7 +132,8 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
     Op.QUEUE: Fields(
         frozenset({"action"}),
-        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version", "if_tag"}),
+        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version", "if_tag"})
+        | {"owner", "all_owners", "through"},
     ),
     Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
     Op.SETTLE: Fields(
@@ -183,7 +184,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.STOP: frozenset(),
     Op.WHOAMI: frozenset({"result"}),
     Op.ACCOUNT: frozenset({"result"}),
-    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag"}),
+    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag", "next"}),
     Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
     Op.SETTLE: frozenset({"settled", "late"}),
     Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),

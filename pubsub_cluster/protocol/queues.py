@@ -93,6 +93,20 @@ def new_webhook_secret() -> str:
     return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
 
 
+class Waiting(DeadLetters, frozen=True):
+    """The options of the requests that list, skip or discard waiting notifications.
+
+    Attributes
+    ----------
+    through : int or None
+        The last sequence to look at; by default the newest.
+    """
+
+    owner: Annotated[str, Meta(min_length=1)] | None = None
+    all_owners: bool = False
+    through: Annotated[int, Meta(ge=0)] | None = None
+
+
 def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
     """Convert JSON values to `kind`; raise `CallerError`, which names the field but never quotes a value."""
     try:

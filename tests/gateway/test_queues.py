@@ -79,6 +79,38 @@ def test_notifications_are_leased_and_settled(http: httpx.Client) -> None:
     assert http.get(QUEUE).json()["backlog"] == 0
 
 
+def test_waiting_notifications_are_paged_skipped_and_discarded(http: httpx.Client) -> None:
+    def waiting(**query: Any) -> list[dict[str, Any]]:
+        page = http.get(f"{QUEUE}/waiting", params={"limit": 2, **query}).json()
+        return page["items"] and page["items"] + waiting(**query | {"after": page["next"]})
+
+    prepare(http, "ann", "bob/é", "eva", digest_s=86_400)
+    publish(http, 1, 2, BIG)
+    own = waiting(owner="bob/é")
+    assert [(one["event"]["n"], one["attempt"]) for one in own] == [(1, 0), (2, 0), (BIG, 0)]
+    for body in (
+        {},
+        {"owner": None},
+        {"owner": ""},
+        {"owner": "ann", "all_owners": True},
+        {"owners": ["ann"]},
+    ):
+        assert http.post(f"{QUEUE}/discard", json=body).status_code == 422
+    assert http.post(f"{QUEUE}/skip").status_code == 422
+    assert (
+        http.post(f"{QUEUE}/discard", json={"all_owners": True}, headers={"If-Match": '"x"'}).status_code
+        == 412
+    )
+    assert len(waiting()) == 9
+    assert post(http, "skip", sequences=[own[0]["sequence"], -1, BIG]) == {"count": 1}
+    for _ in range(2):
+        sent = http.post(f"{QUEUE}/discard", json={"owner": "bob/é"}, headers={"Idempotency-Key": "k"})
+        assert sent.json() == {"count": 2}
+    assert post(http, "discard", all_owners=True) == {"count": 6}
+    assert {"backlog": 0, "dead_letters": 1, "dropped": 0}.items() <= http.get(QUEUE).json().items()
+    http.delete(QUEUE)
+
+
 def test_dead_letters_are_paged_replayed_and_purged(http: httpx.Client) -> None:
     prepare(http, "ann", "bob", "eva", attempts_max=1)
     publish(http, BIG)

@@ -120,6 +120,8 @@ def check_queues(call: Checked) -> None:
         assert instant_us(queue["last_error"]["at_time"]) == queue["last_error"]["at"]
     call("replay", at="q")
     call("purge", at="q")
+    call("skip", {"sequences": [call("list_waiting", at="q")["items"][0]["sequence"]]}, at="q")
+    call("discard", {"all_owners": True}, at="q")
 
 
 def check_streams(call: Checked) -> None:

@@ -281,6 +281,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/queues/{name}/discard": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Discard
+         * @description Delete the waiting notifications of one owner, or of all. Dead letters stay.
+         */
+        post: operations["discard"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/queues/{name}/extend": {
         parameters: {
             query?: never;
@@ -435,6 +455,46 @@ export interface paths {
          * @description Replace a webhook's secret. For a day, requests are also signed with the previous one.
          */
         post: operations["rotate_secret"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/queues/{name}/skip": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Skip
+         * @description Make dead letters of waiting notifications, so that their owners' later ones continue.
+         */
+        post: operations["skip"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/queues/{name}/waiting": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List Waiting
+         * @description Return a page of waiting notifications, without leasing them. The last page is empty.
+         */
+        get: operations["list_waiting"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -749,7 +809,7 @@ export interface components {
         };
         /**
          * Counted
-         * @description How many dead letters were affected.
+         * @description How many notifications were affected.
          */
         Counted: {
             count: number;
@@ -770,6 +830,16 @@ export interface components {
         DeadLetterSelection: {
             /** @default null */
             sequences?: number[] | null;
+        };
+        /**
+         * DiscardRequest
+         * @description Whose waiting notifications to delete: give either `owner` or `all_owners`.
+         */
+        DiscardRequest: {
+            /** @default false */
+            all_owners?: boolean;
+            /** @default null */
+            owner?: string | null;
         };
         /**
          * Effect
@@ -1385,7 +1455,7 @@ export interface components {
         };
         /**
          * QueueItem
-         * @description One event and the subscriptions of one owner that it matched. Dead letters have no `receipt`.
+         * @description One event and the subscriptions of one owner that it matched. Only a leased one has a `receipt`.
          */
         QueueItem: {
             attempt: number;
@@ -1669,6 +1739,13 @@ export interface components {
             headers: string[];
             timeout_s: number;
             url: string;
+        };
+        /**
+         * SkipRequest
+         * @description Waiting notifications by their `sequence`.
+         */
+        SkipRequest: {
+            sequences: number[];
         };
         /**
          * Stats
@@ -2065,6 +2142,15 @@ export interface components {
             envelope: string;
             /** Message */
             message: string;
+        };
+        /**
+         * WaitingPage
+         * @description Waiting notifications, oldest first.
+         */
+        WaitingPage: {
+            items: components["schemas"]["QueueItem"][];
+            /** @description Pass it as `after`; null on the last page. */
+            next: number | null;
         };
         /**
          * Webhook
@@ -2838,6 +2924,53 @@ export interface operations {
             };
         };
     };
+    discard: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description A retry with the same key gets the first response. */
+                "idempotency-key"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["DiscardRequest"];
+            };
+        };
+        responses: {
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "4XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "5XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Successful Response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Counted"];
+                };
+            };
+        };
+    };
     extend: {
         parameters: {
             query?: never;
@@ -3187,6 +3320,99 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Secret"];
+                };
+            };
+        };
+    };
+    skip: {
+        parameters: {
+            query?: never;
+            header?: {
+                /** @description A retry with the same key gets the first response. */
+                "idempotency-key"?: string;
+            };
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SkipRequest"];
+            };
+        };
+        responses: {
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "4XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "5XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Successful Response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Counted"];
+                };
+            };
+        };
+    };
+    list_waiting: {
+        parameters: {
+            query?: {
+                /** @description `next` of the previous page. */
+                after?: number;
+                limit?: number;
+                /** @description Only this owner's. */
+                owner?: string | null;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "4XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description An error. 429 and 503 come with Retry-After. */
+            "5XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description Successful Response */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WaitingPage"];
                 };
             };
         };

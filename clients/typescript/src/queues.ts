@@ -75,6 +75,24 @@ export class Queues {
     return this.#settle(name, "/extend", items, options);
   }
 
+  /** Yields the waiting notifications of one `owner` or of all, oldest first, without leasing them. */
+  async *waiting<Event = Fields>(
+    name: string,
+    { owner, ...options }: CallOptions & { owner?: string } = {},
+  ): AsyncGenerator<QueueItem<Event>> {
+    yield* this.#transport.pages<QueueItem<Event>>(path(name, "/waiting"), { ...options, query: { owner } });
+  }
+
+  /** Makes dead letters of the waiting notifications in `sequences`; returns their number. */
+  skip(name: string, options: Schemas["SkipRequest"] & ChangeOptions): Promise<number> {
+    return this.#changeCounted(name, "/skip", options);
+  }
+
+  /** Deletes the waiting notifications of one `owner`, or of `all_owners`; returns their number. */
+  discard(name: string, options: Schemas["DiscardRequest"] & ChangeOptions): Promise<number> {
+    return this.#changeCounted(name, "/discard", options);
+  }
+
   /** Yields all dead letters, oldest first. */
   async *deadLetters<Event = Fields>(
     name: string,
@@ -85,12 +103,12 @@ export class Queues {
 
   /** Queues the dead letters in `sequences` again, or all of them; returns their number. */
   replay(name: string, options: DeadLetterOptions = {}): Promise<number> {
-    return this.#changeDeadLetters(name, "/replay", options);
+    return this.#changeCounted(name, "/replay", options);
   }
 
   /** Deletes the dead letters in `sequences`, or all of them; returns their number. */
   purge(name: string, options: DeadLetterOptions = {}): Promise<number> {
-    return this.#changeDeadLetters(name, "/purge", options);
+    return this.#changeCounted(name, "/purge", options);
   }
 
   /** Replaces a webhook's secret, and returns the new one. */
@@ -109,9 +127,9 @@ export class Queues {
     return (await this.#transport.send<Reply<"ack">>("POST", path(name, action), { body, signal })).body;
   }
 
-  async #changeDeadLetters(name: string, action: string, options: DeadLetterOptions) {
+  async #changeCounted(name: string, action: string, options: ChangeOptions) {
     // An array would be read as options without `sequences`, which means all.
-    if (Array.isArray(options)) throw new TypeError("name the dead letters as { sequences: [...] }");
+    if (Array.isArray(options)) throw new TypeError("name the notifications as { sequences: [...] }");
     const { signal, idempotencyKey, ...body } = options;
     const call = { body, signal, idempotencyKey };
     return (await this.#transport.change<Reply<"purge">>("POST", path(name, action), call)).body.count;

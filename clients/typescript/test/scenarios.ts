@@ -211,6 +211,10 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     );
     same((await client.queues.get("work")).backlog, 0);
     same([await client.queues.purge("work", { sequences: [] }), await client.queues.replay("work")], [0, 1]);
+    same(await all(client.queues.waiting("work", { owner: "work-a" })), []);
+    const sequences = (await all(client.queues.waiting("work"))).map((one) => one.sequence);
+    same([await client.queues.skip("work", { sequences }), await client.queues.replay("work")], [1, 1]);
+    same(await client.queues.discard("work", { owner: "work-b" }), 1);
   },
 
   async "consume renews leases, and hands back the rest when it stops"(client) {

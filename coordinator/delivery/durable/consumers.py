@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, 
 from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.blocks import Block, encode_blocks
@@ -100,7 +101,7 @@ class Consumed:
 
 @dataclass(slots=True, eq=False)
 class _Gathering:
-    """A reply whose notifications are being read. `lease` is None for dead letters."""
+    """A reply whose notifications are being read. `lease` is None for a listing."""
 
     consumed: Consumed
     identity: bytes
@@ -109,6 +110,7 @@ class _Gathering:
     missing: deque[tuple[Record, int, list[Item]]]
     blocks: list[Block] = field(default_factory=list)
     items: list[Item] = field(default_factory=list)
+    fields: dict[str, Any] = field(default_factory=dict)  # further ones for the reply
 
 
 class Consumers:
@@ -207,6 +209,13 @@ class Consumers:
             consumed, identity, request, None, consumed.leases.dead_letters(options.after, options.max)
         )
 
+    def list_waiting(self, queue: Queue, identity: bytes, request: str, search: Search) -> None:
+        """Answer with the notifications that a search has found, now or once they are read."""
+        items = search.leases.waiting(search.listed)
+        is_cut_short = bool(items) and items[-1].sequence < search.listed[-1]
+        following = items[-1].sequence if is_cut_short else search.next
+        self._gather(self.of(queue), identity, request, None, items, next=following)
+
     # ---- serving -------------------------------------------------------------------------------
 
     def work(self, now_s: float) -> None:
@@ -284,12 +293,18 @@ class Consumers:
         return True
 
     def _gather(
-        self, consumed: Consumed, identity: bytes, request: str, lease: int | None, items: list[Item]
+        self,
+        consumed: Consumed,
+        identity: bytes,
+        request: str,
+        lease: int | None,
+        items: list[Item],
+        **fields: Any,
     ) -> None:
         ordered = sorted(items, key=attrgetter("sequence"))
         runs = groupby(ordered, attrgetter("share.record", "chunk"))
         missing = deque((record, chunk, list(run)) for (record, chunk), run in runs)
-        self._continue(_Gathering(consumed, identity, request, lease, missing), {})
+        self._continue(_Gathering(consumed, identity, request, lease, missing, fields=fields), {})
 
     def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
         missing, include = gathering.missing, gathering.consumed.leases.queue.defined.settings.include
@@ -323,7 +338,7 @@ class Consumers:
         items, definition = gathering.items, gathering.consumed.leases.queue.defined
         sequences = [item.sequence for item in items]
         fields = {"sequences": sequences, "attempts": [item.attempt for item in items]}
-        others: dict[str, Any] = {"include": definition.settings.include}
+        others: dict[str, Any] = {"include": definition.settings.include, **gathering.fields}
         if gathering.lease is None:
             others["errors"] = [(item.share.errors or {}).get(item.sequence) for item in items]
         else:

@@ -19,7 +19,7 @@ import math
 import secrets
 from array import array
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
@@ -36,6 +36,7 @@ REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed to
 # consumer that was down would drain one notification at a time.
 SUCCESSES_PER_SHARED_RETRY = 128
 EXPIRED = "the lease expired"
+SKIPPED = "skipped on request"
 
 
 class Lane(msgspec.Struct, gc=False):
@@ -119,9 +120,8 @@ class Leases:
 
     def unindexed(self) -> tuple[Share, int, int] | None:
         """Return the share, first sequence and largest count of the next notifications to `index`, if any."""
-        queue = self.queue
         while self._replayed:
-            if (share := self._deliverable(self._replayed[0])) is not None:
+            if (share := self.deliverable(self._replayed[0])) is not None:
                 first, count = self._replayed[0], 0
                 for sequence in itertools.islice(self._replayed, REPLAYED_RUN_MAX):
                     if sequence != first + count or sequence > share.last:
@@ -129,16 +129,23 @@ class Leases:
                     count += 1
                 return share, first, count
             self._replayed.popleft()
-        for share in queue.shares.since(max(self.indexed, queue.head)):
+        if (found := self.first_waiting(self.indexed)) is None:
+            self.indexed = self.queue.kept + 1
+            return None
+        share, self.indexed = found
+        return share, self.indexed, share.last - self.indexed + 1
+
+    def first_waiting(self, start: int) -> tuple[Share, int] | None:
+        """Return the share and sequence of the first notification from `start` on that is deliverable."""
+        queue = self.queue
+        for share in queue.shares.since(max(start, queue.head)):
             if share.first > queue.kept:
                 break
-            sequence, states = max(self.indexed, queue.head, share.first), share.states
+            sequence, states = max(start, queue.head, share.first), share.states
             while states is not None and sequence <= share.last and states[sequence - share.first] >= DEAD:
                 sequence += 1  # its chunk may be deleted
-            self.indexed = sequence
             if sequence <= share.last:
-                return share, sequence, share.last - sequence + 1
-        self.indexed = queue.kept + 1
+                return share, sequence
         return None
 
     def index(self, share: Share, first: int, owners: Sequence[str], now_s: float) -> None:
@@ -186,16 +193,17 @@ class Leases:
         """Make a lane that is not leased ready, hold it, or delete it."""
         pending = lane.pending
         while lane.start < len(pending):
-            if (share := self._deliverable(pending[lane.start])) is not None:
+            if (share := self.deliverable(pending[lane.start])) is not None:
                 _compact(lane)
                 digest_due_s = share.record.queued_s + self.queue.defined.settings.digest_s
                 made = 0 if share.states is None else share.states[pending[lane.start] - share.first]
                 self._enter(lane, max(lane.due_s, digest_due_s), now_s, made)
                 return
             lane.start += 1
-        del self._lanes[lane.owner]
+        if self._lanes.get(lane.owner) is lane:  # see `_withdraw`
+            del self._lanes[lane.owner]
 
-    def _deliverable(self, sequence: int) -> Share | None:
+    def deliverable(self, sequence: int) -> Share | None:
         """Return a notification's share, unless it is settled or dead."""
         share = self.queue.shares.find(sequence) if sequence >= self.queue.head else None
         if share is None or (share.states is not None and share.states[sequence - share.first] >= DEAD):
@@ -277,7 +285,7 @@ class Leases:
         is_open = True
         while lane.start < len(pending) and len(items) < count_max and sizes.total < bytes_max:
             sequence = pending[lane.start]
-            share = self._deliverable(sequence)
+            share = self.deliverable(sequence)
             if share is None:
                 lane.start += 1
                 continue
@@ -344,7 +352,7 @@ class Leases:
             return False
         share, lane = item.share, item.lane
         assert lane is not None
-        if self._deliverable(sequence) is not None:
+        if self.deliverable(sequence) is not None:
             self._outbox.changed(self.queue, share)
             if error is not None:
                 self.failed_count += 1
@@ -353,10 +361,8 @@ class Leases:
             if is_final is None:
                 is_final = item.attempt >= self.queue.defined.settings.attempts_max
             if error is not None and is_final:
-                share.own_states()[sequence - share.first] |= DEAD
-                share.errors = share.errors or {}
-                share.errors[sequence] = error
-                self._outbox.count_dead(self.queue, share, 1)
+                self._make_dead(share, sequence, error)
+                self._outbox.died_count += 1
             else:
                 share.own_states()[sequence - share.first] -= error is None
                 lane.returned = lane.returned or []
@@ -364,6 +370,13 @@ class Leases:
                 lane.due_s = max(lane.due_s, now_s + delay_s)
         self._leave(item, now_s)
         return True
+
+    def _make_dead(self, share: Share, sequence: int, error: str) -> None:
+        share.own_states()[sequence - share.first] |= DEAD
+        share.errors = share.errors or {}
+        share.errors[sequence] = error
+        self._outbox.count_dead(self.queue, share, 1)
+        self._outbox.changed(self.queue, share)
 
     def extend(self, held: Iterable[tuple[int, int]], deadline_s: float) -> int:
         """Move the deadlines of (lease, sequence) pairs; return how many were still leased."""
@@ -398,17 +411,72 @@ class Leases:
             lane.start = start
         self._schedule(lane, now_s)
 
+    # ---- skipping and discarding ---------------------------------------------------------------
+
+    def skip(self, by_owner: Mapping[str, set[int]], now_s: float) -> int:
+        """Make dead letters of waiting notifications, and end their leases; return how many."""
+        sequences = set(itertools.chain.from_iterable(by_owner.values()))
+        for share, sequence in self._with_shares(sequences):
+            self._make_dead(share, sequence, SKIPPED)
+        # No trace of them may stay, or a replay would hand them out twice.
+        self._replayed = deque(itertools.filterfalse(sequences.__contains__, self._replayed))
+        for owner, own in by_owner.items():
+            self._withdraw(owner, own.__contains__, now_s)
+        for number, items in list(self._leases.items()):
+            for sequence in items.keys() & sequences:
+                self.nack(number, sequence, 0.0, None, now_s)
+        return len(sequences)
+
+    def discard(self, by_owner: Mapping[str, set[int]], now_s: float) -> int:
+        """Delete waiting notifications; return how many. Their leases stay, to keep each owner's order."""
+        count = 0
+        for owner, own in by_owner.items():
+            count += sum(self._outbox.settle(self.queue, *one) for one in self._with_shares(own))
+            self._withdraw(owner, own.__contains__, now_s)
+        return count
+
+    def discard_share(self, share: Share) -> int:
+        """Delete a share's waiting notifications; return how many. Lanes keep them until `tidy`."""
+        return self._outbox.settle_waiting(self.queue, share)
+
+    def indexed_owners(self) -> list[str]:
+        """Return the owners that have a lane."""
+        return list(self._lanes)
+
+    def tidy(self, owner: str, through: int, now_s: float) -> None:
+        """Take what has been deleted, up to a sequence, out of an owner's lane."""
+        self._withdraw(owner, lambda one: one <= through and self.deliverable(one) is None, now_s)
+
+    def _with_shares(self, sequences: Iterable[int]) -> Iterator[tuple[Share, int]]:
+        return ((share, one) for one in sequences if (share := self.deliverable(one)) is not None)
+
+    def _withdraw(self, owner: str, is_gone: Callable[[int], bool], now_s: float) -> None:
+        """Take notifications out of a lane. A retry delay ends with the notification that it was for."""
+        if (lane := self._lanes.get(owner)) is None:
+            return
+        pending, returned = lane.pending[lane.start :], sorted(lane.returned or ())
+        first = next((one for one in (*returned, *pending) if is_gone(one) or self.deliverable(one)), None)
+        due_s = 0.0 if first is None or is_gone(first) else lane.due_s
+        kept = array("q", itertools.filterfalse(is_gone, pending))
+        if lane.leased:
+            lane.pending, lane.start, lane.due_s = kept, 0, due_s
+            lane.returned = list(itertools.filterfalse(is_gone, returned))
+        elif len(kept) < len(pending):
+            # Finding its place among the held or ready lanes would be slow, so an empty lane stays there.
+            self._ready_count -= len(pending) * lane.is_ready
+            lane.pending, lane.start, lane.is_ready = array("q"), 0, False
+            self._lanes[owner] = lane = Lane(owner, kept, due_s=due_s)
+            self._schedule(lane, now_s)
+
     # ---- dead letters, and figures -------------------------------------------------------------
 
     def dead_letters(self, after: int, count_max: int) -> list[Item]:
         """Return the oldest dead letters with a sequence above `after`."""
-        items, sizes = [], _Sizes()
-        for share, sequence in itertools.islice(self._dead(None, after), count_max):
-            chunk, row = share.locate(sequence)
-            items.append(Item(sequence, share, chunk, row, share.own_states()[sequence - share.first] - DEAD))
-            if sizes.add(share, chunk) and sizes.total >= LEASE_SIZE_BYTES_MAX:
-                break
-        return items
+        return _page(itertools.islice(self._dead(None, after), count_max))
+
+    def waiting(self, sequences: Iterable[int]) -> list[Item]:
+        """Return those of the notifications that are still waiting, as far as they fit in a reply."""
+        return _page(self._with_shares(sequences))
 
     def replay(self, sequences: Iterable[int] | None) -> int:
         """Queue dead letters again, behind their owners' indexed notifications; return how many."""
@@ -467,6 +535,18 @@ class _Sizes:
         self.total += share.record.chunk_sizes[chunk] if self._seen else 0
         self._seen.add(key)
         return True
+
+
+def _page(notifications: Iterable[tuple[Share, int]]) -> list[Item]:
+    """Return items that are not leased, each with the attempts made so far."""
+    items, sizes = [], _Sizes()
+    for share, sequence in notifications:
+        chunk, row = share.locate(sequence)
+        made = 0 if share.states is None else share.states[sequence - share.first] & ~DEAD
+        items.append(Item(sequence, share, chunk, row, made))
+        if sizes.add(share, chunk) and sizes.total >= LEASE_SIZE_BYTES_MAX:
+            break
+    return items
 
 
 def _compact(lane: Lane) -> None:

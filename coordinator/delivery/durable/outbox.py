@@ -1,8 +1,9 @@
 """Tracks notifications until they are settled; a pure state machine.
 
 A *record* holds all stored notifications of one publication, and a *share* is one queue's part of it. Each
-queue numbers its notifications from 1. A notification is *settled* once it is acknowledged, purged or
-dropped; a share is closed when all of its notifications are, and a record is deleted with its last share.
+queue numbers its notifications from 1. A notification is *settled* once it is acknowledged, purged,
+discarded or dropped; a share is closed when all of its notifications are, and a record is deleted with its
+last share.
 
 A record is handed out only after it is `committed`. If its write `failed`, it and all later records are
 rolled back; only then are sequence numbers reused.
@@ -75,7 +76,7 @@ class Outbox:
         self._finished: list[int] = []
         self._has_loss = False
         self._failed: Settled | None = None
-        self.died_count = 0  # notifications that have become dead letters since the start
+        self.died_count = 0  # notifications whose failure has made them dead letters since the start
 
     # ---- the start -----------------------------------------------------------------------------
 
@@ -330,11 +331,23 @@ class Outbox:
             queue.tenant_backlog.count -= 1
         return True
 
+    def settle_waiting(self, queue: Queue, share: Share) -> int:
+        """Settle all of a share's notifications but its dead letters; return how many."""
+        count = share.open_count - share.dead_count
+        self._changed[share] = queue
+        if share.dead_count:
+            share.settle_waiting()
+            queue.waiting_count -= count
+            queue.tenant_backlog.count -= count
+        else:
+            self._close(queue, share)
+            self._advance(queue, queue.head)
+        return count
+
     def count_dead(self, queue: Queue, share: Share, count: int) -> None:
         """Count a change in the number of a share's dead letters."""
         share.dead_count += count
         queue.dead_count += count
-        self.died_count += max(count, 0)
 
     # ---- losses --------------------------------------------------------------------------------
 

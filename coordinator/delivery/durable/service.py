@@ -40,6 +40,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
 )
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
 from pubsub_cluster.protocol.messages import Buffer
@@ -105,6 +106,8 @@ class DurableService:
         self._cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
         self.consumers = Consumers(self.outbox, self._cache, reply or send)
+        self.searches = Searches(self._cache)
+        self._when_settled: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
@@ -124,7 +127,7 @@ class DurableService:
     @property
     def busy(self) -> bool:
         """True when something can be sent at once."""
-        return self.sender.busy or self.consumers.busy
+        return self.sender.busy or self.consumers.busy or self.searches.busy
 
     def start(self) -> None:
         """Start the commit thread."""
@@ -134,6 +137,7 @@ class DurableService:
         """Send what is ready."""
         self.sender.work()
         self.consumers.work(now_s)
+        self.searches.work(now_s)
 
     # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
 
@@ -180,6 +184,10 @@ class DurableService:
             done(error)
 
         self._submit(RemoveQueue(queue.number, queue.tenant, queue.dropped), finish)
+
+    def when_settled(self, done: Done) -> None:
+        """Call `done` once the queues' present progress is stored."""
+        self._when_settled.append(done)
 
     def _submit(self, job: Job, done: Done) -> None:
         self._store.put(job)
@@ -269,6 +277,7 @@ class DurableService:
                     self._settling = False
                     if done.error is not None:
                         self.outbox.settle_again(settled)
+                    self._when_done.pop(id(settled))(done.error)
                 case ReadChunks() as job:
                     self._on_read(job, done)
                 case Shrink():
@@ -314,6 +323,7 @@ class DurableService:
                 self._store.health.damaged_records += 1
         self.sender.on_read(done.error is not None)
         self.consumers.on_read(found, done.error, time.monotonic())
+        self.searches.on_read(done.error)
 
     # ---- what time makes due, and the end -----------------------------------------------------
 
@@ -351,15 +361,23 @@ class DurableService:
 
     def _settle(self, is_final: bool = False) -> None:
         settled = self.outbox.settled(is_final)
+        waiting, self._when_settled = self._when_settled, []
+
+        def finish(error: StoreError | None) -> None:
+            for done in waiting:
+                done(error)
+
         if settled is None:
+            finish(None)
             return
         for number in settled.finished:
             self._cache.forget(number)
         try:
-            self._store.put(settled)
+            self._submit(settled, finish)
             self._settling = True
-        except StoreError:
+        except StoreError as error:
             self.outbox.settle_again(settled)
+            finish(error)
 
     def _shrink(self) -> None:
         """Release free pages while no write is pending."""

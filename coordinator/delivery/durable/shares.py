@@ -109,6 +109,12 @@ class Share:
         found = np.flatnonzero((states >= DEAD) & (states != SETTLED)) + self.first
         return found[found >= head]
 
+    def settle_waiting(self) -> None:
+        """Mark all notifications as settled, except the dead letters."""
+        states = np.frombuffer(self.own_states(), np.uint16)
+        states[states < DEAD] = SETTLED
+        self.open_count = self.dead_count
+
     def needed_chunks(self, head: int) -> set[int]:
         """Return the chunks that hold unsettled notifications."""
         offsets = np.arange(max(0, head - self.first), self.last - self.first + 1)

@@ -171,6 +171,38 @@ class QueueCalls:
         """Let leases end `lease_s` from now. Returns counts as `queue_nack` does."""
         return await self._settle("extend", name, receipts, lease_s=lease_s)
 
+    async def queue_waiting(
+        self,
+        name: str,
+        *,
+        owner: str | None = None,
+        after: int = 0,
+        max: int = RECEIVE_DEFAULT,
+        raw: bool = False,
+    ) -> QueueItems:
+        """Return the oldest waiting notifications with a sequence above `after`; empty at the end.
+
+        These are all that are not yet acknowledged or dead, also leased ones and those held for a retry or a
+        digest. Listing them leases nothing and uses no attempt.
+        """
+        while True:
+            fields = {"action": "waiting", "name": name, "owner": owner, "after": after, "max": max}
+            reply = await self._session.ask(Op.QUEUE, fields)
+            if (items := items_of(reply, raw)) or reply.header["next"] is None:
+                return items
+            after = reply.header["next"]
+
+    async def queue_skip(self, name: str, sequences: Iterable[int]) -> int:
+        """Make dead letters of waiting notifications, so that later ones continue; return how many."""
+        return await self._change_waiting("skip", name, sequences=_listed(sequences))
+
+    async def queue_discard(self, name: str, *, owner: str | None = None, all_owners: bool = False) -> int:
+        """Delete the waiting notifications of one `owner`, or of `all_owners`; return how many.
+
+        Dead letters stay, and so do the queue's settings and secret.
+        """
+        return await self._change_waiting("discard", name, owner=owner, all_owners=all_owners)
+
     async def queue_dead_letters(
         self, name: str, *, after: int = 0, max: int = RECEIVE_DEFAULT, raw: bool = False
     ) -> QueueItems:
@@ -197,6 +229,16 @@ class QueueCalls:
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
         reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
         return dict(reply.header["result"])
+
+    async def _change_waiting(self, action: str, name: str, **fields: Any) -> int:
+        """Work through the backlog in steps, leaving out what is queued after the first."""
+        count = 0
+        while True:
+            result = await self._queue_request(action, name, **fields)
+            count += int(result["count"])
+            if result["next"] is None:
+                return count
+            fields |= {"after": result["next"], "through": result["through"]}
 
     async def _settle(self, action: str, name: str, given: Receipts, **fields: Any) -> dict[str, int]:
         several = [given] if isinstance(given, QueueItem | str) or not isinstance(given, Iterable) else given

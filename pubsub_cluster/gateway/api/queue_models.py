@@ -53,6 +53,19 @@ class DeadLetterSelection(Struct, forbid_unknown_fields=True):
     sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)] | None = None
 
 
+class SkipRequest(Struct, forbid_unknown_fields=True):
+    """Waiting notifications by their `sequence`."""
+
+    sequences: Annotated[list[int], Meta(max_length=RECEIPTS_MAX)]
+
+
+class DiscardRequest(Struct, forbid_unknown_fields=True):
+    """Whose waiting notifications to delete: give either `owner` or `all_owners`."""
+
+    owner: str | None = None
+    all_owners: bool = False
+
+
 class LastError(Struct):
     """The latest failed delivery."""
 
@@ -129,7 +142,7 @@ class QueueList(Struct):
 
 
 class QueueItem(queue_items.QueueItem, kw_only=True):
-    """One event and the subscriptions of one owner that it matched. Dead letters have no `receipt`."""
+    """One event and the subscriptions of one owner that it matched. Only a leased one has a `receipt`."""
 
     matched_at_time: _TimeText
 
@@ -146,6 +159,10 @@ class DeadLetterPage(Received):
     next: Annotated[int | None, Meta(description="Pass it as `after`; null on the last page.")]
 
 
+class WaitingPage(DeadLetterPage):
+    """Waiting notifications, oldest first."""
+
+
 class Settled(Struct):
     """How many receipts came within their lease, and how many did not."""
 
@@ -154,7 +171,7 @@ class Settled(Struct):
 
 
 class Counted(Struct):
-    """How many dead letters were affected."""
+    """How many notifications were affected."""
 
     count: int
 

@@ -28,6 +28,8 @@ from pubsub_cluster.protocol.queues import (
 )
 
 _Body = TypeVar("_Body", bound=msgspec.Struct)
+_After = Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")]
+_Limit = Annotated[int, Query(ge=1, le=RECEIVE_MAX)]
 router = APIRouter(prefix="/v1/queues", tags=["queues"])
 
 
@@ -111,16 +113,43 @@ async def extend(request: Request, caller: CurrentCaller, name: str) -> Response
     return json_response(await caller.client.queue_extend(name, body.receipts, lease_s=body.lease_s))
 
 
-@router.get("/{name}/dead", **documented(None, models.DeadLetterPage))
-async def list_dead_letters(
+@router.get("/{name}/waiting", **documented(None, models.WaitingPage))
+async def list_waiting(
     caller: CurrentCaller,
     name: str,
-    after: Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")] = 0,
-    limit: Annotated[int, Query(ge=1, le=RECEIVE_MAX)] = RECEIVE_DEFAULT,
+    owner: Annotated[str | None, Query(description="Only this owner's.")] = None,
+    after: _After = 0,
+    limit: _Limit = RECEIVE_DEFAULT,
+) -> Response:
+    """Return a page of waiting notifications, without leasing them. The last page is empty."""
+    return _page(await caller.client.queue_waiting(name, owner=owner, after=after, max=limit, raw=True))
+
+
+@router.post("/{name}/skip", **documented(models.SkipRequest, models.Counted))
+async def skip(
+    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Make dead letters of waiting notifications, so that their owners' later ones continue."""
+    body = await _body(request, models.SkipRequest)
+    return json_response({"count": await caller.client.queue_skip(name, body.sequences)})
+
+
+@router.post("/{name}/discard", **documented(models.DiscardRequest, models.Counted))
+async def discard(
+    request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
+) -> Response:
+    """Delete the waiting notifications of one owner, or of all. Dead letters stay."""
+    body = await _body(request, models.DiscardRequest)
+    count = await caller.client.queue_discard(name, owner=body.owner, all_owners=body.all_owners)
+    return json_response({"count": count})
+
+
+@router.get("/{name}/dead", **documented(None, models.DeadLetterPage))
+async def list_dead_letters(
+    caller: CurrentCaller, name: str, after: _After = 0, limit: _Limit = RECEIVE_DEFAULT
 ) -> Response:
     """Return a page of dead letters. The last page is empty."""
-    items = await caller.client.queue_dead_letters(name, after=after, max=limit, raw=True)
-    return json_response({"items": _with_times(items), "next": items[-1].sequence if items else None})
+    return _page(await caller.client.queue_dead_letters(name, after=after, max=limit, raw=True))
 
 
 @router.post("/{name}/replay", **documented(models.DeadLetterSelection, models.Counted))
@@ -151,6 +180,10 @@ async def rotate_secret(caller: CurrentCaller, name: str, idempotency_key: Idemp
 async def resume(caller: CurrentCaller, name: str) -> Response:
     """End a webhook's suspension and all retry delays."""
     return json_response(queue_with_times(await caller.client.queue_resume(name)))
+
+
+def _page(items: QueueItems) -> Response:
+    return json_response({"items": _with_times(items), "next": items[-1].sequence if items else None})
 
 
 def _with_times(items: QueueItems) -> list[models.QueueItem]:

@@ -16,7 +16,9 @@ from pubsub_cluster.gateway.http.callers import Caller
 from pubsub_cluster.protocol.messages import Op
 
 _NAMED = re.compile(r"^(/v1/subscriptions/).*|^(/v1/(?:queues|sets)/)[^/]+", re.DOTALL)
-_PUT_QUEUE, _REPLAY, _PURGE = (request_type(Op.QUEUE, {"action": one}) for one in ("put", "replay", "purge"))
+_PUT_QUEUE, _REPLAY, _PURGE, _SKIP, _DISCARD = (
+    request_type(Op.QUEUE, {"action": one}) for one in ("put", "replay", "purge", "skip", "discard")
+)
 _NEEDED: dict[tuple[str, str], tuple[str, ...]] = {
     ("POST", "/v1/events"): (Op.PUBLISH,),
     ("POST", "/v1/subscriptions"): (Op.SUBSCRIBE,),
@@ -28,6 +30,8 @@ _NEEDED: dict[tuple[str, str], tuple[str, ...]] = {
     **{("POST", f"/v1/queues/*/{action}"): (Op.SETTLE,) for action in ("ack", "nack", "release", "extend")},
     ("POST", "/v1/queues/*/replay"): (_REPLAY,),
     ("POST", "/v1/queues/*/purge"): (_PURGE,),
+    ("POST", "/v1/queues/*/skip"): (_SKIP,),
+    ("POST", "/v1/queues/*/discard"): (_DISCARD,),
     ("POST", "/v1/preview"): (Op.SAMPLE,),
     ("POST", "/v1/explain"): (Op.SAMPLE,),
     ("POST", "/v1/resize"): (Op.RESIZE,),
@@ -46,6 +50,8 @@ _ATTEMPTS: dict[str, Callable[[AsyncClient], Awaitable[object]]] = {
     _PUT_QUEUE: lambda client: client.queue_put(""),
     _REPLAY: lambda client: client.queue_replay("", []),
     _PURGE: lambda client: client.queue_purge("", []),
+    _SKIP: lambda client: client.queue_skip("", []),
+    _DISCARD: lambda client: client.queue_discard(""),
     Op.RECEIVE: lambda client: client.queue_receive(""),
     Op.SETTLE: lambda client: client.queue_ack("", []),
     Op.SAMPLE: lambda client: client.sample(),

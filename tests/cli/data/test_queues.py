@@ -98,6 +98,22 @@ def test_receive_releases_notifications_after_a_write_error(cluster, client, red
     assert [item.attempt for item in client.queue_receive("q", wait_s=10)] == [1]
 
 
+def test_waiting_notifications_are_listed_skipped_and_discarded(client, queue):
+    queue("put", "q")
+    client.publish([{"n": n, "text": "\x1b[2J"} for n in range(4)])
+    first, second, *_ = (str(one["sequence"]) for one in lines(queue("waiting", "q", "--json")))
+    page = queue("waiting", "q", "--owner", OWNER, "--max", "2")
+    assert page.stdout.count("ann") == 2 and f"--after {second}" in page.stderr
+    assert "No notification" in queue("waiting", "q", "--owner", "ann").stderr
+    skipped = queue("skip", "q", first, "999")
+    assert "Skipped 1 waiting notification." in skipped.stdout and "1 sequence" in skipped.stderr
+    queue("discard", "q", exit_code=2)
+    queue("discard", "q", "--all", "--owner", OWNER, exit_code=2)
+    assert "Discarded 3 " in queue("discard", "q", "--owner", OWNER).stdout
+    assert lines(queue("discard", "q", "--all", "--json")) == [{"count": 0}]
+    assert [one["error"] for one in lines(queue("dead", "q", "--json"))] == ["skipped on request"]
+
+
 def test_dead_letters_are_listed_replayed_and_purged(client, queue):
     queue("put", "q", "--attempts-max", "1")
     client.publish([{"n": n} for n in range(3)])

@@ -57,7 +57,7 @@ REQUESTS = {
     "settle": ("s", {"action": "ack", "name": "none", "receipts": []}),
     **{
         f"queue {action}": ("so", {"action": action, "name": "none"})
-        for action in ("get", "list", "dead", "replay", "purge", "resume")
+        for action in ("get", "list", "dead", "replay", "purge", "resume", "waiting", "skip", "discard")
     },
     "queue watch": ("", {"action": "watch", "after": -1}),
     "queue suspend": ("", {"action": "suspend", "name": "none"}),

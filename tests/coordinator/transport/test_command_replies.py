@@ -128,6 +128,10 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
             assert twice(Op.SETTLE, name="mail", action="nack", receipts=receipts)["settled"] == 1
             assert twice(Op.QUEUE, action=action, name="mail")["result"] == {"count": 1}
 
+        client.publish([{"event_type": "t", "n": 1}])
+        assert twice(Op.QUEUE, action="skip", name="mail", sequences=[3])["result"]["count"] == 1
+        assert twice(Op.QUEUE, action="discard", name="mail", all_owners=True)["result"]["count"] == 2
+
         client.listen("eve", durable="phone").close()
         assert twice(Op.FORGET, owner="eve", durable="phone")["forgotten"]
         twice(Op.SCHEMA, action="add_attribute", definition={"name": "at", "domain": "timestamp"})
@@ -140,5 +144,5 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
         twice(Op.RESTORE, path=str(tmp_path / "backup"))
     assert tried >= COMMANDS
     assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {
-        "check", "get", "list", "dead", "watch",
+        "check", "get", "list", "dead", "waiting", "watch",
     }  # fmt: skip

@@ -157,6 +157,23 @@ def test_a_listed_status_makes_a_dead_letter_at_once(client, server, status, bat
         client.queue_put("q", webhook=webhook | {"dead_letter_statuses": [200]})
 
 
+def test_skipping_or_discarding_ends_the_owners_retry_delay(client, server):
+    refusal = [b"HTTP/1.1 400 No\r\nRetry-After: 3000\r\nConnection: close\r\n\r\n"]
+    server.respond = lambda request: refusal if request.json["event"]["n"] < 3 else 200
+    client.queue_put("q", webhook={"url": server.url})
+    publish(client, "abcabc")
+    wait_for(client, failed=3, leased=0)
+    stuck, behind = client.queue_waiting("q", owner="a")
+    assert (stuck.attempt, behind.attempt, client.queue_skip("q", [stuck.sequence])) == (1, 0, 1)
+    wait_for(client, acknowledged=1, dead_letters=1)
+    assert client.queue_discard("q", owner="b") == 2
+    publish(client, "xxxb")
+    wait_for(client, acknowledged=2, backlog=2)
+    assert client.queue_discard("q", all_owners=True) == 2
+    publish(client, "xxxc")
+    wait_for(client, acknowledged=3, backlog=0, failed=3)
+
+
 def test_rejected_owners_do_not_pause_the_others(client, server):
     client.subscribe_many({"expr": 'to = "z"', "owner": f"z{number}"} for number in range(300))
     server.respond = lambda request: 200 if request.json["owner"] == "a" else 404
