@@ -21,7 +21,7 @@
 #   make http-faults          kill gateway and coordinator under HTTP load; HTTP_KILLS=50
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
-#   make queue-faults         kill every process around three queues, 500 times
+#   make queue-faults         500 kills around three queues, with poison, quotas, resets and restores
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
 # DEMO_FLAGS=--no-spark skips the demo's Spark step, and the download of Spark and Java.

@@ -1,9 +1,14 @@
 """Kill every process around some queues; nothing may be lost or reordered: ``make queue-faults``.
 
 Publishers run throughout. Two consumer processes share one queue, a third takes digests over HTTP, and a
-webhook posts to a server in this process. Each appends to its queue's journal before it acknowledges. In the
-end, every notification of an answered batch must be in every journal, and each owner's must first appear in
-the order in which they were published.
+webhook posts to a server in this process. Each appends to its queue's journal before it acknowledges.
+
+A few notifications are poison: they fail the whole receive or request that has them. The webhook's target
+also rejects some owners altogether, other tenants are at their quotas (`queue_neighbours`), connections are
+reset, and the cluster moves to a new directory by backup and restore.
+
+Whatever these do, every other notification of an answered batch must be in every journal and must not be a
+dead letter, and each owner's must first appear in the order in which they were published.
 """
 
 from __future__ import annotations
@@ -15,7 +20,6 @@ import os
 import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -31,18 +35,32 @@ import msgspec
 import orjson
 from durable import PATIENCE_S, SILENCE_S, Killer, Publisher, wait_for_cluster, wait_for_progress
 from outcome import Outcome
+from queue_neighbours import Neighbours, prepare
 
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.client import session
+from pubsub_cluster.gateway.webhooks.signing import Signer
 from pubsub_cluster.system.fault_points import VARIABLE
+
+sys.path.append(str(Path(__file__).parents[2]))  # for a run as a script
+from tests.support.proxy import Proxy, free_port
 
 OWNERS = {f"u{number}": range(10 * number, 10 * number + 25) for number in range(10)}
 QUEUES = ("shared", "digests", "webhook")
 CONSUMERS = ("shared", "shared", "digests")
 WEIGHTS = {"coordinator": 3, "consumer": 5, "worker": 1, "tuner": 1, "gateway": 1, "webhook sender": 2}
+OTHER_WEIGHTS = {"connection resets": 3, "restores": 0.2}
+REJECTED_OWNERS = [f"rejected{number}" for number in range(20)]
+RESTORE_POINTS = ("restore.exchange", "restore.service", "accounts.write")
+POISON_EVERY = 200  # batches
 LEASE_S = 0.5
+
+
+def is_poison(queue: str, batch_id: str, event_index: int) -> bool:
+    """Return whether a queue's consumer fails on an event. That of the digests takes all."""
+    return queue != "digests" and event_index == 0 and int(batch_id[1:]) % POISON_EVERY == 2
 
 
 def write(journal, items) -> None:
@@ -62,6 +80,10 @@ def consume(base: Path, name: str, address: str, token: str) -> None:
         wait_for_cluster(client)
         while name == "shared":
             items = client.queue_receive(name, max=20, wait_s=0.3, lease_s=LEASE_S)
+            if any(is_poison(name, item.batch_id, item.event_index) for item in items):
+                if random.random() < 0.9:  # otherwise the lease expires, as after a crash
+                    client.queue_nack(name, items)
+                continue
             handled = random.randrange(len(items)) if items and random.random() < 0.1 else len(items)
             write(journal, msgspec.to_builtins(items[:handled]))
             client.queue_ack(name, items[:handled])
@@ -82,18 +104,54 @@ def post(address: str, token: str, action: str, body: dict):
         return orjson.loads(connection.getresponse().read())
 
 
+class Target:
+    """Answers a webhook's requests, and checks their signatures and ids."""
+
+    def __init__(self, journal, outcome: Outcome) -> None:
+        self._journal, self._outcome = journal, outcome
+        self._contents: dict[str, int] = {}  # a hash of the notifications, by webhook-id
+        self.signer: Signer | None = None
+        self.drops_next = False
+        self.seen: set[tuple] = set()  # owners and keys that were accepted, or refused as poison
+
+    def status(self, path: str, headers, body: bytes) -> int | None:
+        """Return the status of a request, or None to close its connection."""
+        items, identifier = orjson.loads(body), headers["webhook-id"]
+        if path == "/rejecting":
+            return 500
+        signed = self.signer.headers(identifier, int(headers["webhook-timestamp"]), body)
+        if signed["webhook-signature"] != headers["webhook-signature"]:
+            self._outcome.violations.append(f"{identifier} is not signed with the queue's first secret")
+        keys = [(one["owner"], one["publisher"], one["batch_id"], one["event_index"]) for one in items]
+        if self._contents.setdefault(identifier, content := hash(frozenset(keys))) != content:
+            self._outcome.violations.append(f"different notifications have the id {identifier}")
+        if self.drops_next:
+            self.drops_next = False
+            return None
+        if any(owner in REJECTED_OWNERS for owner, *_ in keys):
+            self._outcome.counts["requests rejected"] += 1
+            return 500
+        if any(is_poison("webhook", *key[2:]) for key in keys):
+            self.seen.update(keys if len(keys) == 1 else ())
+            return 422
+        self.seen.update(keys)
+        write(self._journal, items)
+        return 204
+
+
 @contextlib.contextmanager
-def webhook_server(path: Path):
+def webhook_server(target: Target):
     """Serve a webhook on loopback; yield its URL."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             with contextlib.suppress(OSError, ValueError):  # its sender was killed
-                write(journal, orjson.loads(self.rfile.read(int(self.headers["content-length"]))))
-                self.send_response_only(204)
-                self.end_headers()
+                body = self.rfile.read(int(self.headers["content-length"]))
+                if (status := target.status(self.path, self.headers, body)) is not None:
+                    self.send_response_only(status)
+                    self.end_headers()
 
-    with open(path, "ab", buffering=0) as journal, ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.socket.listen(128)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
@@ -130,25 +188,46 @@ class Run:
 
     def __init__(self, base: Path, stack: contextlib.ExitStack, outcome: Outcome) -> None:
         self.base, self.outcome, self.draw = base, outcome, random.Random(outcome.seed)
-        with socket.create_server(("127.0.0.1", 0)) as unused:  # the same port after each restart
-            self.address = f"127.0.0.1:{unused.getsockname()[1]}"
-        url = stack.enter_context(webhook_server(base / "webhook"))
+        # The same ports after each restart.
+        self.address, listen = f"127.0.0.1:{free_port()}", f"tcp://127.0.0.1:{free_port()}"
+        self.target = Target(stack.enter_context((base / "webhook").open("ab", buffering=0)), outcome)
+        url = stack.enter_context(webhook_server(self.target))
+        self.proxy = stack.enter_context(contextlib.closing(Proxy(listen)))
         settings = {"http": self.address, "webhook_allow": ["127.0.0.1/32"], "start_timeout_s": 300.0}
-        self.cluster = stack.enter_context(Cluster(base / "data", **settings))
+        self.cluster = stack.enter_context(Cluster(base / "data", listen=listen, **settings))
         self.client = client = stack.enter_context(self.cluster.client(timeout_s=PATIENCE_S))
         for owner, values in OWNERS.items():
             client.subscribe(f"value >= {values.start} and value < {values.stop}", owner=owner)
-        client.queue_put("shared", attempts_max=10_000)
-        client.queue_put("digests", attempts_max=10_000, digest_s=0.2, include=["expr"])
-        client.queue_put("webhook", attempts_max=10_000, webhook={"url": url, "batch_max": 50})
+        client.subscribe_many(
+            {"expr": f"value = {value}", "owner": owner} for value, owner in enumerate(REJECTED_OWNERS)
+        )
+        client.queue_put("shared", owner_prefix="u")
+        client.queue_put("digests", owner_prefix="u", digest_s=0.2, include=["expr"])
+        webhook = {"url": url, "batch_max": 50, "dead_letter_statuses": [422]}
+        self.target.signer = Signer([client.queue_put("webhook", webhook=webhook)["secret"]], 0.0)
         self.token = client.account_add("consumer", roles=["subscriber"])["token"]
+        self.credentials = prepare(self.cluster, client, f"{url}rejecting")
+        self.killer = Killer(self.cluster, base / "points", self.draw, outcome, starts_killed=0.1)
+        self.sent, self.answered, self.publisher_numbers = {}, set(), itertools.count()
+        self.start_clients()
+        stack.callback(self.abandon_clients)
+
+    def start_clients(self) -> None:
         self.consumers = list(map(self.start_consumer, CONSUMERS))
-        stack.callback(lambda: [(one.kill(), one.wait()) for one in self.consumers])
-        self.publishers = [Publisher(base / "data", number, outcome.seed, outcome) for number in range(2)]
+        self.neighbours = Neighbours(self.cluster, self.proxy.endpoint, self.credentials, self.outcome)
+        self.publishers = [
+            Publisher(self.base / "data", number, self.outcome.seed, self.outcome)
+            for number in itertools.islice(self.publisher_numbers, 2)
+        ]
         for thread in self.publishers:
             thread.start()
-            stack.callback(thread.stopping.set)
-        self.killer = Killer(self.cluster, base / "points", self.draw, outcome, starts_killed=0.1)
+
+    def abandon_clients(self) -> None:
+        for running in (self.neighbours, *self.publishers):
+            running.stopping.set()
+        for consumer in self.consumers:
+            consumer.kill()
+            consumer.wait()
 
     def start_consumer(self, name: str) -> subprocess.Popen:
         command = [sys.executable, __file__, f"--consume={self.base},{name},{self.address},{self.token}"]
@@ -157,7 +236,11 @@ class Run:
         )
 
     def fault(self, kind: str) -> None:
-        """Kill a process of a kind, if one is running."""
+        """Inject a fault; a process is killed only if one of its kind is running."""
+        if kind in OTHER_WEIGHTS:
+            (self.restore if kind == "restores" else self.reset)()
+            self.outcome.counts[kind] += 1
+            return
         if kind == "coordinator":
             self.killer.kill()
             return
@@ -178,29 +261,79 @@ class Run:
         self.outcome.kills[kind] += 1
         time.sleep(self.draw.random())  # so that its successor gets some work done
 
-    def finish(self) -> None:
-        """Stop publishing, wait until the queues are empty, and check the journals."""
-        outcome, deadline_s = self.outcome, time.monotonic() + 3 * PATIENCE_S
+    def reset(self) -> None:
+        """Abort the TCP clients' connections and one of the webhook's."""
+        self.proxy.reset()
+        self.target.drops_next = True
+
+    def restore(self) -> None:
+        """Move to an empty directory by a backup, and kill the coordinator during the first attempt."""
+        self.drain()  # a backup has no notifications
+        self.client.backup(backup := self.base / "backup")
+        self.cluster.stop()
+        shutil.rmtree(self.base / "data")
+        self.cluster.start()
+        name = f"{self.draw.choice(('before', 'after'))}.{self.draw.choice(RESTORE_POINTS)}"
+        (point := self.base / "points" / name).touch()
+        with self.cluster.client(timeout_s=1.0) as client, contextlib.suppress(PubSubError):
+            client.restore(backup, timeout_s=0.0)
+        deadline_s = time.monotonic() + PATIENCE_S
+        while point.exists():
+            assert time.monotonic() < deadline_s, f"the restore never reached {name}"
+            time.sleep(0.01)
+        self.outcome.named[name] += 1
+        self.cluster.kill()
+        self.cluster.start()
+        if name == "before.restore.exchange":  # after any other, the start completes it
+            assert not self.client.queue_list(), "a restore that was not committed added queues"
+            self.client.restore(backup)
+        self.start_clients()
+
+    def drain(self) -> None:
+        """Stop publishing, wait for all that consumers accept, check the dead letters and end the clients."""
         for thread in self.publishers:
             thread.stopping.set()
             thread.join()
-        while (status := self.client.status()["delivery_queues"])[
-            "backlog"
-        ] and time.monotonic() < deadline_s:
-            time.sleep(0.1)
-        if status["backlog"] or status["dropped"] or status["dead_letters"]:
-            outcome.violations.append(f"left over or dropped: {status}")
-        sent = {key: value for thread in self.publishers for key, value in thread.sent.items()}
-        answered = {key for thread in self.publishers for key in thread.answered}
+            self.sent |= thread.sent
+            self.answered |= thread.answered
+        self.neighbours.stop()
+        # The webhook's queue never empties, because of the rejected owners.
+        keys = [key for thread in self.publishers for key in thread.answered]
+        posted = {
+            (owner, *key) for key in keys for owner, values in OWNERS.items() if self.sent[key] in values
+        }
+        deadline_s = time.monotonic() + 3 * PATIENCE_S
+        while posted - self.target.seen or any(self.client.queue_get(name)["backlog"] for name in CONSUMERS):
+            assert time.monotonic() < deadline_s, f"left over: {self.client.queue_list()}"
+            time.sleep(0.2)
+        for name in QUEUES:
+            if dropped := self.client.queue_get(name)["dropped"]:
+                self.outcome.violations.append(f"{name}: {dropped} were dropped")
+            after = 0
+            while letters := self.client.queue_dead_letters(name, after=after, max=1_000):
+                after = letters[-1].sequence
+                self.outcome.counts["dead letters"] += len(letters)
+                self.outcome.violations += [
+                    f"{name}: a good notification is a dead letter: {one}"
+                    for one in letters
+                    if one.owner in OWNERS and not is_poison(name, one.batch_id, one.event_index)
+                ]
+        self.abandon_clients()
+        self.target.seen.clear()
+
+    def finish(self) -> None:
+        """Check the journals, once everything is delivered."""
+        self.drain()
         for name in QUEUES:
             journal = list(map(orjson.loads, (self.base / name).read_bytes().splitlines()))
-            lost, repeated, violations = judge(journal, sent, answered)
-            outcome.counts.update(received=len(journal), lost=lost, repeated=repeated)
-            outcome.violations += [f"{name}: {violation}" for violation in violations]
+            accepted = {key for key in self.answered if not is_poison(name, *key[1:])}
+            lost, repeated, violations = judge(journal, self.sent, accepted)
+            self.outcome.counts.update(received=len(journal), lost=lost, repeated=repeated)
+            self.outcome.violations += [f"{name}: {violation}" for violation in violations]
 
 
 def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
-    """Inject the faults of `kinds`, then random ones up to `faults`, and check the result."""
+    """Inject the faults of `kinds`, then random ones up to `faults` kills, and check the result."""
     outcome, start_s = Outcome("queues", seed, tuple(WEIGHTS)), time.monotonic()
     base = Path(tempfile.mkdtemp(prefix="psc-", dir="/tmp"))
     (base / "points").mkdir()
@@ -209,10 +342,11 @@ def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
         stack.enter_context(mock.patch.object(session, "SILENCE_S", SILENCE_S))
         try:
             running, first = Run(base, stack, outcome), list(kinds)
-            while outcome.kills.total() < faults:
+            weights = WEIGHTS | OTHER_WEIGHTS
+            while first or outcome.kills.total() < faults:
                 wait_for_progress(running.publishers, outcome)
                 running.fault(
-                    first.pop(0) if first else running.draw.choices(*zip(*WEIGHTS.items(), strict=True))[0]
+                    first.pop(0) if first else running.draw.choices(*zip(*weights.items(), strict=True))[0]
                 )
             running.finish()
         except (AssertionError, OSError, PubSubError) as error:
@@ -236,13 +370,14 @@ def main() -> int:
     if options.consume:
         base, *rest = options.consume.split(",")
         consume(Path(base), *rest)
-    outcome = run(options.seed, options.faults)
+    outcome = run(options.seed, options.faults, tuple(OTHER_WEIGHTS))
     print(outcome.line())
     if options.record:
         figures = {f"{kind}s killed": outcome.kills[kind] for kind in WEIGHTS}
         figures |= {
             f"notifications {name}": outcome.counts[name] for name in ("received", "lost", "repeated")
         }
+        figures |= {name: outcome.counts[name] for name in (*OTHER_WEIGHTS, "dead letters")}
         figures["guarantees violated"] = len(outcome.violations)
         rows = [record.Figure(*one, "", seed=outcome.seed, workload="queues") for one in figures.items()]
         record.write("faults_queues", rows)

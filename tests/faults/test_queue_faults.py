@@ -9,9 +9,10 @@ from queue_faults import judge, run
 @pytest.mark.cluster
 @pytest.mark.long
 @pytest.mark.timeout(240)
-def test_queues_survive_a_killed_consumer_and_coordinator():
-    outcome = run(seed=1, faults=2, kinds=("consumer", "coordinator"))
-    assert not outcome.violations and outcome.counts["received"] > 0
+def test_queues_survive_poison_neighbours_kills_resets_and_a_restore():
+    outcome = run(seed=1, faults=2, kinds=("restores", "consumer", "connection resets", "coordinator"))
+    assert not outcome.violations
+    assert all(outcome.counts[name] for name in ("received", "dead letters", "events sent singly"))
 
 
 @pytest.mark.parametrize(
