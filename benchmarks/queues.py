@@ -33,6 +33,7 @@ from pubsub_cluster.cluster import Cluster
 
 BATCH_EVENTS, RECEIVED_MAX = 1_000, 1_000
 OWNER_ROUNDS = 7
+QUOTA_EVENTS, QUOTA_ROUNDS = 1_000, 15
 FAN_OUT = 10  # notifications per event, in the parts about size
 TOTAL = "total CPU time"
 
@@ -177,6 +178,34 @@ def queues(count: int, rounds: int) -> Iterator[Results]:
         yield results
 
 
+def quota(count: int) -> Iterator[Results]:
+    """Publish single events beside `count` queues, with and without every quota on publications.
+
+    The events match nothing, since storing a notification would hide the cost of the check.
+    """
+    results = Results("quota", count)
+    with running() as bench:
+        client = bench.client
+        for at in range(count):
+            client.queue_put(f"q{at}", owners=[f"user{at}"])
+        bench.load([{"id": "r", "owner": "user0", "expr": "key = 1"}], [b'{"key":1}'])
+
+        def publish_us(limit: int | None) -> float:
+            client.quota("default", event_rate=limit, durable_backlog=limit, durable_bytes=limit)
+            watch = Stopwatch(bench.coordinator.pid)
+            matches = sum(client.publish(b'{"key":0}').match_count for _ in range(QUOTA_EVENTS))
+            if matches:
+                raise SystemExit(f"{matches:,} matches are wrong")
+            return 1e6 * watch.cpu_s() / QUOTA_EVENTS
+
+        contenders = {"without a quota": lambda: publish_us(None), "with quotas": lambda: publish_us(10**9)}
+        times = alternate(contenders, QUOTA_ROUNDS, warm_up=1)
+    for name, us in times.items():
+        results.add(name, "us", *us)
+    results.add_ratio("with quotas / without", times["with quotas"], times["without a quota"])
+    yield results
+
+
 def _fill_and_drain(
     results: Results, bench: Bench, batches: list[bytes], names: list[str], count: int, base_mib: float
 ) -> None:
@@ -206,7 +235,7 @@ def _with_growth(sizes: Iterator[Results]) -> Iterator[Results]:
 
 @benchmark(
     "queues",
-    option("parts", nargs="*", help="owners, backlog, digests or queues; all by default"),
+    option("parts", nargs="*", help="owners, backlog, digests, queues or quota; all by default"),
     option("--scale", type=float, default=1.0, help="multiplies every size"),
     option("--rounds", type=positive, default=3, help="of the parts about size"),
 )
@@ -217,6 +246,7 @@ def main(options: Options) -> Iterator[Results]:
         "backlog": _with_growth(backlog(int(1e7 * options.scale), 0.0, options.rounds)),
         "digests": _with_growth(backlog(int(1e6 * options.scale), 0.001, options.rounds)),
         "queues": _with_growth(queues(int(1e4 * options.scale), options.rounds)),
+        "quota": quota(int(1e4 * options.scale)),
     }
     if unknown := set(options.parts) - parts.keys():
         raise UsageError(f"there is no part {', '.join(sorted(unknown))}; choose from {', '.join(parts)}")

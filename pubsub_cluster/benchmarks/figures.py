@@ -301,6 +301,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
+    "quota": Table(
+        "queues",
+        _part("quota"),
+        {
+            "without a quota": "without a quota, µs",
+            "with quotas": "with quotas, µs",
+            "with quotas / without": "time ratio",
+        },
+        is_part=True,
+    ),
     "webhooks": Table(
         "webhooks",
         _part("webhooks"),
