@@ -25,7 +25,8 @@ class WebhookAccounts:
         self._accounts, self._durable, self._feed = accounts, durable, feed
         self._unstored: set[Queue] = set()  # suspended only in memory so far
         self._attribute_old_webhooks()
-        self.suspend_revoked()  # `account revoke` also works while the cluster is stopped
+        for queue in durable.outbox.queues:  # `account revoke` also works while the cluster is stopped
+            self.suspend_if_revoked(queue)
 
     def name_of(self, who: Principal) -> str:
         """Return the name to record for a sender. A temporary token stands for the cluster's owner."""
@@ -53,24 +54,25 @@ class WebhookAccounts:
             after = replace(after, url_account=account)
         return after
 
-    def suspend_revoked(self) -> list[str]:
-        """Suspend the webhooks whose account no longer exists; return the names of their queues."""
-        return [queue.name for queue in self._durable.outbox.queues if self.suspend_if_revoked(queue)]
+    def suspend_revoked(self, account: str) -> list[str]:
+        """Suspend the webhooks of an account that has just been revoked; return the names of their queues."""
+        queues = self._durable.outbox.queues
+        own = [one for one in queues if one.definition is not None and one.definition.url_account == account]
+        for queue in own:
+            self.suspend_if_revoked(queue)
+        return [queue.name for queue in own]
 
-    def suspend_if_revoked(self, queue: Queue) -> bool:
+    def suspend_if_revoked(self, queue: Queue) -> None:
         """Suspend a webhook at once if its account no longer exists; `store` makes that durable."""
         defined = queue.definition
-        if defined is None or not queue.is_open or not self._is_revoked(defined):
-            return False
+        if defined is None or not queue.is_open or defined.suspended or not self._is_revoked(defined):
+            return
         reason = f"the account `{defined.url_account}` that chose its URL no longer exists"
-        if defined.suspended == reason:
-            return False
         self._durable.outbox.redefine(queue, replace(defined, suspended=reason))
         self._feed.touch(queue)
         self._unstored.add(queue)
         extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
         log.warning("the queue %s is suspended: %s", queue.name, reason, extra=extra)
-        return True
 
     def store(self, changing: set[tuple[str, str]]) -> None:
         """Store the suspensions, so that a later account of the same name does not end them.

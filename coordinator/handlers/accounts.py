@@ -40,7 +40,7 @@ class AccountHandler:
             if self.resources.is_tcp_open and self.access.accounts.server_key is not None:
                 self._require_keys()
         if header["action"] == "revoke":
-            return answer | {"suspended_queues": self.webhooks.suspend_revoked()}
+            return answer | {"suspended_queues": self.webhooks.suspend_revoked(answer["name"])}
         return self.tenant_status(answer["tenant"]) if header["action"] == "quota" else answer
 
     def tenant_status(self, tenant: str) -> dict[str, Any]:

@@ -22,8 +22,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.tenant_share import check_share
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
-from pubsub_cluster.coordinator.tenant_share import check_share
 from pubsub_cluster.protocol.messages import ALL_OWNERS
 from pubsub_cluster.shm.catalogue import CatalogueReader
 

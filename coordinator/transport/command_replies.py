@@ -9,14 +9,15 @@ Publications and changes of subscriptions use `reply_cache` instead, which also 
 
 from __future__ import annotations
 
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, REPLIES_SIZE_BYTES_MAX
 from pubsub_cluster.protocol.messages import Buffer, Message, Op, PublishRequest
 
@@ -44,35 +45,10 @@ _read_header = msgspec.json.Decoder(_ReplyHeader).decode
 @dataclass(slots=True)
 class _Command:
     op: str
-    key: Hashable
+    key: tuple[Hashable, int]  # the sender, and a hash of the header
     identity: bytes  # the last connection that has sent it
     at_s: float
     frames: Sequence[bytes] = ()  # the reply, once there is one
-
-    @property
-    def size_bytes(self) -> int:
-        return sum(map(len, self.frames))
-
-
-@dataclass(slots=True)
-class _Answered:
-    """The answered commands of one op, oldest first. Frequent ops cannot push out those of rare ones."""
-
-    commands: OrderedDict[Hashable, _Command] = field(default_factory=OrderedDict)
-    size_bytes: int = 0
-
-    def add(self, command: _Command) -> None:
-        self.commands[command.key] = command
-        self.size_bytes += command.size_bytes
-        while len(self.commands) > REPLIES_MAX or self.size_bytes > REPLIES_SIZE_BYTES_MAX:
-            self._drop_oldest()
-
-    def drop_before(self, at_s: float) -> None:
-        while self.commands and next(iter(self.commands.values())).at_s < at_s:
-            self._drop_oldest()
-
-    def _drop_oldest(self) -> None:
-        self.size_bytes -= self.commands.popitem(last=False)[1].size_bytes
 
 
 def is_command(message: Message | PublishRequest) -> bool:
@@ -95,7 +71,10 @@ class CommandReplies:
 
     def __init__(self, send: Callable[[bytes, Sequence[Buffer]], None], offer: Transmit) -> None:
         self._send, self._offer = send, offer
-        self._answered: defaultdict[str, _Answered] = defaultdict(_Answered)
+        # By op, so that frequent ops cannot push out the replies of rare ones.
+        self._answered: defaultdict[str, RecentCache[_Command]] = defaultdict(
+            lambda: RecentCache(REPLIES_MAX, REPLIES_SIZE_BYTES_MAX)
+        )
         self._in_progress: dict[Hashable, _Command] = {}
         self._by_request: dict[tuple[bytes, str], _Command] = {}  # as its handler will address the reply
 
@@ -105,7 +84,7 @@ class CommandReplies:
             key = sender, hash(orjson.dumps(message.header))
         except orjson.JSONEncodeError:
             raise ProtocolError("the request is nested too deeply", remedy="Check its fields.") from None
-        if (command := self._answered[message.op].commands.get(key)) is not None:
+        if (command := self._answered[message.op].get(key)) is not None:
             self._send(identity, command.frames)
         elif (command := self._in_progress.get(key)) is not None:
             command.identity = identity
@@ -132,7 +111,8 @@ class CommandReplies:
     def tick(self, now_s: float) -> None:
         """Drop old replies."""
         for answered in self._answered.values():
-            answered.drop_before(now_s - KEPT_S)
+            while (oldest := answered.oldest()) is not None and oldest.at_s < now_s - KEPT_S:
+                answered.drop_oldest()
 
     def _finish(self, identity: bytes, frames: Sequence[Buffer]) -> tuple[_Command | None, bool]:
         if not self._by_request:
@@ -143,6 +123,6 @@ class CommandReplies:
         return command, header.ok
 
     def _keep(self, command: _Command, frames: Sequence[Buffer]) -> None:
-        if sum(map(len, frames)) <= REPLIES_SIZE_BYTES_MAX // 4:
+        if (size_bytes := sum(map(len, frames))) <= REPLIES_SIZE_BYTES_MAX // 4:
             command.frames = [bytes(frame) for frame in frames]
-            self._answered[command.op].add(command)
+            self._answered[command.op].add(command.key[0], command.key, command, size_bytes)

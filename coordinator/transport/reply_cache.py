@@ -1,14 +1,13 @@
 """Caches recent replies so that retried requests are idempotent.
 
-The key is the request id for a change and (publisher, batch id) for a batch. The cache is bounded by count
-and size, and evicts the oldest replies first.
+The key is the request id for a change and (publisher, batch id) for a batch. Each tenant's part is bounded
+by count and size, and evicts the oldest replies first.
 """
 
 from __future__ import annotations
 
 import enum
 import zlib
-from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
@@ -16,6 +15,8 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, PubSubError
+from pubsub_cluster.base.recent_cache import RecentCache
+from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.protocol.messages import MAGIC, Buffer, error_frames, reply_frames, unpacked
 
 Key: TypeAlias = tuple[str, ...]
@@ -120,21 +121,11 @@ class Waiting(enum.Enum):
 
 
 class ReplyCache:
-    """Recent replies by key.
+    """Recent replies by key, with the fingerprints of their requests."""
 
-    Parameters
-    ----------
-    count_max : int
-    size_bytes_max : int
-    """
-
-    def __init__(self, count_max: int = REPLIES_MAX, size_bytes_max: int = REPLIES_SIZE_BYTES_MAX) -> None:
-        self._count_max = count_max
-        self._size_bytes_max = size_bytes_max
-        self._replies: OrderedDict[Key, Reply] = OrderedDict()
-        self._fingerprints: dict[Key, object] = {}
-        self._waiting: dict[Key, tuple[bytes, str]] = {}
-        self.size_bytes = 0
+    def __init__(self) -> None:
+        self._replies: RecentCache[tuple[Reply, object]] = RecentCache(REPLIES_MAX, REPLIES_SIZE_BYTES_MAX)
+        self._waiting: dict[Key, tuple[bytes, str, object]] = {}  # connection, request and fingerprint
 
     def begin(
         self, key: Key, identity: bytes, request: str, fingerprint: object = None
@@ -152,42 +143,32 @@ class ReplyCache:
         ProtocolError
             The key is known with another `fingerprint`, which identifies a batch's content.
         """
-        if self._fingerprints.setdefault(key, fingerprint) != fingerprint:
+        stored, waiting = self._replies.get(key), self._waiting.get(key)
+        if (known := stored or waiting) is not None and known[-1] != fingerprint:
             raise ProtocolError(
                 "the batch id was already used for a batch with different events or options",
                 seen=key[-1],
                 remedy="Give each batch a new batch_id, or omit it. Repeat one only to retry the same batch.",
             )
-        stored = self._replies.get(key)
-        if stored is not None and stored is not _TOO_LARGE:
-            return stored
-        known = key in self._waiting
-        self._waiting[key] = (identity, request)
-        return Waiting.IN_PROGRESS if known else None
+        if stored is not None and stored[0] is not _TOO_LARGE:
+            return stored[0]
+        self._waiting[key] = identity, request, fingerprint
+        return None if waiting is None else Waiting.IN_PROGRESS
 
     def was_answered(self, key: Key) -> bool:
         """Return whether a request was carried out before, even if its reply was too large to keep."""
-        return key in self._replies
+        return self._replies.get(key) is not None
 
     def finish(self, key: Key, reply: Reply, keep: bool = True) -> tuple[bytes, str]:
         """Store the reply (unless it says "try again"); return the connection and request that wait."""
-        asker = self._waiting.pop(key)
+        identity, request, fingerprint = self._waiting.pop(key)
         if reply.error is not None:
             reply.error.detached()
-        if key in self._replies:
-            return asker
-        if not keep:
-            del self._fingerprints[key]
-            return asker
-        if reply.encoded is not None:
-            reply = reply.packed()
-        if (size_bytes := reply.size_bytes) > REPLY_KEPT_SIZE_BYTES_MAX:
-            reply, size_bytes = _TOO_LARGE, _TOO_LARGE.size_bytes
-        self._replies[key] = reply
-        self.size_bytes += size_bytes
-        while len(self._replies) > self._count_max or self.size_bytes > self._size_bytes_max:
-            oldest, left = self._replies.popitem(last=False)
-            self.size_bytes -= left.size_bytes
-            if oldest not in self._waiting:
-                del self._fingerprints[oldest]
-        return asker
+        if keep and self._replies.get(key) is None:
+            if reply.encoded is not None:
+                reply = reply.packed()
+            if (size_bytes := reply.size_bytes) > REPLY_KEPT_SIZE_BYTES_MAX:
+                reply, size_bytes = _TOO_LARGE, _TOO_LARGE.size_bytes
+            tenant = tenant_of(key[2] if key[0] == "change" else key[1])
+            self._replies.add(tenant, key, (reply, fingerprint), size_bytes)
+        return identity, request

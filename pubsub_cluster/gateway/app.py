@@ -34,11 +34,13 @@ from pubsub_cluster.gateway.api.long_polls import LongPolls
 from pubsub_cluster.gateway.console.routes import router as console_router
 from pubsub_cluster.gateway.http.admissions import Admissions
 from pubsub_cluster.gateway.http.callers import Callers
+from pubsub_cluster.gateway.http.connections import HELD_CONNECTIONS_MAX
 from pubsub_cluster.gateway.http.cors import CorsPolicy
 from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.preconditions import check_untagged
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
+from pubsub_cluster.gateway.http.slots import Slots
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
 _PROBLEM = {
@@ -78,7 +80,10 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     app.state.cors = CorsPolicy(cors_allow)
     app.state.feeds = Feeds()
     app.state.drain = Drain()
-    app.state.long_polls = LongPolls(app.state.drain)
+    app.state.held_connections = Slots(
+        HELD_CONNECTIONS_MAX, "too many streams and waiting requests", "Close some, or retry later."
+    )
+    app.state.long_polls = LongPolls(app.state.drain, app.state.held_connections)
     app.state.set_locks = weakref.WeakValueDictionary()
     app.state.evaluation_lock = asyncio.Lock()
     app.add_middleware(

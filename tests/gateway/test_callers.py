@@ -13,6 +13,7 @@ import pytest
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import AuthenticationError, BusyError
+from pubsub_cluster.gateway import app
 from pubsub_cluster.gateway.http import callers
 from pubsub_cluster.gateway.http.callers import Callers
 
@@ -90,3 +91,40 @@ def test_a_tenant_leaves_descriptors_for_the_others(
                 await held.enter_async_context(pool.use(new_account("c")[1]))
 
     asyncio.run(run())
+
+
+def test_a_stream_holds_its_slot_until_its_reader_leaves(
+    served: Cluster, new_account: NewAccount, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(app, "HELD_CONNECTIONS_MAX", 3)
+    tokens = [new_account(tenant)[1] for tenant in ("x", "y")]
+    gateway = app.create_app(served.data_dir)
+
+    async def run() -> None:
+        tasks = []
+
+        async def listen(token: str) -> int:
+            sent: asyncio.Queue[dict] = asyncio.Queue()
+            incoming: asyncio.Queue[dict] = asyncio.Queue()
+            incoming.put_nowait({"type": "http.request"})
+            scope = {
+                "type": "http",
+                "method": "GET",
+                "path": "/v1/notifications",
+                "raw_path": b"/v1/notifications",
+                "query_string": b"owner=ann",
+                "headers": [(b"authorization", f"Bearer {token}".encode())],
+            }
+            tasks.append((asyncio.create_task(gateway(scope, incoming.get, sent.put)), incoming))
+            return (await sent.get())["status"]
+
+        async with gateway.router.lifespan_context(gateway):
+            for _ in range(2):
+                statuses = [await listen(tokens[at]) for at in (0, 0, 0, 1)]
+                while tasks:
+                    task, incoming = tasks.pop()
+                    incoming.put_nowait({"type": "http.disconnect"})
+                    await task
+                assert statuses == [200, 200, 429, 200]
+
+    asyncio.run(asyncio.wait_for(run(), 60))

@@ -14,6 +14,7 @@ from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.gateway.api import long_polls
 from pubsub_cluster.gateway.http.draining import Drain
+from pubsub_cluster.gateway.http.slots import Slots
 from pubsub_cluster.protocol.queues import Receive
 from tests.support.clusters import wait_until
 from tests.support.gateways import raw_response, tenant_client, waiting_receive
@@ -155,14 +156,15 @@ def test_waits_are_limited(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
 
     class Caller:
         def __init__(self, *ready: str) -> None:
+            self.identity = {"tenant": "default", "owner": None}
             self.listening_client = SimpleNamespace(queue_receive=lambda *_, **__: asyncio.sleep(0, ready))
 
     async def run() -> None:
         drain, request = Drain(), SimpleNamespace(is_disconnected=lambda: asyncio.sleep(0, False))
-        polls, options = long_polls.LongPolls(drain), Receive(wait_s=60)
+        polls, options = long_polls.LongPolls(drain, Slots(2, "full", "")), Receive(wait_s=60)
         first = asyncio.create_task(polls.receive(request, Caller(), "q", options))
         await asyncio.sleep(0)
-        with pytest.raises(BusyError, match="too many requests are waiting"):
+        with pytest.raises(BusyError, match="are waiting for notifications"):
             await polls.receive(request, Caller(), "q", options)
         assert await polls.receive(request, Caller("ready"), "q", options) == ("ready",)
         drain.start()

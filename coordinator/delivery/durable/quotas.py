@@ -10,16 +10,16 @@ from itertools import islice, repeat
 from typing import NamedTuple, TypeVar
 
 from pubsub_cluster.base.errors import BusyError, LimitError
-from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of
-from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Queue, Queues
-from pubsub_cluster.coordinator.delivery.durable.shares import Share
-from pubsub_cluster.coordinator.tenant_share import (
+from pubsub_cluster.base.tenant_share import (
     HELD_PER_FREE_MAX,
     check_owner_share,
     check_share,
     free_for_tenant,
 )
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of
+from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.shares import Share
 
 FULL_RETRY_AFTER_S = 0.5
 QUEUES_PER_CHOICE = 64

@@ -10,19 +10,23 @@ with its last id.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 import time
 import weakref
 import zlib
+from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Any
 
-from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, PubSubError
 from pubsub_cluster.client.durable import AsyncDurableListener
 from pubsub_cluster.client.listener import AsyncListener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.gateway.api.feeds import FEED_BYTES_MAX, Feed, gap_event, problem_event, sse
 from pubsub_cluster.gateway.http import metrics
 from pubsub_cluster.gateway.http.callers import Caller
+from pubsub_cluster.gateway.http.slots import Slots
 from pubsub_cluster.protocol.messages import ALL_OWNERS
 
 FEEDS_MAX = 2_048
@@ -39,6 +43,7 @@ class Feeds:
         self._all: weakref.WeakSet[Feed] = weakref.WeakSet()  # also closed ones that are still being read
         self._live: dict[tuple[Caller, str | None], Feed] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._slots = Slots(FEEDS_MAX, "too many notification streams", "Close some, or retry later.")
         self._opening = asyncio.Lock()
         self._unchecked_bytes = 0
         metrics.BUFFERED.labels("notifications").set_function(self._size_bytes)
@@ -48,21 +53,23 @@ class Feeds:
         async with self._opening:  # a second listener would replace the first
             feed = self._live.get((caller, owner))
             if feed is None:
-                self._check_room()
                 client = caller.listening_client
                 listen = client.listen_all if owner is None else partial(client.listen, owner)
-                listener = await listen(timeout_s=POLL_S)
-                feed = self._live[caller, owner] = self._start(caller, listener, secrets.token_hex(6))
+                feed = await self._start(
+                    caller, partial(listen, timeout_s=POLL_S), lambda _: secrets.token_hex(6)
+                )
+                self._live[caller, owner] = feed
             feed.read_at_s = time.monotonic()
             return feed
 
     async def durable(self, caller: Caller, owner: str, name: str, window: int) -> Feed:
         """Return a new feed of a durable receiver's unacknowledged notifications."""
-        self._check_room()
-        listener = await caller.listening_client.listen(
-            owner, timeout_s=POLL_S, durable=name, window=window, by_hand=True
+        listen = partial(
+            caller.listening_client.listen, owner, timeout_s=POLL_S, durable=name, window=window, by_hand=True
         )
-        return self._start(caller, listener, f"{_receiver_tag(owner, name)}-{listener.receipts.number}")
+        return await self._start(
+            caller, listen, lambda one: f"{_receiver_tag(owner, name)}-{one.receipts.number}"
+        )
 
     def close(self) -> None:
         """End all streams."""
@@ -71,19 +78,20 @@ class Feeds:
         for task in self._tasks:
             task.cancel()
 
-    def _check_room(self) -> None:
-        if len(self._tasks) >= FEEDS_MAX:
-            raise BusyError(
-                "too many notification streams", limit=FEEDS_MAX, remedy="Close some, or retry later."
-            )
-
-    def _start(self, caller: Caller, listener: AsyncListener, name: str) -> Feed:
-        feed = Feed(name, isinstance(listener, AsyncDurableListener))
+    async def _start(
+        self, caller: Caller, listen: Callable[[], Awaitable[AsyncListener]], name: Callable[[Any], str]
+    ) -> Feed:
+        with contextlib.ExitStack() as opening:
+            opening.enter_context(self._slots.hold(caller.identity))
+            listener = await listen()
+            slot = opening.pop_all()
+        feed = Feed(name(listener), isinstance(listener, AsyncDurableListener))
         self._all.add(feed)
         caller.use_count += 1
         task = asyncio.create_task(self._fill(feed, caller, listener))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: slot.close())
         return feed
 
     async def _fill(self, feed: Feed, caller: Caller, listener: AsyncListener) -> None:

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 
 from starlette.requests import ClientDisconnect, Request
 
-from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.client.queue_items import QueueItems
 from pubsub_cluster.gateway.http.callers import CALLERS_MAX, TENANT_SHARE, Caller
 from pubsub_cluster.gateway.http.connections import CONNECTIONS_MAX
 from pubsub_cluster.gateway.http.draining import Drain
+from pubsub_cluster.gateway.http.slots import Slots
 from pubsub_cluster.protocol.queues import Receive
 
 STEP_S = 1.0  # below `DRAIN_S_MAX`, so a stopping gateway leaves no request at the coordinator
@@ -24,9 +24,13 @@ WAITS_MAX, WAITING_CALLERS_MAX = CONNECTIONS_MAX // 2, int(CALLERS_MAX * TENANT_
 class LongPolls:
     """Waits in steps, and stops between them if the client has left or the gateway is stopping."""
 
-    def __init__(self, drain: Drain) -> None:
-        self._drain = drain
-        self._waits: Counter[Caller] = Counter()
+    def __init__(self, drain: Drain, connections: Slots) -> None:
+        self._drain, self._connections = drain, connections
+        remedy = "Retry later, or receive without `wait_s`."
+        self._waits = Slots(WAITS_MAX, "too many requests are waiting for notifications", remedy)
+        self._callers = Slots(WAITING_CALLERS_MAX, "too many tokens are waiting for notifications", remedy)
+        self._counts: Counter[Caller] = Counter()
+        self._places: dict[Caller, contextlib.ExitStack] = {}  # each holds one slot of `_callers`
 
     async def receive(self, request: Request, caller: Caller, name: str, options: Receive) -> QueueItems:
         """Lease notifications, with their JSON undecoded; raises `ClientDisconnect` or `PubSubError`."""
@@ -51,17 +55,16 @@ class LongPolls:
 
     @contextlib.contextmanager
     def _waiting(self, caller: Caller) -> Iterator[None]:
-        waits = self._waits
-        if waits.total() >= WAITS_MAX or (caller not in waits and len(waits) >= WAITING_CALLERS_MAX):
-            raise BusyError(
-                "too many requests are waiting for notifications",
-                limit=f"{WAITS_MAX:,} requests of {WAITING_CALLERS_MAX} tokens",
-                remedy="Retry later, or receive without `wait_s`.",
-            )
-        waits[caller] += 1
-        try:
-            yield
-        finally:
-            waits[caller] -= 1
-            if not waits[caller]:
-                del waits[caller]
+        with self._waits.hold(caller.identity), self._connections.hold(caller.identity):
+            if caller not in self._counts:
+                place = contextlib.ExitStack()
+                place.enter_context(self._callers.hold(caller.identity))
+                self._places[caller] = place
+            self._counts[caller] += 1
+            try:
+                yield
+            finally:
+                self._counts[caller] -= 1
+                if not self._counts[caller]:
+                    del self._counts[caller]
+                    self._places.pop(caller).close()

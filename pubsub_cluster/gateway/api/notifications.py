@@ -62,6 +62,7 @@ async def listen(
             "give either `owner` or `all=true`; `durable` requires `owner`",
             remedy="To receive the notifications of all owners durably, use a queue.",
         )
+    request.state.held.enter_context(request.app.state.held_connections.hold(caller.identity))
     feeds: listening.Feeds = request.app.state.feeds
     if not durable:
         feed = await feeds.live(caller, owner or None)

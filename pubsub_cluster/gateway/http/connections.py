@@ -25,6 +25,7 @@ from pubsub_cluster.gateway.http.parsing import Incoming, RequestParser
 from pubsub_cluster.gateway.http.responses import SECURITY_HEADERS
 
 CONNECTIONS_MAX = 2_048
+HELD_CONNECTIONS_MAX = CONNECTIONS_MAX - 128  # by streams and waits; the rest are for requests that end soon
 IDLE_S_MAX = 75  # above the 60 s after which many proxies drop an idle connection
 STALL_S_MAX = 60.0
 BODY_WAIT_S_MAX = 1.0  # for an admitted request; the application then applies its own limits

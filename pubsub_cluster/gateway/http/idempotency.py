@@ -11,6 +11,7 @@ from fastapi import Header, Request
 from starlette.types import Message, Send
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.recent_cache import RecentCache
 
 RESPONSES_MAX = 16_384
 RESPONSES_SIZE_BYTES_MAX = 32 << 20
@@ -31,9 +32,8 @@ class ResponseCache:
     """Recent successful responses, by account, method and key. A failed request may be tried again."""
 
     def __init__(self) -> None:
-        self._stored: dict[tuple[str, ...], _Stored] = {}
+        self._stored: RecentCache[_Stored] = RecentCache(RESPONSES_MAX, RESPONSES_SIZE_BYTES_MAX)
         self._running: set[tuple[str, ...]] = set()
-        self._size_bytes = 0
 
     async def respond(
         self, request: Request, body: bytes, run: Callable[[Send], Awaitable[None]], send: Send
@@ -80,8 +80,5 @@ class ResponseCache:
             self._running.remove(key)
         stored = _Stored(fingerprint, messages[0], b"".join(one.get("body", b"") for one in messages[1:]))
         if stored.start["status"] < 300 and len(stored.body) <= RESPONSES_SIZE_BYTES_MAX // 4:
-            self._stored[key] = stored
-            self._size_bytes += len(stored.body)
-            while len(self._stored) > RESPONSES_MAX or self._size_bytes > RESPONSES_SIZE_BYTES_MAX:
-                self._size_bytes -= len(self._stored.pop(next(iter(self._stored))).body)
+            self._stored.add(key[0], key, stored, len(stored.body))
         return stored

@@ -100,7 +100,11 @@ class GatewayMiddleware:
         has_key = request.method != "GET" and "idempotency-key" in request.headers
         # A plain publish always reaches the coordinator, which checks the token; this saves a round trip.
         age_s_max = PUBLISHER_VERIFIED_S if path == "/v1/events" and not has_key else 0.0
-        async with self._callers.use(_bearer_token(request), age_s_max) as caller:
+        async with (
+            self._callers.use(_bearer_token(request), age_s_max) as caller,
+            contextlib.AsyncExitStack() as held,
+        ):
+            request.state.held = held  # for what a route keeps until its response has ended
             request.state.caller, request.state.exchange = caller, exchange
             body = b""
             if needed := needed_rights(request.method, path):

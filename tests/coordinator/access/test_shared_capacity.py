@@ -14,6 +14,7 @@ from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.notifications import listeners
+from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply, ReplyCache
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.workers.retained import messages as wire
@@ -110,3 +111,13 @@ def test_a_full_outbox_drops_notifications_of_the_largest_backlog(limit):
     for number, owner in enumerate([QUIET] * 2 + [BUSY] * 10):
         outbox.committed(stage(outbox, str(number), {owner: 1}, 10, 10).number)
     assert [(one.waiting_count, one.dropped) for one in (quiet, busy)] == [(2, 0), (3, 7)]
+
+
+@pytest.mark.parametrize("key", [lambda name: ("batch", name, "b"), lambda name: ("change", "update", name)])
+def test_a_busy_tenant_does_not_push_out_the_replies_for_anothers_retries(key):
+    cache, reply = ReplyCache(), Reply({})
+    keys = [key(QUIET), *(key(f"{BUSY}{number}") for number in range(REPLIES_MAX + 1))]
+    for one in keys:
+        cache.begin(one, b"c", "r")
+        cache.finish(one, reply)
+    assert [cache.begin(one, b"c", "r") for one in keys[:3]] == [reply, None, reply]

@@ -55,7 +55,7 @@ class Running:
 
     def revoke(self, name):
         self.accounts.answer({"action": "revoke", "name": name})
-        return self.handler.accounts.suspend_revoked()
+        return self.handler.accounts.suspend_revoked(name)
 
     @property
     def defined(self):
