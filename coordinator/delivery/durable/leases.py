@@ -6,7 +6,8 @@ hands out nothing: that keeps its owner's order, and leaves other owners alone.
 
 A consumer that crashes, or rejects a whole receive, does not say which notification was at fault. So a retry
 is leased alone, and only the bad notification fails again. A notification that was singled out by its
-consumer may share its first retry. The webhook process splits failed requests itself.
+consumer may share its first retry. A digest is retried whole, but instead of becoming dead letters together,
+its notifications get one more attempt each. The webhook process splits failed requests itself.
 
 Leases and delays are not stored; after a restart every unsettled notification is due again.
 """
@@ -189,6 +190,14 @@ class Leases:
         may_share = lane.was_singled_out and attempts_made == 1 and settings.attempts_max > 2
         return settings.webhook is None and not may_share
 
+    def _last_whole_attempt(self) -> float:
+        """Return the attempt after which a digest's notifications come one at a time; infinite if never.
+
+        The first attempt may have failed because of another owner, so the second is always whole.
+        """
+        settings = self.queue.defined.settings
+        return max(settings.attempts_max, 2) if settings.digest_s and settings.webhook is None else math.inf
+
     def _schedule(self, lane: Lane, now_s: float) -> None:
         """Make a lane that is not leased ready, hold it, or delete it."""
         pending = lane.pending
@@ -214,11 +223,10 @@ class Leases:
 
     def expire(self, now_s: float) -> None:
         """End the leases that are overdue. One that held several notifications makes no dead letter."""
-        is_digest = self.queue.defined.settings.digest_s > 0
         while self._deadlines and self._deadlines[0][0] <= now_s:
             _, number = heapq.heappop(self._deadlines)
             items = list(self._leases.get(number, {}).values())
-            is_shared = any(item.lane is not items[0].lane for item in items) if is_digest else len(items) > 1
+            is_shared = len(items) > 1
             for item in items:
                 if item.deadline_s <= now_s:
                     self.nack(
@@ -282,7 +290,7 @@ class Leases:
         is_digest = settings.digest_s > 0
         bytes_max = DIGEST_SIZE_BYTES_MAX if is_digest else LEASE_SIZE_BYTES_MAX
         count_max = len(items) + RECEIVE_MAX if is_digest else count_max
-        is_open = True
+        is_open, last_whole = True, self._last_whole_attempt()
         while lane.start < len(pending) and len(items) < count_max and sizes.total < bytes_max:
             sequence = pending[lane.start]
             share = self.deliverable(sequence)
@@ -291,7 +299,10 @@ class Leases:
                 continue
             states, offset = share.own_states(), sequence - share.first
             attempt = min(states[offset] + 1, ATTEMPTS_MAX + 1)
-            if not (is_digest and lane.leased):  # a digest stays whole
+            is_whole = is_digest and attempt <= last_whole
+            if not (is_whole and lane.leased):  # a digest stays whole
+                if is_digest and lane.leased:
+                    break
                 if (attempt > 1 and self._is_suspect(lane, attempt - 1)) != is_retry:
                     break
                 if is_retry and attempt >= settings.attempts_max:  # never shared, whatever has succeeded
@@ -305,7 +316,7 @@ class Leases:
             items.append(Item(sequence, share, chunk, row, attempt, lane, deadline_s))
             lane.start += 1
             lane.leased += 1
-            if not (is_open or is_digest):
+            if not (is_open or is_whole):
                 break
         return is_open
 
@@ -344,7 +355,8 @@ class Leases:
     ) -> bool:
         """Hand a notification back, as a failure if there is an `error`; return whether it was leased.
 
-        `is_final` says whether a failure makes a dead letter; by default that of the last attempt does.
+        `is_final` says whether a failure makes a dead letter; by default that of the last attempt does,
+        unless a digest can still be taken apart.
         `is_singled_out` says that no other notification was reported with it.
         """
         item = self._unlease(number, sequence)
@@ -359,7 +371,9 @@ class Leases:
                 self._retry_success_count = 0
                 lane.was_singled_out = is_singled_out
             if is_final is None:
-                is_final = item.attempt >= self.queue.defined.settings.attempts_max
+                is_last_whole = item.attempt == self._last_whole_attempt()
+                is_last = item.attempt >= self.queue.defined.settings.attempts_max
+                is_final = is_last and (is_singled_out or not is_last_whole)
             if error is not None and is_final:
                 self._make_dead(share, sequence, error)
                 self._outbox.died_count += 1

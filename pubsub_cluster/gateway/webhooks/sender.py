@@ -9,6 +9,7 @@ import math
 import time
 from collections import deque
 from itertools import chain
+from typing import Literal
 
 import msgspec
 
@@ -23,7 +24,7 @@ from pubsub_cluster.protocol.queues import RECEIVE_MAX, Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.log_setup import event
 
-GONE = 410
+GONE, TOO_LARGE = 410, 413
 PREFETCH_S = 0.2  # a receive asks for about what the target has taken in this time
 TURN_S = 5.0  # after this long, an owner's remaining notifications go back behind those of others
 ERROR_PAUSE_S = 1.0
@@ -175,13 +176,14 @@ class Sender:
             sequences = [item.sequence for item in batch]
             identifier = message_id(self._queue.token, sequences, self._consumer.nonces_of(batch))
             failure = await self._target.post(body, self._signer.headers(identifier, int(time.time()), body))
-            if failure is not None:
-                if await self._failed(batch, failure):
-                    break
+            if failure is None:
+                self._succeeded(batch)
+            elif (verdict := await self._failed(batch, failure)) == "wait":
+                break
+            elif verdict == "split":
                 self._waiting.extendleft(reversed(split_first(lane[tried - 1 :])))
                 self._start_posters()
                 return
-            self._succeeded(batch)
             if not self._may_post() or time.monotonic() > end_s:
                 break
         if tried < len(lane):
@@ -206,8 +208,8 @@ class Sender:
         self._recent_count += len(batch)
         self._breaker.reset()
 
-    async def _failed(self, batch: Batch, failure: Failure) -> bool:
-        """Settle a failed request; return False instead if it must be split to find what caused that."""
+    async def _failed(self, batch: Batch, failure: Failure) -> Literal["wait", "split", "continue"]:
+        """Settle a failed request, unless it must be split to find the cause; return what its lane does."""
         self._consumer.is_failing = True
         if not self._has_logged:  # once per sender; the queue shows the latest error
             self._has_logged = True
@@ -219,7 +221,7 @@ class Sender:
             failure.status == GONE and not is_final and await self._suspend(failure.reason)
         ):
             self._consumer.settle(batch, RELEASE)
-            return True
+            return "wait"
         is_down = failure.status in UNAVAILABLE and not is_final
         if is_final:
             self._breaker.reset()
@@ -227,16 +229,20 @@ class Sender:
             self._breaker.failed(
                 time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1
             )
-        if len(batch) > 1 and not self._queue.digest_s:
+        is_last = is_final or batch[0].attempt >= self._queue.attempts_max
+        # An owner should get one digest, so it is split only if it would otherwise never arrive.
+        is_hopeless = (is_last and not is_down) or failure.status == TOO_LARGE
+        if len(batch) > 1 and (is_hopeless or not self._queue.digest_s):
             if not (is_down and failure.retry_after_s):
-                return False
+                return "split"
             # The parts could not be sent during the pause. One failure is enough for the queue to show why.
             self._consumer.settle(batch[1:], RELEASE)
             batch = batch[:1]
         self._recent_count += 0 if is_down else len(batch)
         delay_s = max(retry_delay_s(batch[0].attempt), failure.retry_after_s)
         self._consumer.settle(batch, Outcome("nack", delay_s, failure.reason, is_final))
-        return True
+        # After a dead letter the owner's later ones are due. Receiving them again would undo their splitting.
+        return "continue" if is_last and not is_down else "wait"
 
     async def _suspend(self, reason: str) -> bool:
         """Return False if that failed, so that the response counts as an ordinary failure."""

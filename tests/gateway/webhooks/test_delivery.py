@@ -157,6 +157,26 @@ def test_a_listed_status_makes_a_dead_letter_at_once(client, server, status, bat
         client.queue_put("q", webhook=webhook | {"dead_letter_statuses": [200]})
 
 
+def test_a_digest_is_split_only_if_it_could_not_arrive_whole(client, server):
+    accepted = []
+
+    def respond(request):
+        numbers = [event["n"] for event in request.json]
+        status = 413 if len(numbers) > 10 else 422 if 3 in numbers else 200
+        accepted.extend(numbers if status == 200 else ())
+        return status
+
+    server.respond = respond
+    client.queue_put("q", webhook={"url": server.url, "body": "event"}, digest_s=0.01, attempts_max=2)
+    publish(client, "a" * 8 + "b" * 30)
+    wait_for(client, acknowledged=30, failed=8, leased=0)
+    assert accepted == list(range(8, 38))
+    client.queue_resume("q")
+    wait_for(client, backlog=0, acknowledged=37)
+    assert accepted[30:] == [0, 1, 2, 4, 5, 6, 7]
+    assert [letter.event["n"] for letter in client.queue_dead_letters("q")] == [3]
+
+
 def test_skipping_or_discarding_ends_the_owners_retry_delay(client, server):
     refusal = [b"HTTP/1.1 400 No\r\nRetry-After: 3000\r\nConnection: close\r\n\r\n"]
     server.respond = lambda request: refusal if request.json["event"]["n"] < 3 else 200

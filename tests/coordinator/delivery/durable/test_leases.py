@@ -75,9 +75,9 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
     leased, stale, delayed, replayed, dropped = {}, [], {}, set(), 0
     may_be_delayed, acknowledged_late = False, set()
 
-    def fail(sequence, delay_s):
+    def fail(sequence, delay_s, may_die=True):
         del leased[sequence]
-        if sequence in waiting and attempts[sequence] >= 3:
+        if sequence in waiting and attempts[sequence] >= 3 and may_die:
             dead.add(sequence)
         elif sequence in waiting:
             delayed[sequence] = driver.now_s + delay_s
@@ -98,7 +98,8 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
             got = [item.sequence for item in items if driver.owners[item.sequence] == owner]
             own = [s for s in free if waiting[s] == owner]
             assert set(got) <= set(own) and len(set(got)) == len(got)
-            assert not digest_s or sorted(got) == own, "a digest is whole"
+            is_taken_apart = any(attempts[s] >= 3 for s in own)
+            assert not digest_s or is_taken_apart or sorted(got) == own, "a digest is whole"
             may_be_early = most == 12 or owner in acknowledged_late  # it was due by one that has gone
             assert may_be_early or min(queued_s[s] for s in got) + digest_s <= driver.now_s
             in_order = [s for s in got if s not in replayed]
@@ -127,7 +128,9 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
             remove(sequence)
         elif step < 13 and sequence:
             delay_s = draw.choice([0, 0, 0, 7]) if seed % 2 else 0
-            assert leases.nack(leased[sequence][0], sequence, delay_s, "no", driver.now_s)
+            assert leases.nack(
+                leased[sequence][0], sequence, delay_s, "no", driver.now_s, is_singled_out=bool(digest_s)
+            )
             fail(sequence, delay_s)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 13 and sequence:
@@ -143,8 +146,9 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
         elif step == 15:
             driver.now_s += draw.choice([1, 6])
             leases.expire(driver.now_s)
+            sizes = Counter(leased.values())
             for overdue in [s for s, (_, deadline_s) in leased.items() if deadline_s <= driver.now_s]:
-                fail(overdue, 0)
+                fail(overdue, 0, may_die=sizes[leased[overdue]] == 1)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 16:
             assert [item.sequence for item in leases.dead_letters(0, 1_000)] == sorted(dead)
@@ -219,8 +223,7 @@ def test_only_bad_notifications_become_dead_letters(seed):
         if rounds and draw.random() < 0.2:
             rounds -= 1
             new = driver.publish(draw.choices(range(30), k=draw.choice([1, 20, 60])))
-            # A digest fails as a whole, so there it is the owner that is bad.
-            bad |= {s for s, owner in new.items() if (owner < 2 if digest_s else draw.random() < 0.05)}
+            bad |= {s for s in new if draw.random() < 0.05}
         if draw.random() < 0.01:
             driver.checkpoint()
             driver.restart()
@@ -239,7 +242,9 @@ def test_only_bad_notifications_become_dead_letters(seed):
 
     assert {item.sequence for item in driver.leases.dead_letters(0, 1_000)} == bad
     assert accepted.keys() == driver.owners.keys() - bad
-    assert max(accepted.values()) <= 3
+    troubled = {driver.owners[sequence] for sequence in bad} if digest_s else set()
+    assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 3
+    assert max(accepted.values()) <= max(attempts_max + 1, 3)
     for owner in range(30):
         own = [sequence for sequence in accepted if driver.owners[sequence] == owner]
         assert own == sorted(own)
