@@ -171,7 +171,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster send shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks quota
+PARTS ?= cluster send shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
@@ -188,6 +188,7 @@ FIGURES_restart = pubsub_cluster.benchmarks.restart
 FIGURES_first-use = pubsub_cluster.benchmarks.first_use --rounds 2
 FIGURES_fan-out = pubsub_cluster.benchmarks.fan_out --processes 2
 FIGURES_webhooks = benchmarks.webhooks
+FIGURES_webhook-delay = benchmarks.webhook_delay
 FIGURES_queues = benchmarks.queues
 FIGURES_quota = benchmarks.queues quota
 

@@ -320,6 +320,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "beside 100 dead targets / alone": "beside 100 dead targets, relative to alone, %",
         },
     ),
+    "webhook-delay": Table(
+        "webhook_delay",
+        _part("webhook-delay"),
+        {
+            "delay without bad ones": "mean delay without bad ones, ms",
+            "delay beside 1 % bad ones": "beside 1 % bad ones, ms",
+            "beside / without": "ratio",
+        },
+        run_per_row=True,
+    ),
     "live-drift": Table(
         "live_drift",
         _module("live_drift --keep --plot docs/images/live-drift.svg"),

@@ -27,6 +27,7 @@ from pubsub_cluster.system.log_setup import event
 GONE, TOO_LARGE = 410, 413
 PREFETCH_S = 0.2  # a receive asks for about what the target has taken in this time
 TURN_S = 5.0  # after this long, an owner's remaining notifications go back behind those of others
+PARTS_WAIT_S = 1.0  # how long the parts of a failed request give way to untried ones
 ERROR_PAUSE_S = 1.0
 log = logging.getLogger("pubsub_cluster.webhooks")
 
@@ -64,6 +65,7 @@ class Sender:
         self._signer = Signer(queue.secrets, queue.previous_until)
         self._breaker = Breaker()
         self._waiting: deque[Lane] = deque()
+        self._parts: deque[tuple[float, Lane]] = deque()  # of failed requests, with when they were split
         self._refill_at = 0  # the number of waiting lanes at which to receive more
         self._posters = asyncio.TaskGroup()
         self._poster_count = 0
@@ -100,7 +102,9 @@ class Sender:
             self._consumer.close()
 
     def _start_posters(self) -> None:
-        for _ in range(min(len(self._waiting), self._webhook.concurrency - self._poster_count)):
+        for _ in range(
+            min(len(self._waiting) + len(self._parts), self._webhook.concurrency - self._poster_count)
+        ):
             self._poster_count += 1
             self._posters.create_task(self._post_lanes())
 
@@ -156,17 +160,22 @@ class Sender:
         return min(max(one_round, int(self._recent_count)), RECEIVE_MAX)
 
     async def _post_lanes(self) -> None:
-        while self._waiting:
+        while self._waiting or self._parts:
             if not self._may_post():
                 self._release_waiting()
                 break
-            lane = self._waiting.popleft()
-            if len(self._waiting) <= self._refill_at:
-                self._room.set()
-            await self._post_lane(lane)
+            await self._post_lane(self._next_lane())
         self._poster_count -= 1
         self._room.set()
         self._consumer.flush()  # the queue may be holding more for these owners
+
+    def _next_lane(self) -> Lane:
+        """Prefer untried requests: most succeed, and deliver more than the parts of a failed one would."""
+        if self._parts and (not self._waiting or time.monotonic() - self._parts[0][0] > PARTS_WAIT_S):
+            return self._parts.popleft()[1]
+        if len(self._waiting) - 1 <= self._refill_at:
+            self._room.set()
+        return self._waiting.popleft()
 
     async def _post_lane(self, lane: Lane) -> None:
         end_s, tried = time.monotonic() + TURN_S, 0
@@ -181,7 +190,7 @@ class Sender:
             elif (verdict := await self._failed(batch, failure)) == "wait":
                 break
             elif verdict == "split":
-                self._waiting.extendleft(reversed(split_first(lane[tried - 1 :])))
+                self._parts += ((time.monotonic(), part) for part in split_first(lane[tried - 1 :]))
                 self._start_posters()
                 return
             if not self._may_post() or time.monotonic() > end_s:
@@ -193,8 +202,10 @@ class Sender:
         return not self._is_stopped and time.monotonic() >= self._breaker.paused_until_s
 
     def _release_waiting(self) -> None:
-        while self._waiting:
-            self._consumer.settle(chain.from_iterable(self._waiting.popleft()), RELEASE)
+        for lane in chain((part for _, part in self._parts), self._waiting):
+            self._consumer.settle(chain.from_iterable(lane), RELEASE)
+        self._parts.clear()
+        self._waiting.clear()
         self._room.set()
 
     def _body(self, batch: Batch) -> bytes:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
+import json
+import math
 import time
 from types import SimpleNamespace
 
@@ -11,7 +14,7 @@ import pytest
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
-from pubsub_cluster.gateway.webhooks import consumer, retries
+from pubsub_cluster.gateway.webhooks import consumer, retries, sender
 from pubsub_cluster.gateway.webhooks.batching import lanes_of
 from pubsub_cluster.gateway.webhooks.retries import Breaker, retry_after_s, retry_delay_s
 from pubsub_cluster.gateway.webhooks.signing import Signer, message_id
@@ -139,3 +142,29 @@ def test_leases_are_extended_unless_they_were_taken_with_outdated_settings(monke
     leases = consumer.Consumer(ask, "default", "q")
     asyncio.run(run())
     assert settled == [("release", "outdated"), ("extend", "held"), ("release", "held")]
+
+
+def test_untried_batches_go_before_the_parts_of_a_failed_one(monkeypatch):
+    sizes = []
+
+    async def post(self, body, headers):
+        sizes.append(len(numbers := json.loads(body)))
+        return sender.Failure("HTTP 400", 400) if 0 in numbers else None
+
+    async def deliver():
+        queue = sender.WatchedQueue(
+            "default", "q", sender.Webhook("http://unused.test", "event", 16, concurrency=1)
+        )
+        found = sender.Sender(None, queue, None)
+        found._consumer.nonces_of = lambda batch: [0] * len(batch)
+        found._take(QueueItems(QueueItem(str(n), (), (), n, 0, 1, n, "", "", 0) for n in range(48)))
+        async with contextlib.aclosing(found._target):
+            await found._post_lanes()
+
+    monkeypatch.setattr(sender.Target, "post", post)
+    monkeypatch.setattr(sender.Sender, "_start_posters", lambda self: None)
+    for wait_s in (math.inf, -1):
+        monkeypatch.setattr(sender, "PARTS_WAIT_S", wait_s)
+        asyncio.run(deliver())
+    parts = [4] * 4 + [1] * 4
+    assert sizes == [16, 16, 16, *parts, 16, *parts, 16, 16]
