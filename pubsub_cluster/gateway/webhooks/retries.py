@@ -11,6 +11,7 @@ DELAYS_S = (5, 30, 120, 300, 900, 1_800, 3_600, 7_200, 14_400, 18_000, 18_000, 2
 JITTER = 0.2
 RETRY_AFTER_S_MAX = 3_600.0
 FAILURES_BEFORE_PAUSE = 8
+PROBES_GROWTH, PROBES_MAX = 4, 1_024
 PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 30.0
 UNAVAILABLE = (None, 429, 502, 503, 504)
 """The statuses of a target that is down; None is no response. Any other rejects only what was sent."""
@@ -40,11 +41,16 @@ class Breaker:
 
     Retry delays apply per owner, so they alone would not protect a target with many owners.
 
+    A target that times out or answers 503 may do so only for some owners, such as those of one failed server
+    behind it. Only trying the others can tell, so each pause is followed by more tries than the last.
+
     Attributes
     ----------
     paused_until_s : float
     is_probing : bool
-        The target seems to be down, so one notification at a time is enough.
+        The target seems to be down, so it gets few notifications at a time.
+    failures_left : int
+        First attempts that may still fail before the next pause.
     """
 
     def __init__(self) -> None:
@@ -53,23 +59,36 @@ class Breaker:
 
     def reset(self) -> None:
         """Forget the failures. A pause that has begun still applies."""
-        self._failure_count, self._pause_s, self.is_probing = 0, PAUSE_S_MIN, False
+        self._pause_s, self.is_probing = PAUSE_S_MIN, False
+        self.failures_left = self._failures_max = FAILURES_BEFORE_PAUSE
 
-    def failed(self, now_s: float, status: int | None, asked_s: float = 0.0, is_retry: bool = False) -> None:
+    def failed(
+        self,
+        now_s: float,
+        status: int | None,
+        asked_s: float = 0.0,
+        is_retry: bool = False,
+        may_widen: bool = False,
+    ) -> None:
         """Count a failed request; `asked_s` is its ``Retry-After``.
 
         A rejection shows that the target is up. Retries start no pause: a few notifications on which the
         target always times out would otherwise pause it each time that they come due together.
+
+        `may_widen` says that trying more owners is worthwhile. Without it, the next pause is followed by a
+        single try.
         """
         if status not in UNAVAILABLE:
             self.reset()
             return
-        self._failure_count += not is_retry
-        if self._failure_count >= FAILURES_BEFORE_PAUSE:
-            self.is_probing = True
-            if now_s >= self.paused_until_s:
-                self.paused_until_s = now_s + _with_jitter(self._pause_s)
+        if not (self.is_probing and now_s < self.paused_until_s):  # it was open when the pause began
+            self.failures_left -= not is_retry
+            if self.failures_left <= 0 or (self.is_probing and not may_widen):
+                self.is_probing = True
+                self.paused_until_s = max(self.paused_until_s, now_s + _with_jitter(self._pause_s))
                 self._pause_s = min(2 * self._pause_s, PAUSE_S_MAX)
+                widened = min(PROBES_GROWTH * self._failures_max, PROBES_MAX)
+                self.failures_left = self._failures_max = widened if may_widen else 1
         self.paused_until_s = max(self.paused_until_s, now_s + asked_s)
 
 

@@ -136,7 +136,8 @@ class Sender:
                 await self._rest(due_in_s)
 
     def _take(self, items: QueueItems) -> None:
-        lanes = lanes_of(items, self._webhook.batch_max, self._queue.digest_s > 0, self._queue.attempts_max)
+        batch_max = 1 if self._breaker.is_probing else self._webhook.batch_max
+        lanes = lanes_of(items, batch_max, self._queue.digest_s > 0, self._queue.attempts_max)
         self._waiting += lanes
         self._refill_at = len(lanes) // 2
         if not self._may_post():
@@ -152,7 +153,7 @@ class Sender:
 
     def _prefetch_count(self) -> int:
         if self._breaker.is_probing:
-            return 1
+            return min(self._breaker.failures_left, self._webhook.concurrency)
         now_s = time.monotonic()
         self._recent_count *= math.exp((self._counted_s - now_s) / PREFETCH_S)
         self._counted_s = now_s
@@ -234,13 +235,15 @@ class Sender:
             self._consumer.settle(batch, RELEASE)
             return "wait"
         is_down = failure.status in UNAVAILABLE and not is_final
+        is_last = is_final or batch[0].attempt >= self._queue.attempts_max
         if is_final:
             self._breaker.reset()
         else:
+            # More last attempts would turn an outage into more dead letters.
+            may_widen = not (failure.concerns_all_owners or is_last)
             self._breaker.failed(
-                time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1
+                time.monotonic(), failure.status, failure.retry_after_s, batch[0].attempt > 1, may_widen
             )
-        is_last = is_final or batch[0].attempt >= self._queue.attempts_max
         # An owner should get one digest, so it is split only if it would otherwise never arrive.
         is_hopeless = (is_last and not is_down) or failure.status == TOO_LARGE
         if len(batch) > 1 and (is_hopeless or not self._queue.digest_s):

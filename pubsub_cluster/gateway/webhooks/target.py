@@ -10,6 +10,7 @@ import socket
 import string
 import time
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -38,6 +39,12 @@ class Failure(NamedTuple):
     reason: str
     status: int | None = None
     retry_after_s: float = 0.0
+    was_sent: bool = True
+
+    @property
+    def concerns_all_owners(self) -> bool:
+        """Whether the target has not seen the request, or asks for fewer."""
+        return not self.was_sent or self.status == HTTPStatus.TOO_MANY_REQUESTS or self.retry_after_s > 0
 
 
 class Target:
@@ -69,7 +76,8 @@ class Target:
             self._url = self._url or _as_written(self._webhook.url)
             response = await self._session.post(self._url, data=body, headers=headers, allow_redirects=False)
         except Exception as error:  # no response may end the process, which serves all tenants
-            return Failure(self._reason(error))
+            was_sent = not isinstance(error, aiohttp.ClientConnectorError | ValueError)
+            return Failure(self._reason(error), was_sent=was_sent)
         try:
             if not response.content.is_eof():
                 await _skip_body(response)

@@ -202,6 +202,20 @@ def test_rejected_owners_do_not_pause_the_others(client, server):
     wait_for(client, acknowledged=1, backlog=300)
 
 
+@pytest.mark.parametrize(("batch_max", "is_hanging"), [(1, True), (20, False)])
+def test_owners_for_whom_the_target_seems_down_do_not_stop_the_others(client, server, batch_max, is_hanging):
+    def respond(request):
+        if b'"to":"z"' not in request.body:
+            return 200
+        return server.hang(request) if is_hanging else 503
+
+    client.subscribe_many({"expr": 'to = "z"', "owner": f"z{number}"} for number in range(30))
+    server.respond = respond
+    client.queue_put("q", webhook={"url": server.url, "batch_max": batch_max, "timeout_s": 0.2})
+    publish(client, "za")
+    wait_for(client, acknowledged=1, backlog=30)
+
+
 def test_status_410_suspends_without_using_an_attempt(client, server):
     server.respond = lambda request: 410
     client.queue_put("q", webhook={"url": server.url}, attempts_max=1)

@@ -98,6 +98,20 @@ def test_pauses_grow_until_a_request_succeeds():
     assert breaker.paused_until_s == now_s + 600
 
 
+def test_each_pause_is_followed_by_more_tries_while_the_failures_may_be_those_of_some_owners():
+    def tries_until_pause(**options):
+        now_s, count = breaker.paused_until_s, 0
+        while breaker.paused_until_s == now_s:
+            breaker.failed(now_s, 503, is_retry=True, may_widen=True)
+            breaker.failed(now_s, 503, **options)
+            count += 1
+        return count
+
+    breaker = Breaker()
+    assert [tries_until_pause(may_widen=True) for _ in range(6)] == [8, 32, 128, 512, 1_024, 1_024]
+    assert [tries_until_pause(), tries_until_pause(may_widen=True), breaker.failures_left] == [1, 1, 4]
+
+
 @pytest.mark.parametrize(
     ("batch_max", "is_digest", "expected"),
     [

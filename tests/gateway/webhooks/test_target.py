@@ -49,7 +49,7 @@ def post(url, allow=("127.0.0.1",), count=1, **settings):
 def test_the_address_connected_to_is_checked(server):
     named = server.url.replace("127.0.0.1", "hooks.test")
     for url in (server.url, named):
-        assert post(url, allow=["127.0.0.2", "other.test"]) == Failure(NOT_ALLOWED)
+        assert post(url, allow=["127.0.0.2", "other.test"]) == Failure(NOT_ALLOWED, was_sent=False)
     assert server.requests.empty()
     assert post(named, allow=["hooks.test"]) is None
     assert post(named, allow=["127.0.0.0/8"]) is None
@@ -115,11 +115,11 @@ def test_failures_are_described_without_the_url_or_the_response(server):
         assert post(server.url) == failure
     server.respond = server.hang
     assert post(server.url, timeout_s=0.05) == Failure("no response within 0.05 s")
-    assert post("http://unknown.test/?SECRET") == Failure("the host name cannot be resolved")
+    assert post("http://unknown.test/?SECRET") == Failure("the host name cannot be resolved", was_sent=False)
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         failure = post(f"http://127.0.0.1:{closed.getsockname()[1]}/?SECRET")
-    assert failure == Failure("the connection failed: Connection refused")
+    assert failure == Failure("the connection failed: Connection refused", was_sent=False)
 
 
 def test_only_a_trusted_certificate_is_accepted(tmp_path):
