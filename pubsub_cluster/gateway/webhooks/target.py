@@ -18,6 +18,7 @@ import aiohttp
 from aiohttp.http_exceptions import LineTooLong
 from yarl import URL
 
+from pubsub_cluster.gateway.webhooks.no_content import NoContentError, Response
 from pubsub_cluster.gateway.webhooks.retries import retry_after_s
 from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
@@ -66,6 +67,7 @@ class Target:
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
             trust_env=False,
+            response_class=Response,
             read_bufsize=RESPONSE_BYTES_MAX,
             **_HEAD_LIMITS,
         )
@@ -75,6 +77,8 @@ class Target:
         try:
             self._url = self._url or _as_written(self._webhook.url)
             response = await self._session.post(self._url, data=body, headers=headers, allow_redirects=False)
+        except NoContentError:
+            return None
         except Exception as error:  # no response may end the process, which serves all tenants
             was_sent = not isinstance(error, aiohttp.ClientConnectorError | ValueError)
             return Failure(self._reason(error), was_sent=was_sent)

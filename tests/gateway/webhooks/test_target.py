@@ -98,6 +98,35 @@ def test_large_response_headers_are_accepted_up_to_a_named_limit(server, count, 
     assert post(server.url) == failure
 
 
+@pytest.mark.parametrize(
+    "rest", [b"Content-Length: 2\r\n\r\n{}", b"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n", b"\r\nOK"]
+)
+def test_a_204_with_a_body_is_a_success(server, rest):
+    server.respond = lambda request: [b"HTTP/1.1 204 No Content\r\n" + rest]
+    assert post(server.url, count=2) is None and server.requests.qsize() == 2
+
+
+@pytest.mark.parametrize(("length", "connection_count"), [(0, 1), (2, 3)])
+def test_a_late_body_of_a_204_does_not_spoil_the_next_response(length, connection_count):
+    connections = []
+
+    async def answer(reader, writer):
+        connections.append(writer)
+        owed = b""  # the body follows only once the next request has arrived
+        with contextlib.closing(writer), contextlib.suppress(EOFError):
+            while await reader.readuntil(b"{}"):
+                writer.write(owed + b"HTTP/1.1 204 No Content\r\nContent-Length: %d\r\n\r\n" % length)
+                owed = b"x" * length
+
+    async def run():
+        async with await asyncio.start_server(answer, "127.0.0.1", 0) as listening:
+            webhook = Webhook(f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}/")
+            async with contextlib.aclosing(Target(webhook, AddressPolicy(["127.0.0.1"]))) as target:
+                return [await target.post(b"{}", {}) for _ in range(3)]
+
+    assert asyncio.run(run()) == [None] * 3 and len(connections) == connection_count
+
+
 def test_an_endless_response_is_cut_off(server):
     parts = itertools.repeat(b"x" * 65_536, 100_000)
     server.respond = lambda request: itertools.chain([b"HTTP/1.1 200 OK\r\n\r\n"], parts)
