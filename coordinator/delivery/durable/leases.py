@@ -229,9 +229,8 @@ class Leases:
             is_shared = len(items) > 1
             for item in items:
                 if item.deadline_s <= now_s:
-                    self.nack(
-                        number, item.sequence, 0.0, EXPIRED, now_s, is_final=False if is_shared else None
-                    )
+                    is_final = not is_shared and item.attempt >= self.queue.defined.settings.attempts_max
+                    self.nack(number, item.sequence, 0.0, EXPIRED, now_s, is_final=is_final)
 
     def wake(self, count: int, now_s: float) -> None:
         """Make due lanes ready, until `count` notifications are."""

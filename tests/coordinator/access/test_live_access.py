@@ -422,11 +422,14 @@ def test_accounts_secure_an_open_port_and_survive_a_crash_and_a_restore(tmp_path
         remote.unsubscribe("n1")
         owner.restore(tmp_path / "backup")
         check()
+        owner.queue_put("mail")
+        assert owner.queue_discard("mail", owner="bob") == 0
         owner.account_revoke("ann")
         for options in ({}, {"credentials": made}):
             with pytest.raises(AuthenticationError):
                 connect(endpoint, **options).ping()
     log = capfd.readouterr().err
     assert "the local owner requested account action='revoke' name='ann'" in log
+    assert "requested queue discard action='discard' name='mail' owner='bob'" in log
     assert "denied account to an anonymous TCP client" in log and "denied a connection to 127.0.0.1" in log
     assert made["token"] not in log

@@ -273,6 +273,17 @@ def test_retries_share_receives_again_while_they_succeed_unless_they_are_the_las
     assert (sizes[0], max(sizes), sum(sizes)) == (1, 1 if attempts_max == 2 else 5, 600)
 
 
+@pytest.mark.parametrize(("owners", "sizes"), [("a", [1, 1]), ("aa", [2, 2, 1, 1])])
+def test_only_a_digest_of_several_gets_further_attempts(owners, sizes):
+    driver, found = Driver(attempts_max=2, digest_s=5), []
+    driver.publish(owners)
+    driver.now_s += 11
+    while items := driver.receive()[1]:
+        found.append(len(items))
+        driver.now_s += 11
+    assert (found, driver.queue.dead_count) == (sizes, len(owners))
+
+
 def test_an_extended_lease_ends_later():
     driver = Driver()
     driver.publish("ab")
