@@ -100,7 +100,7 @@ class SubscriptionTable:
         catalogue = CatalogueWriter(self._new_store(self._room_rows))
         bounded = dataclasses.replace(limits, subscriptions_max=self.live_max)
         self.registry = self._new_registry(catalogue, bounded)
-        self.reader = CatalogueReader.of(catalogue)
+        self.reader = CatalogueReader.beside(catalogue)
         self.ids: Ids = np.empty(0, object)
         self.sources = Sources()
         self._row_count = 0
@@ -309,7 +309,7 @@ class SubscriptionTable:
         store = self._new_store(self._room_rows * ROOM_FACTOR)
         self.upkeep.drop()
         moved = self.registry.catalogue.moved_to(store)
-        reader = CatalogueReader.of(moved)
+        reader = CatalogueReader.beside(moved)
         self.registry.switch_to(moved)
         self.reader = reader
         self._room_rows *= ROOM_FACTOR
@@ -373,7 +373,7 @@ class SubscriptionTable:
         # An engine never reads the versions of rows, and consecutive ones take no memory.
         registry.adopt_rows(ids.tolist(), old.details, np.arange(1, len(rows) + 1))
         registry.start_at(version, next_handle)
-        self.registry, self.reader = registry, CatalogueReader.of(catalogue)
+        self.registry, self.reader = registry, CatalogueReader.beside(catalogue)
         self.ids, self.sources, self._row_count = ids, sources, len(rows)
         self.epoch += 1
         _free(old)

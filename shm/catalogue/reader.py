@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.language.predicate import NormalForm, Predicate
+from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue.codec import decode_predicate
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.rows import id_ranges
@@ -41,6 +41,7 @@ class CatalogueReader:
         self._family = family
         self.columns = columns
         self.capacity = capacity
+        self._written: list[Predicate] = []
 
     @classmethod
     def attach(cls, name: str) -> CatalogueReader:
@@ -51,6 +52,13 @@ class CatalogueReader:
     def of(cls, writer: CatalogueWriter) -> CatalogueReader:
         """Read the catalogue of a writer in this process."""
         return cls.of_family(writer.store.family)
+
+    @classmethod
+    def beside(cls, writer: CatalogueWriter) -> CatalogueReader:
+        """Like `of`, but take text predicates from the writer, since decoding them is much of a build."""
+        reader = cls.of(writer)
+        reader._written = writer.predicates
+        return reader
 
     @classmethod
     def over(cls, packed: PackedCatalogue) -> CatalogueReader:
@@ -73,6 +81,10 @@ class CatalogueReader:
 
     def predicate(self, predicate_idx: int) -> Predicate:
         """Return a predicate."""
+        # A slice, because another thread may be freeing the list of a catalogue that has been replaced.
+        for written in self._written[predicate_idx : predicate_idx + 1]:
+            if written.kind is PredicateKind.TEXT:
+                return written
         attribute = int(self.columns.predicate_attribute[predicate_idx])
         other = int(self.columns.predicate_other[predicate_idx])
         return decode_predicate(
