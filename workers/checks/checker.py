@@ -65,6 +65,9 @@ class Run(NamedTuple):
     meter: RowMeter
 
 
+_new_run = partial(tuple.__new__, Run)  # the constructor takes a noticeable part of a single event's time
+
+
 class Checker:
     """Confirms candidates of one catalogue. It takes no memory until a row has a check.
 
@@ -98,7 +101,8 @@ class Checker:
         LimitError
             A check is too expensive.
         """
-        self.follow_schema(batch)
+        if batch.names.schema is not self._schema:
+            self.follow_schema(batch)
         count = len(rows)
         candidates = self._candidates if count <= _CANDIDATES_KEPT else _empty_candidates(count)
         done, shape, has_check = _find_checks.call(rows, 0, self._source, self._known, candidates)
@@ -108,7 +112,7 @@ class Checker:
             has_check |= has_more
         if not has_check:
             return np.arange(count)
-        run, done = Run(candidates, rows, offsets, self._reader.read(batch), meter), 0
+        run, done = _new_run((candidates, rows, offsets, self._reader.read(batch), meter)), 0
         self._answers.clear()
         while True:
             check_deadline(CHECK_STEP)

@@ -372,7 +372,7 @@ class MatchEngine:
         previous = next((each for each in confirmers if each.checker.catalogue is self._catalogue), None)
         checker = previous.checker if previous else Checker(self._catalogue)
         confirmer = Confirmer(checker, layout, base_rows, previous)
-        delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed, confirmer.deferred.add)
+        delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed, confirmer.defer)
         self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 
     @staticmethod
