@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.client.session import Outgoing, Session
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S
+from pubsub_cluster.system.greenlets import start_daemon
 
 T = TypeVar("T")
 _END: Any = object()
@@ -110,8 +111,7 @@ class SharedSession(Session):
             return
         # If no thread can start, as during the interpreter's shutdown, later calls and the exit handler read.
         with suppress(RuntimeError):
-            name = "pubsub-cluster send"
-            threading.Thread(target=self._read, args=(self.outgoing,), name=name, daemon=True).start()
+            start_daemon("pubsub-cluster send", self._read, self.outgoing)
             turns.has_reader = True
 
     def _read(self, outgoing: Outgoing) -> None:

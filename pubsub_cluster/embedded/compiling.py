@@ -14,6 +14,7 @@ import sys
 import threading
 
 from pubsub_cluster.system.entry_points import COMPILER_MODULE
+from pubsub_cluster.system.greenlets import threads_are_greenlets
 from pubsub_cluster.workers.kernels import _cache, _compiler
 from pubsub_cluster.workers.precompile import run_matching_kernels
 
@@ -32,7 +33,9 @@ def is_compiling() -> bool:
 def _child() -> subprocess.Popen[bytes] | None:
     # In an application that embeds Python, `sys.executable` may be that application.
     has_python = os.path.basename(sys.executable or "").startswith("python")
-    if not has_python or _cache.STORE.writable is None or _compiler.runs_from_cache(run_matching_kernels):
+    if not has_python or threads_are_greenlets():
+        return None
+    if _cache.STORE.writable is None or _compiler.runs_from_cache(run_matching_kernels):
         return None
     try:
         child = subprocess.Popen(

@@ -18,6 +18,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.embedded.interrupts import interrupt_deferred
 from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.system.greenlets import threads_are_greenlets
 from pubsub_cluster.system.memory import release_thread_memory
 
 Job: TypeAlias = Generator[None, None, None]
@@ -75,7 +76,7 @@ class Upkeep:
         )
         self._locks.building.acquire()
         self.job = job
-        if not _is_exiting():
+        if not threads_are_greenlets() and not _is_exiting():  # in this order: `is_alive` may switch too
             with contextlib.suppress(RuntimeError):  # at the limit of threads
                 thread.start()
                 return
@@ -95,7 +96,7 @@ class Upkeep:
 
     def wait(self, time_s: float) -> None:
         """Leave the interpreter to a job that is working on its snapshot, for at most so long."""
-        if self._locks.building.locked():
+        if self._locks.building.locked() and not threads_are_greenlets():
             time.sleep(time_s)
 
     def drop(self) -> None:

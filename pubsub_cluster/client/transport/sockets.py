@@ -28,6 +28,7 @@ from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
+from pubsub_cluster.system.greenlets import new_epoll, threads_are_greenlets, yield_until_ready
 
 QUEUED_MESSAGES_MAX = 1_000
 # Plain numbers: combining pyzmq's flags costs more than sending a frame.
@@ -73,7 +74,7 @@ class Transport:
         self._login = login
         self._endpoint = endpoint
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._epoll = select.epoll()
+        self._epoll = new_epoll()
         self.descriptor = self._epoll.fileno()
         self.unsent_count = 0
         self.records: MulticastReader | None = None
@@ -131,7 +132,10 @@ class Transport:
         not allow that, has millisecond resolution and costs more than a receive.
         """
         try:
-            if 0.0 < timeout_s <= EPOLL_RESOLUTION_S and self.descriptor < SELECT_DESCRIPTORS_MAX:
+            if timeout_s > 0.0 and threads_are_greenlets():
+                yield_until_ready(self._epoll, timeout_s)
+                timeout_s = 0.0
+            elif 0.0 < timeout_s <= EPOLL_RESOLUTION_S and self.descriptor < SELECT_DESCRIPTORS_MAX:
                 select.select([self.descriptor], (), (), timeout_s)
                 timeout_s = 0.0
             elif timeout_s > EPOLL_RESOLUTION_S:

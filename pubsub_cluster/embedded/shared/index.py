@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import threading
 import time
 import weakref
 from pathlib import Path
@@ -24,6 +23,7 @@ from pubsub_cluster.embedded.shared.view import View
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.paths import default_data_dir
+from pubsub_cluster.system.greenlets import start_daemon
 from pubsub_cluster.workers.precompile import run_matching_kernels
 
 IDLE_CHECK_S = 1.0
@@ -184,9 +184,7 @@ class SharedIndex:
             raise CallerError("this SharedIndex is closed", remedy="Create another.")
         view = self._follower.current(now_ns)
         with contextlib.suppress(RuntimeError):  # no thread starts while the interpreter exits
-            threading.Thread(
-                target=_watch, args=(weakref.ref(self),), name="SharedIndex", daemon=True
-            ).start()
+            start_daemon("SharedIndex", _watch, weakref.ref(self))
         self._is_watched = True
         return view
 

@@ -1,0 +1,48 @@
+"""Support for a process in which gevent has replaced threads with greenlets.
+
+A lock that was made before the patching, as with ``gunicorn --preload``, knows nothing of greenlets. Code
+that holds one must therefore not let another greenlet run. Starting a `threading.Thread` or a child process
+does, and so does sleeping.
+"""
+
+from __future__ import annotations
+
+import _thread
+import os
+import select
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+
+
+def threads_are_greenlets() -> bool:
+    """Return whether gevent has patched `threading` by now."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def start_daemon(name: str, target: Callable[..., object], *arguments: Any) -> None:
+    """Start a daemon thread, also while holding a lock; raises `RuntimeError` if none can start."""
+    if threads_are_greenlets():  # unlike `Thread.start`, this does not wait for the greenlet to run
+        _thread.start_new_thread(target, arguments)
+    else:
+        threading.Thread(target=target, args=arguments, name=name, daemon=True).start()
+
+
+def new_epoll() -> select.epoll:
+    """Return an epoll object, although gevent removes the class from `select`."""
+    monkey = sys.modules.get("gevent.monkey")
+    epoll: type[select.epoll] = select.epoll if monkey is None else monkey.get_original("select", "epoll")
+    return epoll()
+
+
+def yield_until_ready(epoll: select.epoll, timeout_s: float) -> None:
+    """Let other greenlets run until `epoll` has an event, for at most `timeout_s`."""
+    descriptor = os.dup(epoll.fileno())  # another greenlet may close it meanwhile
+    try:
+        poll = select.poll()  # gevent's own
+        poll.register(descriptor, select.POLLIN)
+        poll.poll(1_000 * timeout_s)
+    finally:
+        os.close(descriptor)
