@@ -177,6 +177,35 @@ def test_open_connection_loses_revoked_rights(login, owner, action):
             next(iter(listener))
 
 
+def test_a_revoked_accounts_waiting_receive_takes_nothing(login, owner):
+    client = login()
+    name, tenant = (client.whoami()[key] for key in ("account", "tenant"))
+    other = login(tenant)
+    client.subscribe("x = 1")
+    client.queue_put("q")
+    client.queue_put("hook", owners=["nobody"], webhook={"url": "https://hook.invalid/"})
+    waiting = run(client._session.send(Op.RECEIVE, {"name": "q", "wait_s": 60}))
+    client.ping()
+    assert owner.account_revoke(name)["suspended_queues"] == ["hook"]
+    other.publish([{"x": 1}])
+    assert [item.attempt for item in other.queue_receive("q", wait_s=TIMEOUT_S)] == [1]
+    assert name in other.queue_get("hook")["suspended"] and other.queue_delete("hook")
+    with pytest.raises(AuthenticationError):
+        client.ping()
+    assert waiting.reply is None
+
+
+def test_a_bound_accounts_unread_receiver_does_not_use_up_the_backlog_quota(login, owner):
+    client = login()
+    tenant = client.whoami()["tenant"]
+    owner.quota(tenant, durable_backlog=2)
+    ask(login(tenant, owner="ann"), "listen", {"owner": "ann", "durable": "d"})
+    client.subscribe("x = 1", owner="ann")
+    for _ in range(5):
+        client.publish([{"x": 1}])
+    assert client.status()["durable_receivers"]["dropped"] == 3
+
+
 @pytest.mark.parametrize("token", ["", "wrong", "\ud800", "x" * 1_000], ids=len)
 def test_an_unknown_token_is_refused(cluster, token):
     with cluster.client(token=token, timeout_s=TIMEOUT_S) as client, pytest.raises(AuthenticationError):
