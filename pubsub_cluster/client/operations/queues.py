@@ -201,7 +201,11 @@ class QueueCalls:
 
         Dead letters stay, and so do the queue's settings and secret.
         """
-        return await self._change_waiting("discard", name, owner=owner, all_owners=all_owners)
+        # Fix the end first, or a request that is resent after a restart would also take newer notifications.
+        through = (await self._queue_request("skip", name, sequences=[]))["through"]
+        return await self._change_waiting(
+            "discard", name, owner=owner, all_owners=all_owners, through=through
+        )
 
     async def queue_dead_letters(
         self, name: str, *, after: int = 0, max: int = RECEIVE_DEFAULT, raw: bool = False

@@ -195,6 +195,20 @@ def test_a_revoked_accounts_waiting_receive_takes_nothing(login, owner):
     assert waiting.reply is None
 
 
+def test_a_discard_that_runs_again_leaves_newer_notifications(login, monkeypatch):
+    client, sent = login(), []
+    client.subscribe("x = 1")
+    client.queue_put("q")
+    client.publish([{"x": 1}])
+    original = client._session.ask
+    with monkeypatch.context() as patch:
+        patch.setattr(type(client._session), "ask", lambda _, *asked: sent.append(asked) or original(*asked))
+        assert client.queue_discard("q", all_owners=True) == 1
+    client.publish([{"x": 1}])
+    ask(client, *sent[-1])  # under a new id, so the cluster does not know it, as after a restart
+    assert client.queue_get("q")["backlog"] == 1
+
+
 def test_a_bound_accounts_unread_receiver_does_not_use_up_the_backlog_quota(login, owner):
     client = login()
     tenant = client.whoami()["tenant"]
