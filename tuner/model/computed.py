@@ -24,7 +24,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.language.checks.parts import parts_of, threshold_of, without_outer_negations
-from pubsub_cluster.language.checks.storage import check_of, expression_of_shape, shape_of
+from pubsub_cluster.language.checks.storage import check_of, expression_of_shape, shape_and_constants
 from pubsub_cluster.language.expression import (
     And,
     Atom,
@@ -152,7 +152,7 @@ class _Shape:
 
     def _groups_of(self, part: Expression) -> Iterator[tuple[Hashable, I8]]:
         threshold = threshold_of(part)
-        shape, offsets = shape_of(part if threshold is None else threshold[0])
+        shape, offsets = shape_and_constants(part if threshold is None else threshold[0])
         firsts, at = np.unique(self._first_constant, return_inverse=True)
         numbers: dict[Hashable, int] = {}
         keys = (self._constants(first, offsets) for first in firsts.tolist())

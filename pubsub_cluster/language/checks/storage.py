@@ -62,8 +62,8 @@ def with_check(form: NormalForm, check: Expression) -> NormalForm:
     return with_carriers(form, *shape_and_constants(check), names_read(check))
 
 
-def shape_and_constants(check: Expression) -> tuple[bytes, list[Any]]:
-    """Return a check as it is stored."""
+def shape_and_constants(check: Expression | Term) -> tuple[bytes, list[Any]]:
+    """Return a check, or a piece of one, as it is stored."""
     constants: list[Any] = []
     return msgspec.json.encode(_shape(check, constants)), constants
 
@@ -122,12 +122,6 @@ def expression_of_shape(carrier: Predicate, next_constant: Callable[[], Any]) ->
     assert isinstance(shape, bytes)
     expression: Expression = _filled(msgspec.json.decode(shape), next_constant)
     return expression
-
-
-def shape_of(node: Expression | Term) -> tuple[bytes, list[Any]]:
-    """Return the shape of a check, or of a piece of one, and its constants."""
-    constants: list[Any] = []
-    return msgspec.json.encode(_shape(node, constants)), constants
 
 
 def has_split_phrase(shape: bytes) -> bool:
