@@ -61,8 +61,8 @@ _UPDATE_KEYS = CHANGEABLE_FIELDS | {"id", "if_revision"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
-# Many owners often have the same rule. One with a check is in no vocabulary, so its whole form is kept,
-# unless it has a `$seq` or `$str`, which may stand for much more.
+# Many owners often have the same rule. The vocabulary does not cache rules with a check, so their forms are
+# cached here. Rules with `$seq` or `$str` are not, because a short one can expand to a huge form.
 KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 NEW, UNSETTLED = 0, -1  # revisions that no subscription has
 
