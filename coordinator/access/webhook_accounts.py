@@ -43,6 +43,11 @@ class WebhookAccounts:
         sees_all_owners = holder == NO_ACCOUNT or (known is not None and known.owner is None)
         return _url(before) != _url(after) or (before.sole_owner != after.sole_owner and not sees_all_owners)
 
+    def changes_hands(self, before: Definition, after: Definition, account: str) -> bool:
+        """Return whether a ``put`` must end a rotated secret early, which the earlier party may know."""
+        is_new_target = _url(before) != _url(after) and before.url_account not in (None, account)
+        return is_new_target or before.sole_owner != after.sole_owner
+
     def attributed(self, before: Definition | None, after: Definition, account: str) -> Definition:
         """Return a definition that `account` has made or changed, with its two account fields set."""
         if after.settings.webhook is None:

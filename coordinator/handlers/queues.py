@@ -30,7 +30,7 @@ from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition, LastCommand, Queue
+from pubsub_cluster.coordinator.delivery.durable.queues import NO_SECRET, Definition, LastCommand, Queue
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
@@ -265,18 +265,21 @@ class QueueHandler:
                 kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
                 if settings.webhook is None or self.accounts.takes_over(before, kept, account):
                     kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)
+                elif self.accounts.changes_hands(before, kept, account):
+                    kept = replace(kept, previous_secret=None, previous_until=0.0)
                 return (
                     kept
                     if settings.webhook is None or kept.secret
                     else replace(kept, secret=new_webhook_secret())
                 )
             case "resume":
+                _check_credentials(before, header["name"])
                 return replace(before, suspended=None)
             case "suspend":
                 return replace(before, suspended=str(header.get("error") or "suspended")[:ERROR_LENGTH_MAX])
-        if before.secret is None:
+        if before.settings.webhook is None:
             raise CallerError("the queue has no webhook, and so no secret", seen=header["name"])
-        until = time.time() + PREVIOUS_SECRET_S
+        until = time.time() + PREVIOUS_SECRET_S if before.secret else 0.0
         return replace(
             before, secret=new_webhook_secret(), previous_secret=before.secret, previous_until=until
         )
@@ -347,9 +350,23 @@ def _scope(header: dict[str, Any], who: Principal) -> Scope:
     return Scope(check_label(header["tenant"], "tenant"))
 
 
+def _check_credentials(definition: Definition, name: str) -> None:
+    """Refuse to resume a restored webhook whose every request the target would reject."""
+    if definition.suspended != NO_SECRET or (webhook := definition.settings.webhook) is None:
+        return
+    if not all(webhook.headers.values()):
+        remedy = "Put the queue again with its headers; that also resumes it."
+        raise CallerError("the webhook was restored without its header values", seen=name, remedy=remedy)
+    if definition.secret is None:
+        remedy = "Rotate its secret and give the new one to the target, then resume it."
+        raise CallerError("the webhook was restored without its secret", seen=name, remedy=remedy)
+
+
 def _search_options(header: dict[str, Any]) -> Waiting:
     """Read a search's options. A missing one must never widen what is skipped or discarded."""
     action = header["action"]
+    if header.get("owner") == "":
+        raise CallerError("the owner is empty", remedy="Give an owner's name.")
     options = read_fields(header, Waiting, f"options of `{action}`")
     if action == "discard":
         if (options.owner is not None) == options.all_owners or options.sequences is not None:

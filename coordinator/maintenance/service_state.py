@@ -30,16 +30,15 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
     OutboxStore,
     check_outbox,
 )
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.queues import NO_SECRET, Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state
-from pubsub_cluster.protocol.queues import Webhook, new_webhook_secret
+from pubsub_cluster.protocol.queues import Webhook
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 from pubsub_cluster.shm.files.watermarks import read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
 COLUMN = "service"
-NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
 NOT_ALLOWED = "restored with an address that `webhook_allow` does not permit here"
 OTHER_ACCOUNT = "restored, but the account that chose its URL is missing or has changed"
 StoredQueues = list[tuple[StoredQueue, Definition | None]]
@@ -247,7 +246,7 @@ def _renewed(
         return definition
     # The target would reject every request until the notifications were dead letters, so they wait instead.
     if definition.secret is None:
-        return replace(definition, secret=new_webhook_secret(), suspended=NO_SECRET)
+        return replace(definition, suspended=NO_SECRET)
     if definition.url_account and definition.url_account not in accounts:
         return replace(definition, suspended=definition.suspended or OTHER_ACCOUNT)
     try:

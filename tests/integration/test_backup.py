@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Cluster, ForbiddenError
+from pubsub_cluster import CallerError, Cluster, ForbiddenError
 from pubsub_cluster.cli.main import cli
 from tests.support.clusters import WAIT_S_MAX
 
@@ -36,3 +36,25 @@ def test_restore_adds_missing_queues_keeps_others_and_names_what_is_left_out(tmp
             assert [one.event["n"] for one in shop.queue_receive("kept")] == [1, 2]
             assert [one.event["n"] for one in shop.queue_receive("deleted")] == [2]
             assert shop.sets() == {"rules": 1} and owner.queue_list() == []
+
+
+@pytest.mark.cluster
+def test_a_webhook_restored_without_credentials_resumes_only_with_new_ones(tmp_path):
+    plain = {"url": "https://shop.invalid/"}
+    webhooks = {"plain": plain, "headers": plain | {"headers": {"Authorization": "hush"}}, "put": plain}
+    with Cluster(pin=False) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        for name, webhook in webhooks.items():
+            client.queue_put(name, webhook=webhook)
+        client.backup(tmp_path / "backup", credentials=False)
+        for name in webhooks:
+            client.queue_delete(name)
+        assert client.restore(tmp_path / "backup")["queues_suspended"] == 3
+        with pytest.raises(CallerError, match="without its secret"):
+            client.queue_resume("plain")
+        assert client.queue_rotate_secret("plain") != client.queue_rotate_secret("headers")
+        assert client.queue_resume("plain")["suspended"] is None
+        with pytest.raises(CallerError, match="without its header values"):
+            client.queue_resume("headers")
+        assert "secret" not in client.queue_put("headers", webhook=webhooks["headers"])
+        assert client.queue_put("put", webhook=plain)["secret"]
+        assert not any(queue["suspended"] for queue in client.queue_list())

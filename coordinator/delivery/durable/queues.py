@@ -20,6 +20,8 @@ from pubsub_cluster.protocol.queues import QueueSettings
 
 NO_ACCOUNT = ""
 """Recorded as the account of the cluster's owner, and of a client of an open TCP port."""
+NO_SECRET = "restored without its secret and header values; first rotate the secret and set the headers"
+"""Why a webhook from a backup without credentials is suspended."""
 _Key = TypeVar("_Key")
 
 

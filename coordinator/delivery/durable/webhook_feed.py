@@ -78,7 +78,7 @@ class WebhookFeed:
             "token": found.token,
             "version": queue.version,
             "webhook": msgspec.to_builtins(found.settings.webhook),
-            "secrets": [found.secret, *previous],
+            "secrets": [found.secret, *previous] if found.secret else [],  # see `NO_SECRET`
             "previous_until": found.previous_until,
             "attempts_max": found.settings.attempts_max,
             "digest_s": found.settings.digest_s,

@@ -101,6 +101,19 @@ def test_only_a_takeover_replaces_the_secret(start, first, second, changes, is_n
         assert known.isdisjoint([one.defined.secret, one.defined.previous_secret]) == is_new
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_ended"),
+    [({"owners": None}, True), ({"webhook": OURS}, True), ({"attempts_max": 3}, False)],
+)
+def test_a_takeover_after_a_rotation_ends_the_old_secret(start, changes, is_ended):
+    settings = {"owners": ["ann"], "webhook": HERS}
+    with start() as one:
+        hers = one.ask(ANN, "put", settings=settings)["secret"]
+        ours = one.ask(LOCAL_OWNER, "rotate")["secret"]
+        one.ask(LOCAL_OWNER, "put", settings=settings | changes)
+        assert (one.defined.secret, one.defined.previous_secret) == (ours, None if is_ended else hers)
+
+
 def test_a_revoked_accounts_webhook_stays_suspended_until_someone_adopts_it(start, tmp_path):
     with start() as one:
         one.ask(ANN, "put", settings={"webhook": HERS})
