@@ -418,13 +418,13 @@ def skip(connect: Callable[[], Client], name: str, sequences: tuple[int, ...], a
 
 
 @_queue_command(
-    click.option("--owner", help="Those of this owner."),
+    click.option("--owner", "owners", multiple=True, help="Those of this owner. Repeatable."),
     click.option("--all", "takes_all", is_flag=True, help="Those of all owners."),
 )
 def discard(
-    connect: Callable[[], Client], name: str, owner: str | None, takes_all: bool, as_json: bool
+    connect: Callable[[], Client], name: str, owners: tuple[str, ...], takes_all: bool, as_json: bool
 ) -> None:
-    """Delete the waiting notifications of one owner, or of all.
+    """Delete the waiting notifications of some owners, or of all.
 
     This cannot be undone. Dead letters stay, and so do the queue's settings and secret.
 
@@ -433,10 +433,11 @@ def discard(
       pubsub-cluster queue discard mail --owner ann
       pubsub-cluster queue discard mail --all
     """
-    if (owner is not None) == takes_all:
+    if bool(owners) == takes_all:
         raise click.UsageError("Specify either --owner or --all.")
     with connect() as client:
-        count = client.queue_discard(name, owner=owner, all_owners=takes_all)
+        count = sum(client.queue_discard(name, owner=owner) for owner in owners)
+        count += client.queue_discard(name, all_owners=True) if takes_all else 0
     _print_count("Discarded", count, (), as_json, "waiting notification")
 
 

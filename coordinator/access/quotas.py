@@ -156,7 +156,7 @@ class PublishQuotas:
     def _make_room(self, tenant: str, name: str, limit: int, others: int, personal: int) -> None:
         """Drop from the personal queues, unless the others have reached the quota by themselves."""
         if others >= limit:
-            remedy = "Acknowledge notifications, remove unused queues and receivers"
+            remedy = "Acknowledge or discard notifications, purge dead letters, remove unused queues"
             raise _exceeded(name, others + personal, limit, remedy, retry_after_s=BACKLOG_RETRY_AFTER_S)
         room = max(limit - others, int(limit * PERSONAL_PART_MIN))
         if personal >= room:

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any, NamedTuple
 
+from pubsub_cluster.base.tenants import DEFAULT_TENANT
+
 VERDICTS = ("healthy", "degraded", "unhealthy")
 RECENT_S = 60.0
 """How long an incident counts against the verdict."""
@@ -80,10 +82,13 @@ def queue_totals(status: dict[str, Any]) -> dict[str, Any]:
 
 def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
     totals = queue_totals(status)
+    see = "see `pubsub-cluster queue list`"
+    if any(one.get("tenant", DEFAULT_TENANT) != DEFAULT_TENANT for one in totals.get("queues", ())):
+        see += " (with --tenant for another tenant's)"
     if count := totals.get("suspended"):
-        yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: see `pubsub-cluster queue list`"
+        yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: {see}"
     if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
-        yield f"a notification is overdue by {_duration(overdue_s)}: see `pubsub-cluster queue list`"
+        yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):

@@ -298,6 +298,6 @@ def check_record_size(size_bytes: int) -> None:
             "the batch's durable notifications exceed the size limit",
             seen=size_bytes,
             limit=RECORD_SIZE_BYTES_MAX,
-            remedy="Publish fewer events at a time.",
+            remedy="Publish fewer events at a time. What queues `include` counts too.",
             limit_name="RECORD_SIZE_BYTES_MAX",
         )

@@ -192,9 +192,12 @@ class QueueCalls:
                 return items
             after = reply.header["next"]
 
-    async def queue_skip(self, name: str, sequences: Iterable[int]) -> int:
+    async def queue_skip(self, name: str, sequences: Iterable[int | QueueItem]) -> int:
         """Make dead letters of waiting notifications, so that later ones continue; return how many."""
-        return await self._change_waiting("skip", name, sequences=_listed(sequences))
+        listed = _listed(sequences)
+        if isinstance(listed, list):
+            listed = [one.sequence if isinstance(one, QueueItem) else one for one in listed]
+        return await self._change_waiting("skip", name, sequences=listed)
 
     async def queue_discard(self, name: str, *, owner: str | None = None, all_owners: bool = False) -> int:
         """Delete the waiting notifications of one `owner`, or of `all_owners`; return how many.

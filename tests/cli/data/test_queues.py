@@ -109,7 +109,7 @@ def test_waiting_notifications_are_listed_skipped_and_discarded(client, queue):
     assert "Skipped 1 waiting notification." in skipped.stdout and "1 sequence" in skipped.stderr
     queue("discard", "q", exit_code=2)
     queue("discard", "q", "--all", "--owner", OWNER, exit_code=2)
-    assert "Discarded 3 " in queue("discard", "q", "--owner", OWNER).stdout
+    assert "Discarded 3 " in queue("discard", "q", "--owner", OWNER, "--owner", "nobody").stdout
     assert lines(queue("discard", "q", "--all", "--json")) == [{"count": 0}]
     assert [one["error"] for one in lines(queue("dead", "q", "--json"))] == ["skipped on request"]
 

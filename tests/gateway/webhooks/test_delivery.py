@@ -184,7 +184,7 @@ def test_skipping_or_discarding_ends_the_owners_retry_delay(client, server):
     publish(client, "abcabc")
     wait_for(client, failed=3, leased=0)
     stuck, behind = client.queue_waiting("q", owner="a")
-    assert (stuck.attempt, behind.attempt, client.queue_skip("q", [stuck.sequence])) == (1, 0, 1)
+    assert (stuck.attempt, behind.attempt, client.queue_skip("q", [stuck])) == (1, 0, 1)
     wait_for(client, acknowledged=1, dead_letters=1)
     assert client.queue_discard("q", owner="b") == 2
     publish(client, "xxxb")
