@@ -45,9 +45,8 @@ from pubsub_cluster.shm.files.details import Members
 BATCH_RULES = 256
 """Entries that are staged, or changes that are discarded, in one step."""
 
-REHEARSED_RULES_MIN = 4_096
-STORED_ITEMS = 256
-"""Predicates and constants that are stored in one step."""
+REHEARSED_ITEMS_MIN, STORED_ITEMS = 16_384, 256
+"""Rules and their constants: from how many a request is rehearsed, and how many are stored in one step."""
 
 _prepared_of = attrgetter("prepared")
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
@@ -151,7 +150,7 @@ class SetChange:
         """Order the entries, and decide whether the second pass is a rehearsal."""
         self._waiting.extendleft(reversed(self._removals))  # first, to make room within limits and quotas
         self._removals.clear()
-        if self._may_rehearse and self._capacity.rows >= REHEARSED_RULES_MIN:
+        if self._may_rehearse and self._capacity.rows + self._capacity.constants >= REHEARSED_ITEMS_MIN:
             self._rehearsed = self._waiting.copy()
         self._may_rehearse = False
 

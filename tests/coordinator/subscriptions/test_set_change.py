@@ -153,7 +153,7 @@ class Loop:
 
 @pytest.fixture(params=[STEP, 10**6], ids=["rehearsed", "direct"])
 def rehearsal(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(set_change, "REHEARSED_RULES_MIN", request.param)
+    monkeypatch.setattr(set_change, "REHEARSED_ITEMS_MIN", request.param)
 
 
 @pytest.fixture(params=[DEFAULT_SCOPE.tenant, "shop"])
@@ -196,7 +196,7 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
             work.clear()
         assert not loop.answers["set"]["error"] and not loop.answers["set"]["errors"]
     stored = {"charge", "encode_changes", "follow", "append_rows"}
-    if set_change.REHEARSED_RULES_MIN == STEP:
+    if set_change.REHEARSED_ITEMS_MIN == STEP:
         stored |= {"refund", "store_predicates"}
     assert seen == ({"charge", "refund"} if dry_run else stored)
 
