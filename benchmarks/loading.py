@@ -156,7 +156,7 @@ def main(options: Options) -> Iterator[Results]:
     """Measure loading for each kind, then a first `apply`."""
     for kind in KINDS:
         yield loading(kind, 200, 1) if options.quick else loading(kind, 1_000, 3)
-    yield first_apply(5_000, 1) if options.quick else first_apply(100_000, 1)
+    yield first_apply(5_000, 1) if options.quick else first_apply(100_000, 3)
 
 
 if __name__ == "__main__":

@@ -82,7 +82,7 @@ def test_the_cluster_follows_a_folder(run, client, tmp_path):
     listed = [json.loads(line) for line in run("list", "--set", "s").stdout.splitlines()]
     assert [(one["id"], one.get("enabled")) for one in listed] == [
         ("disabled", False),
-        ("s/team/orders", None),
+        ("s/team/orders", True),
     ]
     assert json.loads(run("sets", "--json").stdout) == [{"name": "s", "size": 2}]
 
