@@ -399,7 +399,9 @@ class Registry:
         self._live.add_many(names, first_row)
         self.row_versions.add_many(first_row, versions)
         metadata, enabled, members = details
-        if has_updates or any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
+        if self._held is not None and not has_updates:  # only the changes of one set are held
+            self.details.follow_new_members(changes)
+        elif has_updates or any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
             self.details.follow(changes)
 
     def _apply_one(self, change: Change, row: int) -> None:

@@ -7,7 +7,10 @@ read the whole log.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import reduce
+from itertools import repeat
+from operator import xor
 from typing import Self
 
 import msgspec
@@ -78,6 +81,22 @@ class Details:
                 self._leave(name)
             if change.member is not None:
                 self._join(name, *change.member)
+
+    def follow_new_members(self, changes: Sequence[Change]) -> None:
+        """Do what `follow` does, faster, for new subscriptions of one tenant and set."""
+        names = [one.subscription_id for one in changes]
+        members = [one.member for one in changes if one.member]
+        set_name, digests = sys.intern(members[0][0]), [digest for _, digest in members]
+        key, short_name = _set_and_id(names[0], set_name)
+        skipped = len(names[0]) - len(short_name)
+        joined = self.sets.get(key) or self.sets.setdefault(key, Members())
+        joined.digests.update(zip([name[skipped:] for name in names], digests, strict=True))
+        joined.checksum = reduce(xor, digests, joined.checksum)
+        self.set_of.update(zip(names, repeat(set_name)))
+        self.metadata.update(
+            {one.subscription_id: one.metadata for one in changes if one.metadata is not None}
+        )
+        self.paused.update([one.subscription_id for one in changes if not one.enabled])
 
     def _join(self, name: str, set_name: str, digest: int) -> None:
         key, short_name = _set_and_id(name, set_name)

@@ -185,6 +185,7 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
     counted(loop.quotas, "refund", lambda tenant, changes: len(changes))
     counted(change_log, "encode_changes", len)
     counted(loop.registry.details, "follow", len)
+    counted(loop.registry.details, "follow_new_members", len)
     counted(loop.registry.catalogue, "append_rows", lambda rows: len(rows.handles))
     counted(loop.registry.catalogue, "store_predicates", len)
     seen: set[str] = set()
@@ -195,7 +196,7 @@ def test_no_turn_does_more_than_a_step(loop: Loop, dry_run: bool, monkeypatch: p
             seen.update(work)
             work.clear()
         assert not loop.answers["set"]["error"] and not loop.answers["set"]["errors"]
-    stored = {"charge", "encode_changes", "follow", "append_rows"}
+    stored = {"charge", "encode_changes", "follow", "follow_new_members", "append_rows"}
     if set_change.REHEARSED_ITEMS_MIN == STEP:
         stored |= {"refund", "store_predicates"}
     assert seen == ({"charge", "refund"} if dry_run else stored)
