@@ -302,7 +302,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
-    others += (*["delivery/durable/service"] * 2, "delivery/durable/webhook_feed", "handlers/queues")
+    others += (*["delivery/durable/service"] * 2, "delivery/durable/webhook_feed")
+    others += ("handlers/queues",) * 3  # also the last command, which is recognised after a restart
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])
