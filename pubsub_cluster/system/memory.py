@@ -160,8 +160,8 @@ def collection_paused() -> Iterator[None]:
     if not gc.isenabled():
         yield
         return
-    gc.disable()
     try:
+        gc.disable()  # inside the block, or Ctrl-C right after it would leave the collector off
         yield
     finally:
         gc.enable()

@@ -47,6 +47,7 @@ def shuffle(source: Any, indices: Any, out: Any, count: Any) -> Any:
     [("i8", "i1", "u1", 1), ("i1", "u1", "f8", 1), ("u4", "u8", "i8", 1), ("f4", "i8", "i2", 2)],
 )
 def test_array_access_agrees_with_numba(source_type: str, index_type: str, out_type: str, step: int) -> None:
+    gc.enable()  # an earlier test may have interrupted a pause of the collector
     random = np.random.default_rng(1)
     source = random.integers(-500, 500, 300 * step).astype(source_type)[::step]
     indices = random.integers(0, 256, 100).astype(index_type)  # negative as int8
