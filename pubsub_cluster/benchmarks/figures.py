@@ -387,7 +387,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
     ),
     "queue-faults": Table(
         "faults_queues",
-        "python tests/faults/queue_faults.py --record",
+        "python tests/faults/queue_faults.py --faults 120 --record",
         _as_named(
             *(f"{kind}s killed" for kind in ("coordinator", "consumer", "worker", "tuner", "gateway")),
             "webhook senders killed",
