@@ -12,13 +12,7 @@ HELD_PER_FREE_MAX = 4
 def check_share(tenant: str, held: int, free: int, what: str, remedy: str, limit_name: str) -> None:
     """Raise `LimitError` unless a tenant that has `held` slots may take one of the `free` ones."""
     if tenant != DEFAULT_TENANT and not has_share(held, free):
-        raise LimitError(
-            f"too many {what} in this tenant; the remaining ones are reserved for others",
-            seen=held + 1,
-            limit=held,
-            remedy=remedy,
-            limit_name=limit_name,
-        )
+        raise _reserved(f"{what} in this tenant", held, remedy, limit_name)
 
 
 def free_for_tenant(tenant: str, held: int, free: int) -> int:
@@ -31,15 +25,14 @@ def free_for_tenant(tenant: str, held: int, free: int) -> int:
 def check_owner_share(held: int, free: int, what: str, remedy: str, limit_name: str) -> None:
     """Raise `LimitError` unless an owner with `held` slots may take one of those that its tenant has left."""
     if not has_share(held, free):
-        raise LimitError(
-            f"too many {what} of this owner; the remaining ones are reserved for others",
-            seen=held + 1,
-            limit=held,
-            remedy=remedy,
-            limit_name=limit_name,
-        )
+        raise _reserved(f"{what} of this owner", held, remedy, limit_name)
 
 
 def has_share(held: int, free: int) -> bool:
     """Return whether someone who has `held` slots would stay within four fifths with one more."""
     return held < max(1, HELD_PER_FREE_MAX * (free - 1))
+
+
+def _reserved(what: str, held: int, remedy: str, limit_name: str) -> LimitError:
+    condition = f"too many {what}; the remaining ones are reserved for others"
+    return LimitError(condition, seen=held + 1, limit=held, remedy=remedy, limit_name=limit_name)
