@@ -27,7 +27,7 @@ from pubsub_cluster.system.log_setup import event
 GONE, TOO_LARGE = 410, 413
 PREFETCH_S = 0.2  # a receive asks for about what the target has taken in this time
 TURN_S = 5.0  # after this long, an owner's remaining notifications go back behind those of others
-PARTS_WAIT_S = 1.0  # how long the parts of a failed request give way to untried ones
+PARTS_WAIT_S = 1.0  # how long untried requests have priority over the parts of a failed one
 ERROR_PAUSE_S = 1.0
 log = logging.getLogger("pubsub_cluster.webhooks")
 
