@@ -205,16 +205,14 @@ def _items(
 ) -> list[dict[str, Any] | PubSubError | None]:
     """Return the items or errors of one rule, template or exported list."""
     collections: list[dict[str, Any]] = []
+    first = len(notes)
     try:
         item = read_item(
             document, None, dialect=dialect, on_skip=notes.append, on_collection=collections.append
         )
     except PubSubError as error:
         return [error]
-    if not collections:
-        return [item]
-    first = len(notes)
-    found = list(items_of(collections[0], None, notes.append))
+    found = list(items_of(collections[0], None, notes.append)) if collections else [item]
     return [*found, *(one.error() for one in notes[first:] if isinstance(one, Incomplete))]
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.dialects.pattern_json import decode_pattern
 
@@ -22,6 +22,16 @@ _OFF = ("false", "no", "off", "disabled", "disabling", "stopped")
 _IN_TRANSITION = ("creating", "updating", "deleting")
 
 _OnNote = Callable[[str], None] | None
+
+
+class Incomplete(str):
+    """The text of a note that rules are missing. `apply` must not go on, since it would remove them."""
+
+    __slots__ = ()
+
+    def error(self) -> CallerError:
+        """Return the error that refuses the input."""
+        return CallerError(self.removesuffix("."))
 
 
 class Collection(enum.StrEnum):
@@ -101,6 +111,14 @@ def policy_item(name: str, given: dict[str, Any], topic: Any, on_note: _OnNote) 
 def criteria_item(name: Any, given: dict[str, Any], kind: str, on_note: _OnNote) -> dict[str, Any] | None:
     """Return one item for all filters of an event source mapping or a pipe; None if it has none."""
     match given.get("FilterCriteria") or {"Filters": None}:
+        case {"Filters": None | []} if given.get("KMSKeyArn") or given.get("FilterCriteriaError"):
+            text = (
+                f"the filters of {name} are encrypted, and this export leaves them out. "
+                f"Replace it with the output of `aws lambda get-event-source-mapping --uuid {name}`, which "
+                "needs the permission kms:Decrypt. If the mapping has no filters, delete its KMSKeyArn."
+            )
+            _tell(on_note, Incomplete(text))
+            return None
         case {"Filters": None | []}:
             _tell(on_note, f"skipped {name or 'the filter criteria'}: it has no filters.")
             return None

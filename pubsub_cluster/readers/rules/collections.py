@@ -6,22 +6,13 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.language.dialects.exports import Collection, collection_of
+from pubsub_cluster.language.dialects.exports import Collection, Incomplete, collection_of
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.cloudformation import template_items
 from pubsub_cluster.readers.rules.terraform import terraform_items
 from pubsub_cluster.readers.source import encode_record
 
-
-class Incomplete(str):
-    """The text of a note that rules are missing. `apply` must not go on, since it would remove them."""
-
-    __slots__ = ()
-
-    def error(self) -> CallerError:
-        """Return the error that refuses the input."""
-        remedy = "If the other pages are given too, delete that member."
-        return CallerError(self.removesuffix("."), remedy=remedy)
+__all__ = ["Incomplete", "items_of"]
 
 
 def items_of(
@@ -38,11 +29,8 @@ def items_of(
         found = iter(document["Rules" if kind is Collection.RULES else "EventSourceMappings"])
         for token in ("NextToken", "NextMarker"):
             if document.get(token):
-                on_note(
-                    Incomplete(
-                        f"the list has a {token}, so more rules exist. Export it without a page limit."
-                    )
-                )
+                remedy = "Export it without a page limit, or give the other pages too and delete that member."
+                on_note(Incomplete(f"the list has a {token}, so more rules exist. {remedy}"))
     for each in found:
         is_empty = False
         try:

@@ -12,6 +12,7 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects.exports import (
     LAMBDA_MAPPING,
     PIPE,
+    Incomplete,
     bus_name,
     criteria_item,
     policy_item,
@@ -51,6 +52,7 @@ class _Values(msgspec.Struct):
 
 class _ResourceChange(msgspec.Struct):
     address: str
+    previous_address: str | None = None
     deposed: str | None = None
     change: dict[str, Any] = {}
 
@@ -73,9 +75,15 @@ class _Configuration(msgspec.Struct):
     root_module: _Source | None = None
 
 
+class _State(msgspec.Struct):
+    values: _Values | None = None
+
+
 class _Output(msgspec.Struct):
     format_version: str
     errored: bool = False
+    complete: bool = True
+    prior_state: _State | None = None
     values: _Values | None = None
     planned_values: _Values | None = None
     resource_changes: list[_ResourceChange] = []
@@ -98,6 +106,11 @@ def terraform_items(
         yield ExpressionError("Terraform's plan failed, so it is incomplete", remedy="Plan again.")
         return
     stack = _Stack(output, on_note)
+    if reason := _why_partial(output, stack.resources):
+        remedy = (
+            "Plan without -target, -exclude or -refresh-only, or use `terraform show -json` of the state."
+        )
+        on_note(Incomplete(f"the plan is partial: {reason}. {remedy}"))
     for resource in stack.resources:
         try:
             if resource.type in _DECISIVE and (item := stack.item(resource)):
@@ -107,15 +120,26 @@ def terraform_items(
             yield error
 
 
+def _why_partial(output: _Output, planned: list[_Resource]) -> str | None:
+    """Return the sign that a plan leaves resources out. Older versions and OpenTofu have no ``complete``."""
+    accounted = {each.address for each in planned}
+    for each in output.resource_changes:
+        if not each.deposed and each.change.get("actions") in (["delete"], ["forget"]):
+            accounted.add(each.address)
+        if each.previous_address and each.address in accounted:
+            accounted.add(each.previous_address)
+    prior = output.prior_state and output.prior_state.values
+    for resource in _resources(prior.root_module) if prior else ():
+        if resource.type in (*_DECISIVE, _TARGET) and resource.address not in accounted:
+            return f"{resource.address} exists, but is neither planned nor deleted"
+    return None if output.complete else "Terraform marks it as not complete"
+
+
 class _Stack:
     def __init__(self, output: _Output, on_note: Callable[[str], None]) -> None:
         self.resources = list(_resources((output.planned_values or output.values or _Values()).root_module))
         self._on_note = on_note
-        self._unknown = {
-            each.address: each.change.get("after_unknown")
-            for each in output.resource_changes
-            if not each.deposed
-        }
+        self._changes = {each.address: each.change for each in output.resource_changes if not each.deposed}
         self._declared = dict(_declarations(output.configuration.root_module, ""))
         self._targets: dict[tuple[str, str], list[_Resource]] = {}
         for target in self.resources:
@@ -154,13 +178,28 @@ class _Stack:
             *(each for each in self._targets.get(("", _block(rule)), ()) if rule.index in (None, each.index)),
         ]
         record |= {"Name": name or rule.address, "Enabled": rule.values.get("is_enabled")}
+        if "State" in record and self._follows_is_enabled(rule):
+            record["State"] = "ENABLED" if record["Enabled"] else "DISABLED"
         if targets:
             record["Targets"] = list(map(_target, targets))
         item = rule_item(record, self._on_note)
         # A generated name is unknown in the plan, and would give the state another id.
         is_generated = not name or rule.values.get("name_prefix") or _GENERATED_NAME.fullmatch(str(name))
-        is_unnamed = is_generated or _is_set(_at(self._unknown, rule.address, "event_bus_name"))
+        is_unnamed = is_generated or _is_set(
+            _at(self._changes, rule.address, "after_unknown", "event_bus_name")
+        )
         return item | {"id": rule.address} if item and is_unnamed else item
+
+    def _follows_is_enabled(self, rule: _Resource) -> bool:
+        """Return whether ``is_enabled`` overrides ``state``. A plan keeps the old value of the unused one."""
+        is_enabled, state = rule.values.get("is_enabled"), rule.values.get("state")
+        if not isinstance(is_enabled, bool) or is_enabled == (state != "DISABLED"):
+            return False
+        configured = self._expressions(rule).keys() & {"state", "is_enabled"}
+        if len(configured) == 1:
+            return "is_enabled" in configured
+        # A module may pass on both, one of them null. The one in use is then the one that changes.
+        return bool(_at(self._changes, rule.address, "before", "state") == state)
 
     def _rule_of(self, target: _Resource) -> tuple[str, str]:
         """Return the bus and name of a target's rule or, if a plan lacks them, no bus and its block."""
@@ -174,7 +213,7 @@ class _Stack:
         return self._declared.get(_INDEX.sub("", resource.address), {})
 
     def _check_known(self, resource: _Resource, *path: str | int) -> None:
-        if _is_set(_at(self._unknown, resource.address, *path)):
+        if _is_set(_at(self._changes, resource.address, "after_unknown", *path)):
             raise ExpressionError(
                 f"cannot resolve {path[-1]}, which is known only after `terraform apply`",
                 remedy="Apply the plan, and save `terraform show -json` of the state.",
