@@ -29,7 +29,7 @@ from pubsub_cluster.base.errors import (
     WindowError,
     error_from_dict,
 )
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.change_items import without_reported
@@ -127,11 +127,12 @@ def expression_json(expression: Any) -> bytes:
         else:
             if isinstance(expression, str) or b"null" not in data or not _NULL_VALUE.search(data):
                 return data
-    if dialect_of(expression):  # null is a value in a pattern, but NaN must not become one
+    if any(filters_in(expression)):  # null is a value in a pattern, but NaN must not become one
         try:
             return json.dumps(expression, allow_nan=False, default=_decoded_fragment).encode()
         except (TypeError, ValueError, RecursionError) as error:
-            raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
+            if dialect_of(expression):  # otherwise another operand may have an infinity, which is valid
+                raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
     # Imported here: most clients send text and JSON, and the import costs more than the rest of this module.
     from pubsub_cluster.language.syntax.json_form import expression_to_json
     from pubsub_cluster.language.syntax.python_form import to_expression

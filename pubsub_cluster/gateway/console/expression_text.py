@@ -7,7 +7,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.syntax.text_form import format_text
 
@@ -30,6 +30,8 @@ def editable(expression: Any, limits: Limits) -> dict[str, str]:
         written = expression["filter"]
         text = written if isinstance(written, str) else json.dumps(written, indent=2, ensure_ascii=False)
         return {"text": text, "dialect": dialect}
+    if any(filters_in(expression)):  # the text form has no dialects, so saving it would lose the filters
+        return {"text": json.dumps(expression, indent=2, ensure_ascii=False), "dialect": ""}
     text = expression if isinstance(expression, str) else format_text(expression_from_any(expression, limits))
     return {"text": text, "dialect": ""}
 

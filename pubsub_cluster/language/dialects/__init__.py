@@ -6,7 +6,7 @@ reads expressions reads filters too. This module has only that wrapper, and is c
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import ExpressionError
@@ -30,6 +30,22 @@ def dialect_of(expression: Any) -> str | None:
     """Return the dialect of a wrapped filter, or None for any other expression."""
     dialect = expression.get("dialect") if isinstance(expression, dict) else None
     return dialect if isinstance(dialect, str) else None
+
+
+def filters_in(expression: Any) -> Iterator[dict[str, Any]]:
+    """Yield the wrapped filters of an expression in JSON form: itself, or operands at any depth."""
+    pending, seen = [expression], set()
+    while pending:
+        node = pending.pop()
+        if not isinstance(node, dict) or id(node) in seen:  # a caller's dictionary may contain itself
+            continue
+        seen.add(id(node))
+        if dialect_of(node):
+            yield node
+            continue
+        for key in ("and", "or", "not", "where"):
+            operands = node.get(key)
+            pending += reversed(operands) if isinstance(operands, list) else [operands]
 
 
 def in_dialect(expression: Any, dialect: str | None) -> Any:

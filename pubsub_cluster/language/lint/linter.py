@@ -21,7 +21,7 @@ from pubsub_cluster.language.checks.storage import (
 from pubsub_cluster.language.compiler.canonical import canonical_literal
 from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.compiler.vocabulary import Conjunction, Vocabulary
-from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of
+from pubsub_cluster.language.dialects import SQL_DIALECTS, filters_in
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
     And,
@@ -169,8 +169,9 @@ class Linter:
         may_differ = (
             b'"sql"' in expression and len(expression) <= TEXT_BYTES_MAX and MAY_DIFFER.search(expression)
         )
-        if may_differ and dialect_of(given := decoded(expression)) == "sql":
-            yield from dict.fromkeys(dialect_findings(given["filter"]))
+        for given in filters_in(decoded(expression)) if may_differ else ():
+            if given["dialect"] == "sql":
+                yield from dict.fromkeys(dialect_findings(given["filter"]))
         if not self._clean.issuperset(predicates):
             if suspects := [one for one in predicates if one not in self._clean and self._is_suspect(one)]:
                 yield from self._of_predicates(suspects, expression)
@@ -213,12 +214,10 @@ class Linter:
         if _is_text(expression) and (doubtful := list(filter(rules.has_doubtful_name, suspects))):
             text = decoded(expression)
             yield from (rules.name_finding(one, text, self.schema) for one in doubtful[:NAMES_CHECKED_MAX])
-        elif (
-            (b'"sql"' in expression or b'"servicebus"' in expression)
-            and len(expression) <= TEXT_BYTES_MAX
-            and dialect_of(given := decoded(expression)) in SQL_DIALECTS
-        ):
-            yield from (rules.selector_finding(one, given["filter"], self.schema) for one in suspects)
+        elif (b'"sql"' in expression or b'"servicebus"' in expression) and len(expression) <= TEXT_BYTES_MAX:
+            for given in filters_in(decoded(expression)):
+                if given["dialect"] in SQL_DIALECTS:
+                    yield from (rules.selector_finding(one, given["filter"], self.schema) for one in suspects)
 
 
 def lint(written: Any, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS) -> Sequence[Finding]:

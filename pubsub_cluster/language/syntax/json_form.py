@@ -15,7 +15,7 @@ Shapes::
     {"attr": "a", "op": "is present"}
     {"op": ">", "left": {"*": [{"$attr": "a"}, {"$number": "b"}]}, "right": 5}
     {"op": "within", "point": ["lat", "lon"], "meters": 5000, "lat": 52.5, "lon": 13.4}    or "attr"
-    {"dialect": "sql", "filter": "a LIKE 'x%'"}                          only as the whole expression
+    {"dialect": "sql", "filter": "a LIKE 'x%'"}                          a filter of another system
 
 A constant may be tagged where JSON cannot carry it, or carries it at a risk: ``{"$float": "-Infinity"}``,
 ``{"$int": "9007199254740993"}``, ``{"$str": [["ab", 3]]}`` (repeated pieces), and in place of a list
@@ -126,11 +126,6 @@ def expression_from_json(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expressio
     LimitError
         Too many nodes, nested too deep, or a name or string too long.
     """
-    if type(obj) is dict and "dialect" in obj:
-        from pubsub_cluster.language.dialects.translate import translate
-
-        check_tree(tree := translate(obj, limits), limits)
-        return tree
     return _Reader(limits).node(obj, 0)
 
 
@@ -160,6 +155,8 @@ class _Reader:
         """Read one node below `depth` connectives; its parent has counted it."""
         if type(obj) is not dict:
             raise ExpressionError("an expression is not an object", seen=obj, remedy=_SHAPES)
+        if "dialect" in obj:
+            return self.filter(obj, depth)
         if "op" in obj:
             return self.plain_atom(obj) or self.predicate(obj, depth)
         if len(obj) != 1:
@@ -181,6 +178,14 @@ class _Reader:
         self.count(len(body))
         children = tuple([self.node(child, depth) for child in body])
         return And(children) if connective == "and" else Or(children)
+
+    def filter(self, obj: dict[str, Any], depth: int) -> Expression:
+        """Translate a filter in a dialect. Its nodes and levels count towards the limits of the whole."""
+        from pubsub_cluster.language.dialects.translate import translate
+
+        tree = translate(obj, self.limits)
+        self.count(check_tree(tree, self.limits, depth) - 1)
+        return tree
 
     def plain_atom(self, obj: dict[str, Any]) -> Atom | None:
         """Read an atom of attribute, operator and one plain constant, or return None: the hot path."""

@@ -246,8 +246,8 @@ def check_circle(node: Within) -> None:
         raise ExpressionError("not a distance", seen=node.meters, limit="a finite number, 0 or more")
 
 
-def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
-    """Check a whole tree: its atoms, its number of nodes, its nesting.
+def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS, depth: int = 0) -> int:
+    """Check the atoms, size and nesting of a tree below `depth` levels; return its number of nodes.
 
     Raises
     ------
@@ -257,7 +257,7 @@ def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
         Too many nodes, nested too deep, or a name or string too long.
     """
     node_count = 0
-    pending: list[tuple[Any, int]] = [(expression, 0)]
+    pending: list[tuple[Any, int]] = [(expression, depth)]
     while pending:
         node, depth = pending.pop()
         node_count += 1
@@ -278,6 +278,7 @@ def check_tree(expression: Expression, limits: Limits = DEFAULT_LIMITS) -> None:
             raise ExpressionError("an expression is made of And, Or, Not and Atom", seen=node)
         if node_count + len(pending) > limits.nodes_per_subscription_max:
             check_node_count(node_count + len(pending), limits)
+    return node_count
 
 
 def list_node_count(member_count: int) -> int:

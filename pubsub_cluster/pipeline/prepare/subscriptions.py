@@ -19,7 +19,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
-from pubsub_cluster.language.dialects import dialect_of, in_dialect
+from pubsub_cluster.language.dialects import filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.schema import Schema
@@ -162,7 +162,7 @@ class SubscriptionPreparer:
                 for part in map(msgspec.json.encode, given["and"])
             ]
             return b'{"and":[%b]}' % b",".join(parts), form
-        body = given if dialect_of(given) else expression_to_json(self._tree(given))
+        body = given if any(filters_in(given)) else expression_to_json(self._tree(given))
         return msgspec.json.encode(body), self._expressions.normalised(body)
 
     def _rewritten(self, written: bytes) -> bytes:
