@@ -1,13 +1,18 @@
-"""Opens tar and zip archives with a limit on their headers, which the standard library reads whole."""
+"""Opens tar and zip archives.
+
+The standard library reads their headers without a limit, and takes some damage for the end of the archive.
+"""
 
 from __future__ import annotations
 
 import io
 import math
+import re
+import struct
 import tarfile
 import zipfile
 from collections.abc import Iterator
-from typing import IO
+from typing import IO, Self
 
 from pubsub_cluster.base.errors import EventError
 
@@ -15,6 +20,11 @@ TAR_HEADER_BYTES_MAX = 1 << 20
 """All headers of one member: its long names, extended attributes and map of holes."""
 ZIP_DIRECTORY_BYTES_MAX = 64 << 20
 """Only for a zip file within a container: any other has to be as large as its directory."""
+CONTENT_TYPES = "[Content_Types].xml"
+CONTENT_TYPES_BYTES_MAX = 4 << 20
+
+_WORKBOOK_TYPE = re.compile(rb"(spreadsheetml|ms-excel)\.(sheet|template)(\.macroEnabled)?\.main\+xml")
+_ZIP_END = struct.Struct("<10xH4xL2x")  # the number of members, and where the directory starts
 
 
 class _Metered(io.RawIOBase):
@@ -48,18 +58,49 @@ class _Metered(io.RawIOBase):
 
 def open_zip(file: IO[bytes], is_packed: bool) -> zipfile.ZipFile:
     """Return a zip archive; raises `EventError`."""
-    if not is_packed:
-        return zipfile.ZipFile(file)
     metered = _Metered(file, ZIP_DIRECTORY_BYTES_MAX, "the directory of the zip file")
-    archive = zipfile.ZipFile(metered)
+    archive = zipfile.ZipFile(metered if is_packed else file)
     metered.bytes_max = math.inf
+    file.seek(max(file.seek(0, io.SEEK_END) - _ZIP_END.size - (1 << 16), 0))
+    tail = file.read()
+    count, start = _ZIP_END.unpack_from(tail, tail.rfind(b"PK\x05\x06", 0, len(tail) - _ZIP_END.size + 4))
+    # A file that was cut off may end with the directory of a zip file inside it. The highest values mean that
+    # the true ones are in the Zip64 record.
+    if count not in (0xFFFF, len(archive.filelist) & 0xFFFF) or start not in (
+        0xFFFF_FFFF,
+        archive.start_dir & 0xFFFF_FFFF,
+    ):
+        raise _damaged("the directory of the zip file does not list all of its members")
     return archive
+
+
+def workbook_part(archive: zipfile.ZipFile) -> str | None:
+    """Return the name of the main part if the archive is an Excel workbook in XML."""
+    if "xl/workbook.xml" in archive.NameToInfo:
+        return "xl/workbook.xml"
+    if CONTENT_TYPES in archive.NameToInfo:
+        with archive.open(CONTENT_TYPES) as file:
+            for tag in file.read(CONTENT_TYPES_BYTES_MAX).split(b"<"):
+                if _WORKBOOK_TYPE.search(tag) and (name := re.search(rb"""PartName=["']/?([^"']+)""", tag)):
+                    return name[1].decode(errors="replace")
+    return None
+
+
+class _CheckedHeader(tarfile.TarInfo):
+    @classmethod
+    def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
+        try:
+            return super().fromtarfile(archive)
+        except tarfile.HeaderError as error:
+            if isinstance(error, tarfile.EOFHeaderError):  # type: ignore[attr-defined]  # the end mark
+                raise
+            raise _damaged(f"the tar archive is cut off or damaged at byte {archive.offset:,}") from None
 
 
 def tar_entries(file: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
     """Yield a tar archive with each of its entries, reading forwards only; raises `EventError`."""
     metered = _Metered(file, TAR_HEADER_BYTES_MAX, "the header of a tar member")
-    with tarfile.open(fileobj=metered, mode="r|") as archive:
+    with tarfile.open(fileobj=metered, mode="r|", tarinfo=_CheckedHeader) as archive:
         while (entry := archive.next()) is not None:
             archive.members.clear()  # type: ignore[attr-defined]  # it would keep every header
             shared = archive.pax_headers  # global headers add up
@@ -67,3 +108,12 @@ def tar_entries(file: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarI
                 raise metered.too_large()
             metered.bytes_max = archive.offset + TAR_HEADER_BYTES_MAX  # from where the next header starts
             yield archive, entry
+        # Reading on also makes a decompressor compare its checksum, which comes last.
+        metered.bytes_max = math.inf
+        while archive.fileobj is not None and (rest := archive.fileobj.read(tarfile.RECORDSIZE)):
+            if b"ustar" in rest:
+                raise _damaged("the tar archive has members after its end mark")
+
+
+def _damaged(condition: str) -> EventError:
+    return EventError(condition, remedy="Some of its files were not read. Copy or pack it again.")

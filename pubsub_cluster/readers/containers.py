@@ -16,7 +16,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
-from pubsub_cluster.readers.archives import open_zip, tar_entries
+from pubsub_cluster.readers.archives import CONTENT_TYPES, open_zip, tar_entries, workbook_part
 from pubsub_cluster.readers.compression import COMPRESSIONS
 from pubsub_cluster.readers.framing import is_registry_json, without_registry_prefixes
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
@@ -41,7 +41,7 @@ _COMPRESSION_SUFFIX = re.compile(r"\.(gz|bz2|xz|zstd?)$", re.IGNORECASE)
 _METADATA = re.compile(r"(^|/)(__MACOSX/|\.git/|\._[^/]*$|\.DS_Store$|\.[^/]*\.crc$|_SUCCESS$|~\$.*\.xls.$)")
 _OFFICE = {
     "xl/workbook.bin": "a binary Excel workbook",
-    "[Content_Types].xml": "an Office document",
+    CONTENT_TYPES: "an Office document",
     "META-INF/manifest.xml": "an OpenDocument file",
 }
 
@@ -169,14 +169,15 @@ class Unpacker:
                 yield from self._unpack(inner, Stream(self._limited(file)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
             with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
-                if "xl/workbook.xml" in archive.NameToInfo:
+                if workbook_part(archive):
                     file.seek(0)
                     yield place, Stream(read_chunks(file), file)
                     return
                 for marker, what in _OFFICE.items():
                     if marker in archive.NameToInfo:
                         raise UnsupportedFormatError(what)
-                members = ((each.filename, each) for each in archive.infolist() if not each.is_dir())
+                listed = archive.infolist()
+                members = ((each.filename, each) for each in listed if each.file_size or not each.is_dir())
                 yield from self._members(place, members, archive.open, depth)
         elif head[257:263] in (b"ustar\0", b"ustar ") and b"\0" in head[:257]:
             entries = tar_entries(io.BufferedReader(stream))

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import io
-from datetime import date, datetime
+import random
+import zipfile
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
 from typing import Any
 
 import pytest
 from openpyxl import Workbook
+from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
 from pubsub_cluster import read_subscriptions
-from pubsub_cluster.readers.formats import workbook
+from pubsub_cluster.readers.formats import workbook, workbook_xml
 from tests.readers.reading import Read, zipped
 
 
@@ -53,3 +57,118 @@ def test_sheets_are_chosen_and_others_noted() -> None:
 def test_the_unpacked_size_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workbook, "UNPACKED_SIZE_BYTES_MAX", 1_000)
     assert "too many bytes" in Read(saved(Data=[["a"], [1]])).errors
+
+
+def test_the_held_parts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(workbook_xml, "HELD_SIZE_BYTES_MAX", 1_000)
+    assert "texts and styles" in Read(saved(Data=[["a"], [1]])).errors
+
+
+def rewritten(data: bytes, change: Callable[[str], str]) -> bytes:
+    """Apply `change` to the name and the text of each part."""
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:
+        parts = {change(name): change(archive.read(name).decode()).encode() for name in archive.namelist()}
+    return zipped(parts)
+
+
+def strict(text: str) -> str:
+    for part in ("spreadsheetml/2006/main", "officeDocument/2006/relationships"):
+        new = "http://purl.oclc.org/ooxml/" + part.replace("2006/", "")
+        text = text.replace(f"http://schemas.openxmlformats.org/{part}", new)
+    return text
+
+
+def flat(text: str) -> str:
+    return text.replace("xl/", "")
+
+
+def empty_styles(text: str) -> str:
+    return text.replace('t="inlineStr"', 's="" t="inlineStr"').replace('t="s"', 's="" t="s"')
+
+
+@pytest.mark.parametrize("change", [str, strict, flat, empty_styles])
+@pytest.mark.parametrize("dates", ["1900", "1904", "iso"])
+def test_values_survive_each_way_of_saving(change: Callable[[str], str], dates: str) -> None:
+    chance, book, file = random.Random(1), Workbook(iso_dates=dates == "iso"), io.BytesIO()
+    if dates == "1904":
+        book.epoch = CALENDAR_MAC_1904
+    sheet, events = book.worksheets[0], []
+    sheet.append(names := ["text", "count", "price", "ok", "day", "at", "time"])
+    for _ in range(30):
+        at = datetime(1950, 1, 1) + timedelta(seconds=chance.randrange(4 * 10**9))
+        text = "x" + "".join(chance.choices('a <&"ø😀\n', k=5)) + "x"
+        row = [text, chance.randint(-(10**15), 10**15), chance.randrange(10**9) / 1000, chance.random() < 0.5]
+        sheet.append([*row, at.date(), at, at.time()])
+        written = [each.isoformat() for each in (at.date(), at, at.time())]
+        events.append(dict(zip(names, row + written, strict=True)))
+    book.save(file)
+    read = Read(rewritten(file.getvalue(), change))
+    assert (read.events, read.errors) == (events, "")
+
+
+def by_hand(cells: str, *, calculation: str = "", strings: str = "", format_id: int = 0) -> bytes:
+    """Return a workbook with the columns a and b, and `cells` in the second row."""
+    header = "".join(f'<c t="inlineStr"><is><t>{name}</t></is></c>' for name in "ab")
+    parts = {
+        "workbook.xml": f'<workbook><sheets><sheet name="S" r:id="1"/></sheets>{calculation}</workbook>',
+        "_rels/workbook.xml.rels": '<R><Relationship Id="1" Type="x/worksheet" Target="s.xml"/></R>',
+        "s.xml": f"<x:w><x:sheetData><row>{header}</row><x:row>{cells}</x:row></x:sheetData></x:w>",
+        "sharedStrings.xml": f"<sst>{strings}</sst>",
+        "styles.xml": f'<styleSheet><cellXfs><xf/><xf numFmtId="{format_id}"/></cellXfs></styleSheet>',
+    }
+    return zipped({f"xl/{name}": text.encode() for name, text in parts.items()})
+
+
+@pytest.mark.parametrize(
+    ("data", "value"),
+    [
+        (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>x_x000D_\ny</t></si>"), "x\r\ny"),
+        (by_hand('<c t="s"><v>0</v></c>', strings="<si><t>_x005F_x000D_</t></si>"), "_x000D_"),
+        (by_hand('<c t="str"><f>A1</f><v>_xD83D__xDE00__xD83D_</v></c>'), "😀\ufffd"),
+        (by_hand("<c><is><r><t>東</t></r><r><t>京</t></r><rPh><t>トウ</t></rPh></is></c>"), "東京"),
+        (by_hand("<c><f>3*1.1</f><v>3.3000000000000003</v></c>"), 3.3),
+        (by_hand("<c><v>1234567890123456789</v></c>"), 1234567890123456789),
+        (by_hand("<c><f>1-1</f><v>0</v></c>"), 0),
+        (by_hand('<c t="d"><v>09:29:59.99999999997</v></c>'), time(9, 30).isoformat()),
+        (by_hand('<c s="1"><v>1.5</v></c>', format_id=46), "36:00:00"),
+        *((by_hand('<c s="1"><v>46053</v></c>', format_id=n), "2026-01-31") for n in (14, 27, 31, 57, 81)),
+    ],
+    ids=lambda value: "" if isinstance(value, bytes) else ascii(value),
+)
+def test_stored_cells(data: bytes, value: Any) -> None:
+    read = Read(data, header_line=1)
+    assert (read.events, read.errors) == ([{"a": value}], "")
+
+
+def test_a_placeholder_is_not_taken_for_the_result_of_a_formula() -> None:
+    zero, asking = "<c><f>B2*2</f><v>0</v></c>", '<calcPr fullCalcOnLoad="1"/>'
+    read = Read(by_hand(f"{zero}<c><v>4</v></c>", calculation=asking))
+    assert not read.events and "has no result" in read.errors
+    read = Read(by_hand(f"{zero}<c><f>2*2</f><v>4</v></c>", calculation=asking))
+    assert read.events == [{"a": 0, "b": 4}] and "cell A2" in read.notes
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ('<sheet name="S" r:id="1"/>', ""),
+        ('r:id="1"', 'r:id="2"'),
+        ('Target="s.xml"', 'Target="t.xml"'),
+        ("sheetData", "other"),
+        ("</x:w>", ""),
+        ("<x:w>", '<!DOCTYPE w [<!ENTITY a "b">]><x:w>'),
+        ("<c><v>1", '<c t="s"><v>1'),
+        ("<c><v>1", '<c r="AAAAAAA2"><v>1'),
+        ("<v>1", "<v>one"),
+    ],
+)
+def test_a_damaged_workbook_is_never_an_empty_one(old: str, new: str) -> None:
+    read = Read(rewritten(by_hand("<c><v>1</v></c>"), lambda text: text.replace(old, new)))
+    assert not read.events and "workbook cannot be read" in read.errors
+
+
+def test_a_distant_cell_costs_one_row() -> None:
+    read = Read(
+        by_hand('<c><v>1</v></c></x:row><x:row r="1048576"><c r="XFD1048576" s="1"/><c r="B9"><v>2</v></c>')
+    )
+    assert (read.events, read.numbers) == ([{"a": 1}, {"b": 2}], [2, 1048576])
