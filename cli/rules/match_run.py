@@ -44,6 +44,8 @@ _UNKNOWN_ADVICE = "Name the log source with --logsource, or rename the fields wi
 class MatchRun:
     """Matches the files `events` against `book`.
 
+    With `require_fields`, it is a gap if nothing matches and no event has a field that the rules read.
+
     Attributes
     ----------
     totals : Totals
@@ -61,8 +63,9 @@ class MatchRun:
         renamed: dict[str, str],
         events: Sequence[Input],
         options: ReadOptions,
+        require_fields: bool = False,
     ) -> None:
-        self.book = book
+        self.book, self._require_fields = book, require_fields
         self.reader = Reader(events, options, on_bad=self._on_bad, on_note=print_note)
         self.totals = Totals(book.rules)
         self.coverage = Coverage()
@@ -115,7 +118,7 @@ class MatchRun:
             _warn(cause)
         if tally.event_count and not fields.is_found and not self.coverage.uncovered_count:
             _warn(fields.warning())
-            self.has_gaps |= not self.totals.detection_count
+            self.has_gaps |= self._require_fields and not self.totals.detection_count
         for old in sorted(self._form.unused):
             _warn(f"the mapping {old}={self._form.renamed[old]} applied to no event.")
         if not (self.reader.file_count or self.reader.bad_count):

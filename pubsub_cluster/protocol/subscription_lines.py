@@ -18,6 +18,7 @@ from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of, in_dialec
 from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
+from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 
 OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata", "enabled")
 ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
@@ -153,7 +154,7 @@ def _any_item(
         on_collection(item)
         return None
     if "expr" not in item and is_export(item):
-        return exported_item(item, on_skip)
+        return unless_disabled_and_invalid(exported_item(item, on_skip), on_skip)
     if "expr" not in item and "filter" in item and (dialect_of(item) or (dialect and not _is_pattern(item))):
         item["expr"] = item.pop("filter")
     elif dialect in ("eventbridge", "sns") and isinstance(item.get("expr", []), list):

@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import check_dialect
+from pubsub_cluster.language.dialects.exports import is_export
 from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
@@ -20,8 +21,8 @@ from pubsub_cluster.readers.formats.registry import XLSX, Format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules.collections import items_of
+from pubsub_cluster.readers.rules.enabled_column import truth_value, with_enabled_role
 from pubsub_cluster.readers.rules.file_kinds import (
-    BOOLEANS,
     DOCUMENT_SUFFIXES,
     LINES,
     may_hold_rules,
@@ -58,8 +59,8 @@ class SubscriptionReader(Reader):
     `dialect` applies to those that name none. `on_queue` takes the block, number, name and settings of each
     record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
     of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
-    `keeps_sets`, an item has the member ``set`` that `list` printed for it. The other parameters are those of
-    `Reader`.
+    `keeps_sets`, an item has the member ``set`` that `list` printed for it. Without `include_disabled`, rules
+    that an AWS export marks as disabled are skipped with a note. The other parameters are those of `Reader`.
     """
 
     def __init__(
@@ -73,10 +74,12 @@ class SubscriptionReader(Reader):
         on_queue: OnQueue | None = None,
         event_options: ReadOptions | None = None,
         keeps_sets: bool = False,
+        include_disabled: bool = True,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
         self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
+        self._include_disabled = include_disabled
         self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
@@ -123,13 +126,13 @@ class SubscriptionReader(Reader):
         documents: list[dict[str, Any]] = []
         on_collection = documents.append
         shifts: dict[str, int] = {}
-        for block in self.blocks():
+        for block, is_switch in with_enabled_role(self.blocks(), _TABLES, self._on_note):
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             shift = shifts.get(block.path, 0)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
-                    record = _row_item(line, self._dialect) if is_table else line
+                    record = _row_item(line, self._dialect, is_switch) if is_table else line
                     record = with_iso_bounds(record, self._dates)
                     item = read_item(
                         record,
@@ -147,7 +150,8 @@ class SubscriptionReader(Reader):
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
-                    yield block, number, item
+                    if self._include_disabled or not self._skip_disabled(block, item, record):
+                        yield block, number, item
                 elif documents:
                     step = int(
                         block.format != "yaml"
@@ -166,9 +170,19 @@ class SubscriptionReader(Reader):
             count += 1
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))
-            elif item is not None:
+            elif item is not None and (self._include_disabled or not self._skip_disabled(block, item)):
                 yield block, number, item
         return count
+
+    def _skip_disabled(self, block: Block, item: dict[str, Any], record: bytes | None = None) -> bool:
+        """Return whether an item is a disabled AWS rule, and note it. One of a collection has no `record`."""
+        if item.get("enabled") is not False:
+            return False
+        if record is not None and ("expr" in (given := parse_line(record) or {}) or not is_export(given)):
+            return False  # paused in our own format
+        name = item.get("id", "without a name")
+        self._note(block.path, f"skipped the disabled rule {name}. Pass include_disabled=True to read it.")
+        return True
 
     def _note(self, path: str, text: str) -> None:
         self._on_note(Note(path, text))
@@ -193,18 +207,21 @@ class SubscriptionReader(Reader):
         super()._on_failure(place, failure)
 
 
-def _row_item(line: bytes, dialect: str | None) -> bytes:
-    """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata."""
+def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
+    """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata.
+
+    So does the column ``enabled``, unless `is_switch`.
+    """
     item: dict[str, Any] = {}
     extra = {}
     for name, cell in (parse_line(line) or {}).items():
         key, value = re.sub("[ -]", "_", name.lower()), cell.strip() if isinstance(cell, str) else cell
-        if key not in ITEM_KEYS:
+        if key not in ITEM_KEYS or (key == "enabled" and not is_switch):
             extra[name] = value
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
         elif key == "enabled" and value not in ("", None):
-            item[key] = BOOLEANS.get(str(value).lower(), value)
+            item[key] = truth_value(value)
         elif value != "":
             item[key] = value
     if "expr" not in item:
@@ -225,11 +242,16 @@ def read_subscriptions(
     owner: str | None = None,
     dialect: str | None = None,
     on_bad: OnBad | None = None,
+    include_disabled: bool = False,
     **options: Any,
 ) -> Iterator[dict[str, Any]]:
     """Yield the subscriptions of files, folders or archives, for `subscribe_many`.
 
-    `owner` and `dialect` apply to those that name none. The other arguments are those of `read_events`.
+    `owner` and `dialect` apply to those that name none. A rule that an AWS export or template marks as
+    disabled is skipped with a warning; with `include_disabled` it is yielded with ``"enabled": False``. The
+    other arguments are those of `read_events`.
     """
-    reader = SubscriptionReader(inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect)
+    reader = SubscriptionReader(
+        inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect, include_disabled=include_disabled
+    )
     return (item for _, _, item in reader.items(owner))

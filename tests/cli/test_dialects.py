@@ -52,7 +52,7 @@ def test_exported_rules_load_in_every_json_layout():
         "\n".join(map(json.dumps, rules)).encode(),
     ):
         with pytest.warns(UserWarning, match="skipped the"):
-            items = list(read_subscriptions(io.BytesIO(data)))
+            items = list(read_subscriptions(io.BytesIO(data), include_disabled=True))
         states = {item["id"]: item["enabled"] for item in items}
         assert states == {"bulk-cables": True, "ops/instance-down": True, "old-orders": False}
         assert items[0]["expr"]["filter"] == rules[0]["EventPattern"]

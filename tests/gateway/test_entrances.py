@@ -220,6 +220,14 @@ def test_kafka_results_do_not_pose_as_their_records(cluster, topics):
     assert image["event"]["data_base64"] == "/w=="
 
 
+@pytest.mark.parametrize("drops", [False, True])
+def test_kafka_results_of_unopened_records_keep_their_headers(cluster, topics, drops):
+    own = CE_KAFKA | {"__TypeId__": "Parcel", "trace": "t"}
+    topics.send([HEAVY.encode()], headers=own)
+    [result], _ = bridged(topics, cluster, drop_value_headers=drops)
+    assert [name for name, _ in result.headers()] == (["trace"] if drops else list(own))
+
+
 def test_dead_letters_hold_what_was_not_published(cluster, topics):
     avro, cut = b"\0\0\0\0\7\6tea", gzip.compress(BOTH)[:-9]
     topics.send([BAD_ENTRY, BOTH + b'{"kg":', avro, cut, b"a\nb"])

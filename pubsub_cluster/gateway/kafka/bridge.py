@@ -25,7 +25,7 @@ from pubsub_cluster.gateway.kafka.errors import RETRIABLE_ERRORS, WARNING_INTERV
 from pubsub_cluster.gateway.kafka.matching import MatchRequest, Outcome
 from pubsub_cluster.gateway.kafka.offsets import CommitMonitor, commit_ends, read_positions, store
 from pubsub_cluster.gateway.kafka.outbox import Outbox
-from pubsub_cluster.gateway.kafka.records import Outgoing, Place, dead_letter, results
+from pubsub_cluster.gateway.kafka.records import VALUE_HEADERS, Outgoing, Place, dead_letter, results
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.protocol.envelopes import unopened_warning
 
@@ -184,6 +184,7 @@ class Bridge:
             outcomes[event_idx] = error
         for record, count in events.records:
             first, stop = stop, stop + count
+            dropped = VALUE_HEADERS if settings.drop_value_headers else events.stale_headers.get(first, ())
             if not count:
                 self.totals.tombstone_count += 1
             elif count > 1 and not any(isinstance(outcome, list) for outcome in outcomes[first:stop]):
@@ -198,7 +199,7 @@ class Bridge:
                 elif outcome or settings.with_unmatched:
                     self.totals.match_count += len(outcome)
                     event = text if settings.with_event else None
-                    for result in results(record, place, outcome, event, size_bytes_max):
+                    for result in results(record, place, outcome, event, size_bytes_max, dropped):
                         yield settings.output, result
 
     def _count_dead_letter(self) -> None:

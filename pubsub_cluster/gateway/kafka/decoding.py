@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import codecs
 from typing import TYPE_CHECKING, NamedTuple
 
 from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.gateway.kafka.records import headers_of
+from pubsub_cluster.gateway.kafka.records import ENCODING_HEADERS, VALUE_HEADERS, headers_of
 from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX
-from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, is_binary_mode
-from pubsub_cluster.readers.messages import decode_message, is_plain
+from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, is_binary_mode, media_type
+from pubsub_cluster.readers.messages import Decoded, decode_message, is_plain
 
 if TYPE_CHECKING:
     from confluent_kafka import Message
@@ -33,12 +34,15 @@ class Events(NamedTuple):
         By position in `texts`, the events that could not be decoded.
     unopened : str, optional
         An envelope among them that is matched as it stands.
+    stale_headers : dict of int to tuple of str
+        By the position of a record's first event, the prefixes of the headers that decoding made untrue.
     """
 
     records: list[tuple[Message, int]]
     texts: list[bytes]
     errors: dict[int, PubSubError]
     unopened: str | None
+    stale_headers: dict[int, tuple[str, ...]]
 
     def documents(self) -> list[bytes]:
         """Return what to publish: null stands for a bad event, so that the cluster counts it as refused."""
@@ -52,6 +56,7 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
     counted: list[tuple[Message, int]] = []
     texts: list[bytes] = []
     errors: dict[int, PubSubError] = {}
+    stale_headers: dict[int, tuple[str, ...]] = {}
     unopened, size_bytes = None, 0
     for record in records:
         value, listed = record.value(), headers_of(record)
@@ -60,6 +65,11 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         if value is None and not (is_cloud_event and envelope in OPENING_CLOUDEVENTS):
             counted.append((record, 0))
             continue
+        is_opened = envelope in OPENING_CLOUDEVENTS and (
+            is_cloud_event or (bool(headers) and media_type(headers).startswith(b"application/cloudevents"))
+        )
+        if is_opened:
+            stale_headers[len(texts)] = VALUE_HEADERS
         if value and not is_cloud_event and value.find(b"\n", 0, -1) < 0 and is_plain(value, envelope):
             counted.append((record, 1))
             texts.append(value)
@@ -74,6 +84,8 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
             texts.append(b"")
         else:
             unopened = unopened or decoded.unopened
+            if not is_opened:
+                stale_headers[first] = _stale_headers(value or b"", decoded)
             for text, refusal in decoded.entries:
                 if refusal is not None:
                     errors[len(texts)] = refusal
@@ -82,4 +94,11 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         counted.append((record, len(texts) - first))
         if size_bytes >= BATCH_SIZE_BYTES:
             break
-    return Events(counted, texts, errors, unopened)
+    return Events(counted, texts, errors, unopened, stale_headers)
+
+
+def _stale_headers(value: bytes, decoded: Decoded) -> tuple[str, ...]:
+    if decoded.documents is not None:
+        return VALUE_HEADERS
+    is_unchanged = decoded.entries[0].text == value.removeprefix(codecs.BOM_UTF8).strip()
+    return () if is_unchanged else ENCODING_HEADERS

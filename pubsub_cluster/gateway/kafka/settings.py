@@ -62,6 +62,7 @@ class Settings:
     with_event: bool = True
     with_unmatched: bool = False
     envelope: str | None = None
+    drop_value_headers: bool = False
 
     def __post_init__(self) -> None:
         check_envelope(self.envelope)

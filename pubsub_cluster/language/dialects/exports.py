@@ -82,6 +82,9 @@ def rule_item(rule: dict[str, Any], on_note: _OnNote) -> dict[str, Any] | None:
     """Return the item of an EventBridge rule; None if it only has a schedule."""
     name, bus = rule.get("Name"), bus_name(rule.get("EventBusName"))
     if not rule.get("EventPattern"):
+        if not rule.get("ScheduleExpression") and rule.get("State") == "DISABLED":
+            _tell(on_note, f"skipped the disabled rule {name}: it has no event pattern.")
+            return None
         if not rule.get("ScheduleExpression"):
             raise ExpressionError("the rule has no event pattern", seen=name, remedy="Check its spelling.")
         _tell(on_note, f"skipped the scheduled rule {name}.")

@@ -7,6 +7,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.dialects.exports import Collection, Incomplete, collection_of
+from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.cloudformation import template_items
 from pubsub_cluster.readers.rules.terraform import terraform_items
@@ -37,7 +38,9 @@ def items_of(
             yield (
                 each
                 if isinstance(each, CallerError)
-                else read_item(encode_record(each), owner, on_skip=on_note)
+                else unless_disabled_and_invalid(
+                    read_item(encode_record(each), owner, on_skip=on_note), on_note
+                )
             )
         except CallerError as error:
             yield error

@@ -1,0 +1,189 @@
+"""Programs that were written against an earlier release keep their results; see the upgrade notes."""
+
+import gzip
+import json
+import warnings
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Engine, read_subscriptions
+from pubsub_cluster.cli.main import cli
+from pubsub_cluster.gateway.api.documents import subscriptions_of
+from pubsub_cluster.readers import SubscriptionReader
+
+VALID, UNSUPPORTED = {"n": [1]}, {"n": [{"no-such-operator": 1}]}
+
+
+def api_rules(rules):
+    return [
+        {"Name": name, "State": "ENABLED" if is_on else "DISABLED", "EventPattern": json.dumps(pattern)}
+        for name, is_on, pattern in rules
+    ]
+
+
+def template(rules):
+    resources = {each["Name"]: {"Type": "AWS::Events::Rule", "Properties": each} for each in api_rules(rules)}
+    return json.dumps({"Resources": resources})
+
+
+def terraform(rules):
+    kind = "aws_cloudwatch_event_rule"
+    resources = [
+        {
+            "address": f"{kind}.{name}",
+            "mode": "managed",
+            "type": kind,
+            "name": name,
+            "values": {"name": name, "is_enabled": is_on, "event_pattern": json.dumps(pattern)},
+        }
+        for name, is_on, pattern in rules
+    ]
+    return json.dumps({"format_version": "1.0", "values": {"root_module": {"resources": resources}}})
+
+
+def mappings(rules):
+    listed = [
+        {
+            "UUID": name,
+            "FunctionArn": "arn:aws:lambda:eu-west-1:1:function:f",
+            "State": "Enabled" if is_on else "Disabled",
+            "FilterCriteria": {"Filters": [{"Pattern": json.dumps(pattern)}]},
+        }
+        for name, is_on, pattern in rules
+    ]
+    return json.dumps({"EventSourceMappings": listed})
+
+
+SOURCES = {
+    "listing": lambda rules: json.dumps({"Rules": api_rules(rules)}),
+    "lines": lambda rules: "\n".join(map(json.dumps, api_rules(rules))),
+    "template": template,
+    "terraform": terraform,
+    "mappings": mappings,
+}
+
+
+@pytest.fixture(params=SOURCES)
+def export(request, tmp_path):
+    path = tmp_path / "rules.json"
+    rules = [("live", True, VALID), ("off", False, VALID), ("odd", False, UNSUPPORTED)]
+    path.write_text(SOURCES[request.param](rules))
+    return path
+
+
+def run(*arguments, given=None, code=0):
+    result = CliRunner().invoke(cli, list(map(str, arguments)), input=given, catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result
+
+
+def read(path, **options):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        return list(read_subscriptions(path, **options)), " ".join(str(each.message) for each in caught)
+
+
+def states(items):
+    return {item["id"]: item.get("enabled", True) for item in items}
+
+
+def test_disabled_rules_are_read_only_on_request(export):
+    items, notes = read(export)
+    assert states(items) == {"live": True} and "disabled rule off" in notes and "disabled rule odd" in notes
+    assert states(read(export, include_disabled=True)[0]) == {"live": True, "off": False}
+
+
+def test_the_commands_and_http_get_the_valid_disabled_rules_paused(export):
+    reader = SubscriptionReader(export, on_note=lambda _: None)
+    assert states(item for _, _, item in reader.items()) == {"live": True, "off": False}
+    posted = subscriptions_of(export.read_bytes(), None, None, 1 << 20, lambda _: None)
+    assert states(item for _, item in posted if item is not None) == {"live": True, "off": False}
+
+
+@pytest.mark.heavy
+def test_a_disabled_rule_fails_no_command(export):
+    matched = run("match", "--rules", export, "--envelope", "none", "--json", "-", given='{"n": 1}\n')
+    assert [json.loads(line)["rule_id"] for line in matched.stdout.splitlines()] == ["live"]
+    assert json.loads(run("load", export, "--dry-run", "--json").stdout)["refused"] == 0
+    run("check", export)
+    run("explain", "live", "--rules", export, "--envelope", "none", "--event", '{"n": 1}')
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_an_enabled_rule_with_an_unsupported_pattern_is_still_refused(source, tmp_path):
+    (path := tmp_path / "rules.json").write_text(SOURCES[source]([("odd", True, UNSUPPORTED)]))
+    assert "no-such-operator" in run("load", path, "--dry-run", code=1).output
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("a.ndjson", '{"id": "a", "expr": "n = 1", "enabled": false}'),
+        ("a.ndjson", '{"id": "a", "dialect": "eventbridge", "filter": {"n": [1]}, "enabled": false}'),
+        ("a.yaml", "- id: a\n  expr: n = 1\n  enabled: false\n"),
+        ("a.csv", "id,expr,Enabled\na,n = 1,No\n"),
+    ],
+)
+def test_a_pause_in_our_own_format_is_passed_on(name, text, tmp_path):
+    (tmp_path / name).write_text(text)
+    assert states(read(tmp_path / name)[0]) == {"a": False}
+
+
+@pytest.mark.heavy
+def test_input_without_the_fields_of_the_rules_fails_only_on_request(tmp_path):
+    (tmp_path / "rules.txt").write_text("error_code > 0\n")
+    match = ("match", "--rules", tmp_path / "rules.txt", "-")
+    result = run(*match, given='{"status":"ok"}\n')
+    assert result.stdout == "No rule matched any event.\n" and "no event has any field" in result.stderr
+    run(*match, "--require-fields", given='{"status":"ok"}\n', code=1)
+    run(*match, "--require-fields", given='{"error_code":0}\n')
+
+
+@pytest.mark.parametrize("other", ["2024-03-01", "Y"])
+@pytest.mark.parametrize("row_count", [1, 6_000])
+def test_one_other_value_makes_the_whole_column_enabled_metadata(other, row_count, tmp_path):
+    rows = "".join(f"r{n},n = 1,no,{'x' * 200}\n" for n in range(row_count))  # the larger has several blocks
+    (tmp_path / "a.csv").write_text(f"id,expr,enabled,note\n{rows}last,n = 1,{other},x\n")
+    (tmp_path / "b.csv").write_text("id,expr,enabled\noff,n = 1,no\nblank,n = 1,\non,n = 1,TRUE\n")
+    (*items, off, blank, on), notes = read(tmp_path)
+    assert [item["metadata"]["enabled"] for item in items] == ["no"] * row_count + [other]
+    assert not any("enabled" in item for item in items)
+    assert notes.count("pauses no rule") == 1 and f"row {row_count + 2}: '{other}'" in notes
+    engine = Engine()
+    engine.subscribe_many([items[-1], off, blank, on])
+    assert sorted(engine.match({"n": 1})) == ["blank", "last", "on"]
+
+
+class Record:
+    """What the bridge reads of a Kafka message."""
+
+    def __init__(self, value, headers):
+        self.value, self.headers = lambda: value, lambda: list(headers.items())
+        self.key, self.topic, self.partition, self.offset = lambda: None, lambda: "t", int, int
+
+
+CLOUD_EVENT = {"ce_specversion": b"1.0", "ce_id": b"1", "ce_source": b"s", "ce_type": b"t"}
+ENCODING = {"__TypeId__": b"Parcel", "content-type": b"application/x+json"}
+TRACE = {"trace": b"t"}
+
+
+@pytest.mark.parametrize(
+    ("value", "envelope", "kept"),
+    [
+        (b'{"n": 1}', None, CLOUD_EVENT | ENCODING),
+        (b'\xef\xbb\xbf{\n "n": 1\n}\n', None, CLOUD_EVENT | ENCODING),
+        (b'{"n": 1}', "sns", CLOUD_EVENT | ENCODING),
+        (gzip.compress(b'{"n": 1}', mtime=0), None, CLOUD_EVENT),
+        (b'{"n": 1}', "auto", {}),
+        (b'{"n": 1}', "cloudevents", {}),
+    ],
+)
+def test_a_kafka_result_keeps_the_headers_of_a_record_that_is_not_opened(value, envelope, kept):
+    from pubsub_cluster.gateway.kafka.decoding import events_of
+    from pubsub_cluster.gateway.kafka.records import results
+
+    record = Record(value, CLOUD_EVENT | ENCODING | TRACE)
+    events = events_of([record], envelope)
+    [(_, _, headers)] = results(record, None, ["a"], None, 1 << 20, events.stale_headers.get(0, ()))
+    assert not events.errors and dict(headers) == kept | TRACE
