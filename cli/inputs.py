@@ -68,6 +68,43 @@ _ENVELOPE_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
 }
 
 
+def _parameters(
+    _context: click.Context, _option: click.Parameter, given: tuple[str, ...]
+) -> dict[str, str] | None:
+    found: dict[str, str] = {}
+    for pair in given:
+        name, separator, value = pair.partition("=")
+        if not (name and separator):
+            raise click.BadParameter(f"{pair!r} is not NAME=VALUE, such as Stage=prod.")
+        if found.setdefault(name, value) != value:
+            raise click.BadParameter(f"{name!r} has two values. Write a list as {name}=a,b.")
+    return found or None
+
+
+_PARAMETER_SETTINGS: dict[str, Any] = {
+    "metavar": "NAME=VALUE",
+    "multiple": True,
+    "callback": _parameters,
+    "help": "Templates: the value of a parameter or reference, like AWS::Region=eu-west-1; repeatable.",
+}
+_PARAMETER_OPTIONS = {"parameters": ("--parameter", _PARAMETER_SETTINGS)}
+parameter_option = click.option("--parameter", "parameters", **_PARAMETER_SETTINGS)
+
+
+def event_and_rule_options(command: _Command) -> _Command:
+    """Add `event_options` and ``--parameter``, for a command that reads both events and rules."""
+    return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | _ENVELOPE_OPTIONS | _PARAMETER_OPTIONS)
+
+
+def note_unused_parameters(options: ReadOptions | None) -> None:
+    """Note each ``--parameter`` of a run that reads no subscription files."""
+    if options is not None and options.parameters:
+        from pubsub_cluster.readers.rules.parameters import Parameters
+
+        for found in Parameters(options.parameters).unused_notes():
+            print_note(found)
+
+
 def event_options(command: _Command) -> _Command:
     """Add the options for event files; the command receives them as `read_options`."""
     return _with_options(command, _FILE_OPTIONS | _VALUE_OPTIONS | _ENVELOPE_OPTIONS)
@@ -81,7 +118,9 @@ def csv_options(command: _Command, with_separator: bool = True) -> _Command:
 
 def subscription_options(command: _Command) -> _Command:
     """Add the options for subscription files; the command receives them as `read_options`."""
-    return _with_options(command, _FILE_OPTIONS | {"date_format": _VALUE_OPTIONS["date_format"]})
+    return _with_options(
+        command, _FILE_OPTIONS | {"date_format": _VALUE_OPTIONS["date_format"]} | _PARAMETER_OPTIONS
+    )
 
 
 def date_option(command: _Command) -> _Command:

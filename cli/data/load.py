@@ -28,6 +28,7 @@ from pubsub_cluster.cli.findings import FindingLog
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
+    note_unused_parameters,
     print_note,
     schema_in,
     schema_option,
@@ -251,6 +252,7 @@ def load(
             raise click.UsageError("--sample requires --dry-run.")
         if any(isinstance(path, InlineJson) for path in paths):
             raise click.UsageError("Sigma rules are read from files, not from inline JSON.")
+        note_unused_parameters(read_options)
         found = read_rules(list(map(str, paths)), logsources_file, assumed, pipelines)
         if dry_run:
             show_rules(found, sample_paths, logsources_file, as_json, plain_text=bool(assumed))

@@ -9,7 +9,7 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
-from pubsub_cluster.cli.inputs import dialect_option, print_note, schema_in
+from pubsub_cluster.cli.inputs import dialect_option, parameter_option, print_note, schema_in
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -53,6 +53,7 @@ MEBIBYTE = 1 << 20
     help="Approximate maximum part size in MiB [default: a quarter of an executor's memory].",
 )
 @dialect_option
+@parameter_option
 @cores_option
 @json_option
 def build(
@@ -65,6 +66,7 @@ def build(
     parts: int | None,
     part_mb: int | None,
     dialect: str | None,
+    parameters: dict[str, str] | None,
     cores: int | None,
     as_json: bool,
 ) -> None:
@@ -98,7 +100,7 @@ def build(
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(
-            read_subscriptions(spark, subscriptions, owner, dialect, print_note),
+            read_subscriptions(spark, subscriptions, owner, dialect, print_note, parameters),
             output,
             schema=schema,
             events=spark.read.parquet(*map(absolute, events)) if events else None,

@@ -15,7 +15,7 @@ import click
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.groups import CommandGroup
 from pubsub_cluster.cli.inline import InlineJson, path_of
-from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, date_option, schema_in
+from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, date_option, parameter_option, schema_in
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -147,6 +147,7 @@ def events(
 @click.option("--owner", help="Owner for subscriptions that specify none.")
 @click.option("--replace", is_flag=True, help="For duplicate ids, keep the last instead of the first.")
 @date_option
+@parameter_option
 @_shared_options
 @click.pass_context
 def subscriptions(
@@ -156,6 +157,7 @@ def subscriptions(
     form: str | None,
     owner: str | None,
     replace: bool,
+    parameters: dict[str, str] | None,
     read_options: ReadOptions,
     output: str,
     overwrite: bool,
@@ -184,7 +186,8 @@ def subscriptions(
 
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
-            date_format=read_options.date_format, on_stage=stages.say, on_warning=_print_warning,
+            date_format=read_options.date_format, parameters=parameters, on_stage=stages.say,
+            on_warning=_print_warning,
         )  # fmt: skip
     _report_subscriptions(found, as_json, stages.seconds)
     if found.rejected or found.bad_files:

@@ -25,7 +25,8 @@ from pubsub_cluster.cli.common import (
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
-    event_options,
+    event_and_rule_options,
+    note_unused_parameters,
     options_for,
     print_bad,
     print_note,
@@ -58,7 +59,7 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|xlsx|parquet|gz|zst|
 @click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning, except one about speed.")
 @dialect_option
 @schema_option
-@event_options
+@event_and_rule_options
 @cluster_options
 @json_option
 def check(
@@ -159,6 +160,7 @@ def _read_candidates(
     from pubsub_cluster.readers import BadLine, SubscriptionReader
 
     if not _is_file(subjects[0]):
+        note_unused_parameters(event_options)
         expression = expression_json(parse_expression(subjects[0], dialect))
         return [({}, Candidate(expression, schema, limits))], 0
 

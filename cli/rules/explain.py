@@ -14,7 +14,8 @@ from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, n
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     dialect_option,
-    event_options,
+    event_and_rule_options,
+    note_unused_parameters,
     options_for,
     print_note,
     schema_in,
@@ -55,7 +56,7 @@ NEAREST_MAX = 1_000
 @sigma_options
 @dialect_option
 @schema_option
-@event_options
+@event_and_rule_options
 @rules_options
 @cluster_options
 @json_option
@@ -106,6 +107,8 @@ def explain(
         raise click.UsageError("--data, --endpoint and --sigma are for a cluster, not for --rules")
     if (assumed or pipelines) and not rule_paths:
         raise click.UsageError("--logsource and --pipeline need --rules")
+    if not rule_paths:
+        note_unused_parameters(read_options)
     renamed = renames(maps, map_file)
     is_expression = (
         rule is not None and not rule_paths and not _names_cluster() and _is_expression(rule, dialect)

@@ -19,7 +19,8 @@ from pubsub_cluster.cli.inline import FileOrJson, InlineJson
 from pubsub_cluster.cli.inputs import (
     attribute_names,
     dialect_option,
-    event_options,
+    event_and_rule_options,
+    note_unused_parameters,
     options_for,
     print_note,
     schema_in,
@@ -126,6 +127,8 @@ def read_rules(
         )
     except ImportError as error:
         raise StartError(f"Sigma rules cannot be read: {error}", remedy=install_advice("sigma")) from None
+    if book.is_sigma:
+        note_unused_parameters(event_options)
     log = FindingLog()
     for entry in book.findings:
         log.add(*entry)
@@ -147,7 +150,7 @@ def read_rules(
 @sigma_options
 @dialect_option
 @schema_option
-@event_options
+@event_and_rule_options
 @rules_options
 @json_option
 @click.pass_context

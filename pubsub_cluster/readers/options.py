@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.protocol.envelopes import check_envelope
@@ -60,6 +60,9 @@ class ReadOptions:
         Read only the files whose path ends with these components.
     expansion_max : int
         Limit on unpacked bytes per stored byte, applied after the first GiB.
+    parameters : mapping, optional
+        For rules in CloudFormation templates: the values of parameters, pseudo parameters and references,
+        such as ``{"Stage": "prod", "AWS::Region": "eu-west-1"}``.
     """
 
     format: str | None = None
@@ -81,6 +84,7 @@ class ReadOptions:
     member: str | None = None
     expansion_max: int = EXPANSION_MAX
     detected_envelopes: Sequence[str] = ()
+    parameters: Mapping[str, Any] | None = None
 
     @property
     def date_formats(self) -> Sequence[str]:

@@ -29,6 +29,7 @@ from pubsub_cluster.readers.rules.file_kinds import (
     rule_format,
     rule_workbook,
 )
+from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
 from pubsub_cluster.readers.source import Source, encode_record
 
@@ -61,6 +62,9 @@ class SubscriptionReader(Reader):
     of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
     `keeps_sets`, an item has the member ``set`` that `list` printed for it. Without `include_disabled`, rules
     that an AWS export marks as disabled are skipped with a note. The other parameters are those of `Reader`.
+    `keeps_sets`, an item has the member ``set`` that `list` printed for it. `shared_parameters` is for a
+    caller that has one reader for each file, and reports the unused names itself. The other parameters are
+    those of `Reader`.
     """
 
     def __init__(
@@ -75,6 +79,7 @@ class SubscriptionReader(Reader):
         event_options: ReadOptions | None = None,
         keeps_sets: bool = False,
         include_disabled: bool = True,
+        shared_parameters: Parameters | None = None,
     ) -> None:
         if dialect is not None:
             check_dialect(dialect)
@@ -83,6 +88,8 @@ class SubscriptionReader(Reader):
         self._faulty_paths: set[str] = set()
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
+        self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
+        self._parameters = shared_parameters or self._own_parameters
         if event_options is not None:
             options = ReadOptions(date_format=event_options.date_format, sheet=event_options.sheet)
         options = replace(options or ReadOptions(), text_columns=("*",), envelope="none", sns=False)
@@ -160,13 +167,15 @@ class SubscriptionReader(Reader):
                     count = yield from self._collection(block, numbers, documents.pop(), owner)
                     shift = shifts[block.path] = shift + step * (count - 1)
             self.last_numbers[block.path] = block.numbers[-1] + shift
+        for note in self._own_parameters.unused_notes():
+            self._on_note(note)
 
     def _collection(
         self, block: Block, numbers: Iterator[int], document: dict[str, Any], owner: str | None
     ) -> Generator[Entry, None, int]:
         """Yield the rules of a document, and return the number of its records."""
         on_note, count = partial(self._note, block.path), 0
-        for item, number in zip(items_of(document, owner, on_note), numbers, strict=False):
+        for item, number in zip(items_of(document, owner, on_note, self._parameters), numbers, strict=False):
             count += 1
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))

@@ -226,16 +226,23 @@ def test_dialects_are_read_from_exports_lines_and_tables(spark: SparkSession, tm
         {"Name": state, "State": state, "EventPattern": '{"b": [0]}'} for state in ("ENABLED", "DISABLED")
     ]
     (tmp_path / "rules.json").write_text(json.dumps({"Rules": rules}, indent=4))
-    rule = {"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"b": [5]}}}
+    rule = {
+        "Type": "AWS::Events::Rule",
+        "Properties": {"EventPattern": {"b": [{"numeric": ["=", {"Ref": "N"}]}]}},
+    }
     for name in ("yaml", "json"):
         (tmp_path / f"template.{name}").write_text(json.dumps({"Resources": {name: rule}}))
     (tmp_path / "selectors.txt").write_text("-- a comment\nb = 0x1\n")
     table = {"id": ["x", "y"], "expr": ["b = 2L", '{"b": [3]}'], "dialect": [None, "sns"]}
     pq.write_table(pa.table(table), tmp_path / "table.parquet")
     arguments = [*map(str, tmp_path.iterdir()), "--dialect", "sql", "--output", str(tmp_path / "layout")]
-    result = CliRunner().invoke(pipeline, ["build", *arguments], catch_exceptions=False)
-    assert result.exit_code == 0, result.stderr
+    values = ["--parameter", "N=5", "--parameter", "Other=1"]
+    result = CliRunner().invoke(pipeline, ["build", *arguments, *values], catch_exceptions=False)
+    assert result.exit_code == 0 and result.stderr.count("uses it") == 1, result.stderr
     assert list(map(len, found_in(open_folder(tmp_path / "layout"))))[:6] == [1, 1, 1, 1, 0, 2]
+    arguments = [*map(str, tmp_path.glob("template.*")), "--output", str(tmp_path / "prepared"), *values]
+    result = CliRunner().invoke(pipeline, ["prepare", "subscriptions", *arguments], catch_exceptions=False)
+    assert result.exit_code == 0 and result.stderr.count("uses it") == 1, result.stderr
 
 
 def test_prepare_keeps_filters_as_written() -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import io
-from collections.abc import Iterable, Iterator, Sequence
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any
 
@@ -30,6 +31,7 @@ from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
 from pubsub_cluster.readers.formats.json_text import is_documents
+from pubsub_cluster.readers.rules.parameters import Parameters
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
 COMPRESSED_ENDINGS = (".gz", ".bz2", ".zst")
@@ -46,6 +48,7 @@ def read_subscriptions(
     owner: str | None = None,
     dialect: str | None = None,
     on_note: OnNote | None = None,
+    parameters: Mapping[str, Any] | None = None,
 ) -> DataFrame:
     """Read subscriptions, adding the source file of each.
 
@@ -59,6 +62,8 @@ def read_subscriptions(
         For subscriptions that name none.
     on_note : callable, optional
         As for `Reader`; it is told of exported rules that are left out.
+    parameters : mapping, optional
+        For templates, as for `ReadOptions`.
 
     Raises
     ------
@@ -66,10 +71,11 @@ def read_subscriptions(
         There is no such file, or it cannot be read.
     """
     found: DataFrame | None = None
+    values = Parameters(parameters)
     for path in map(absolute, paths):
         try:
             if DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
-                rows = _documents(spark, path, dialect, on_note)
+                rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
                 rows = with_dialect(_table(spark, path), dialect)
             else:
@@ -86,6 +92,11 @@ def read_subscriptions(
         found = rows if found is None else found.unionByName(rows, allowMissingColumns=True)
     if found is None:
         raise CallerError("no subscription file was given", remedy="Pass at least one path.")
+    for note in values.unused_notes():
+        if on_note is None:
+            warnings.warn(str(note), stacklevel=2)
+        else:
+            on_note(note)
     if owner is None:
         return found
     known = F.col("owner") if "owner" in found.columns else F.lit(None)
@@ -135,7 +146,9 @@ def _has_documents(spark: SparkSession, path: str) -> bool:
     return is_utf16 or is_documents(head) or bool(is_export)
 
 
-def _documents(spark: SparkSession, path: str, dialect: str | None, on_note: OnNote | None) -> DataFrame:
+def _documents(
+    spark: SparkSession, path: str, dialect: str | None, on_note: OnNote | None, parameters: Parameters
+) -> DataFrame:
     """Read JSON documents, such as exported rules, on the driver."""
     rows: list[dict[str, Any]] = []
 
@@ -145,7 +158,10 @@ def _documents(spark: SparkSession, path: str, dialect: str | None, on_note: OnN
     for name, content in spark.read.format("binaryFile").load(path).select("path", "content").collect():
         file = io.BytesIO(content)
         file.name = name
-        for _, _, item in SubscriptionReader(file, on_bad=on_bad, on_note=on_note, dialect=dialect).items():
+        reader = SubscriptionReader(
+            file, on_bad=on_bad, on_note=on_note, dialect=dialect, shared_parameters=parameters
+        )
+        for _, _, item in reader.items():
             rows.append(row_of_line(msgspec.json.encode(item), name))
     return spark.createDataFrame([tuple(map(row.get, LINE_COLUMNS)) for row in rows], _LINE_TYPES)
 

@@ -7,7 +7,7 @@ to the file name and line number. Files that have no line per rule, such as YAML
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from typing import IO, Any, NamedTuple, TypeAlias
 
@@ -48,6 +48,7 @@ from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
+from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
@@ -189,7 +190,9 @@ class SubscriptionPreparer:
             for row, file, number in zip(rows, _given(batch, FILE), _given(batch, ROW), strict=True)
         )
 
-    def document(self, file: IO[bytes], on_note: Callable[[str], None]) -> list[dict[str, Any]]:
+    def document(
+        self, file: IO[bytes], on_note: Callable[[str], None], parameters: Parameters | None = None
+    ) -> list[dict[str, Any]]:
         """Prepare the rules of a whole file, in any format that ``load`` reads."""
         refused: list[dict[str, Any]] = []
 
@@ -199,7 +202,11 @@ class SubscriptionPreparer:
             )
 
         reader = SubscriptionReader(
-            file, options=self._options, on_bad=on_bad, on_note=lambda note: on_note(str(note))
+            file,
+            options=self._options,
+            on_bad=on_bad,
+            on_note=lambda note: on_note(str(note)),
+            shared_parameters=parameters,
         )
         rows = self._table(
             (file.name, number, msgspec.json.encode(item), item.copy)
@@ -294,12 +301,16 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
 
 
 def _prepared_documents(
-    spark: SparkSession, files: list[str], mine: SubscriptionPreparer, on_note: Callable[[str], None]
+    spark: SparkSession,
+    files: list[str],
+    mine: SubscriptionPreparer,
+    on_note: Callable[[str], None],
+    parameters: Parameters,
 ) -> list[DataFrame]:
     """Return the prepared rows of files that are read whole: one DataFrame, or none without files."""
     if not files:
         return []
-    rows = (row for file in opened(spark, files) for row in mine.document(file, on_note))
+    rows = (row for file in opened(spark, files) for row in mine.document(file, on_note, parameters))
     return [spark.createDataFrame([tuple(map(row.get, _ARROW.names)) for row in rows], _SPARK)]
 
 
@@ -330,6 +341,7 @@ def prepare_subscriptions(
     owner: str | None = None,
     replace: bool = False,
     date_format: str | Sequence[str] | None = None,
+    parameters: Mapping[str, Any] | None = None,
     limits: Limits = DEFAULT_LIMITS,
     overwrite: bool = False,
     inputs_in_result: bool = False,
@@ -354,6 +366,8 @@ def prepare_subscriptions(
         Keep the last of duplicate ids instead of the first.
     date_format : str or sequence of str, optional
         Formats of ``valid_from`` and ``valid_until``, as for `ReadOptions`.
+    parameters : mapping, optional
+        For templates, as for `ReadOptions`.
     limits : Limits
     overwrite : bool
         Replace what an earlier run has written.
@@ -388,7 +402,10 @@ def prepare_subscriptions(
     split = {file: listing.files[file] for file in sorted(listing.files.keys() - set(documents))}
     listing = listing._replace(files=split, ignored=(*foreign, *documents))
     mine = SubscriptionPreparer(schema, limits, owner, date_format)
-    on_driver = _prepared_documents(spark, documents, mine, on_warning)
+    values = Parameters(parameters)
+    on_driver = _prepared_documents(spark, documents, mine, on_warning, values)
+    for note in values.unused_notes():
+        on_warning(str(note))
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     work = preparer(schema, limits, owner, form, date_format)
     mode = "overwrite" if overwrite else "error"

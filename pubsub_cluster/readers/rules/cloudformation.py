@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -15,6 +16,7 @@ from pubsub_cluster.language.dialects.exports import (
     rule_item,
 )
 from pubsub_cluster.readers.rules.intrinsics import WORK_MAX, Evaluator, Unresolved
+from pubsub_cluster.readers.rules.parameters import Parameters
 
 _RULE, _SUBSCRIPTION = "AWS::Events::Rule", "AWS::SNS::Subscription"
 _WITH_EVENTS = ("AWS::Serverless::Function", "AWS::Serverless::StateMachine")
@@ -32,14 +34,14 @@ _TARGET_PROPERTIES = ("Input", "InputPath", "InputTransformer", "RetryPolicy", "
 
 
 def template_items(
-    template: dict[str, Any], on_note: Callable[[str], None]
+    template: dict[str, Any], parameters: Parameters, on_note: Callable[[str], None]
 ) -> Iterator[dict[str, Any] | ExpressionError]:
     """Yield the item of each rule, or the error that names its resource."""
     resources = template.get("Resources")
     if not isinstance(resources, dict):
         yield ExpressionError("the template has no Resources", remedy="Check its indentation.")
         return
-    reader = _Template(template, on_note)
+    reader = _Template(Evaluator(template, parameters), on_note)
     try:
         for name, resource in resources.items():
             yield from reader.items(name, resource)
@@ -52,8 +54,8 @@ def template_items(
 
 
 class _Template:
-    def __init__(self, template: dict[str, Any], on_note: Callable[[str], None]) -> None:
-        self._evaluator, self._on_note = Evaluator(template), on_note
+    def __init__(self, evaluator: Evaluator, on_note: Callable[[str], None]) -> None:
+        self._evaluator, self._on_note = evaluator, on_note
         self._place = ""  # of what is being evaluated, for errors
 
     def items(self, name: str, resource: Any) -> Iterator[dict[str, Any] | ExpressionError]:
@@ -134,9 +136,10 @@ class _Template:
 
     def _located(self, error: Unresolved | ExpressionError) -> ExpressionError:
         if isinstance(error, Unresolved):
-            return ExpressionError(
-                f"{self._place}{error.place}: cannot resolve {error.what}",
-                remedy="Write the value or give the parameter a Default, or export the deployed rule.",
-            )
+            remedy = "Write the value in the template, or export the deployed rule."
+            if error.name is not None:
+                option = f"--parameter {shlex.quote(f'{error.name}=VALUE')}"
+                remedy = f"Give it with {option} (`parameters` in Python), or write it in the template."
+            return ExpressionError(f"{self._place}{error.place}: cannot resolve {error.what}", remedy=remedy)
         error.condition = f"{self._place}: {error.condition}"
         return error

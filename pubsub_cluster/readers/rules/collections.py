@@ -10,6 +10,7 @@ from pubsub_cluster.language.dialects.exports import Collection, Incomplete, col
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.cloudformation import template_items
+from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.terraform import terraform_items
 from pubsub_cluster.readers.source import encode_record
 
@@ -17,13 +18,16 @@ __all__ = ["Incomplete", "items_of"]
 
 
 def items_of(
-    document: dict[str, Any], owner: str | None, on_note: Callable[[str], None]
+    document: dict[str, Any],
+    owner: str | None,
+    on_note: Callable[[str], None],
+    parameters: Parameters | None = None,
 ) -> Iterator[dict[str, Any] | CallerError | None]:
     """Yield the item or error of each rule in a template or list; None for a skipped one."""
     kind, is_empty = collection_of(document), True
     found: Iterator[Any]
     if kind is Collection.TEMPLATE:
-        found = template_items(document, on_note)
+        found = template_items(document, parameters or Parameters(), on_note)
     elif kind is Collection.TERRAFORM:
         found = terraform_items(document, on_note)
     else:

@@ -1,4 +1,4 @@
-"""Evaluates CloudFormation's intrinsic functions, as far as a template alone decides them."""
+"""Evaluates CloudFormation's intrinsic functions, as far as a template and the given values decide them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ import json
 import re
 from typing import Any
 
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.readers.rules.parameters import Parameters
+
 WORK_MAX = 8 << 20
 """Characters that the evaluation of one template may produce; nested substitutions grow exponentially."""
 
 _VALUE_WORK = 16
 _NO_VALUE: Any = object()
 _VARIABLE = re.compile(r"\$\{([^${}]*)\}")
+_DYNAMIC = re.compile(r"\{\{(resolve:[^{}]*)\}\}")
 _NAME_PROPERTIES = {  # of the resources whose Ref is their name
     "AWS::Events::EventBus": "Name",
     "AWS::S3::Bucket": "BucketName",
@@ -23,17 +27,21 @@ _NAME_PROPERTIES = {  # of the resources whose Ref is their name
 
 
 class Unresolved(Exception):
-    """A value is known only on deployment. `place` grows as the error passes the enclosing values."""
+    """A value is known only on deployment.
 
-    def __init__(self, what: str) -> None:
-        self.what, self.place = what, ""
+    `name` is the one under which a user can give it. `place` grows as the error passes the enclosing values.
+    """
+
+    def __init__(self, what: str, name: str | None = None) -> None:
+        self.what, self.name, self.place = what, name, ""
 
 
 class Evaluator:
-    """Evaluates the values of one template, with the defaults of its parameters."""
+    """Evaluates the values of one template. Given values come before the template's defaults."""
 
-    def __init__(self, template: dict[str, Any]) -> None:
-        self._template = template
+    def __init__(self, template: dict[str, Any], parameters: Parameters) -> None:
+        self._template, self._parameters = template, parameters
+        self._hides_secrets = False
         self._conditions: dict[str, bool] = {}
         self._work = 0
 
@@ -43,8 +51,15 @@ class Evaluator:
         return None if found is _NO_VALUE else found
 
     def described(self, given: Any) -> Any:
-        """Return a value in which the functions that cannot be evaluated stay as they are written."""
-        found = self._value(given, is_strict=False)
+        """Return a value in which the functions that cannot be evaluated stay as they are written.
+
+        So do those that need a given secret, because the result becomes metadata.
+        """
+        self._hides_secrets = True
+        try:
+            found = self._value(given, is_strict=False)
+        finally:
+            self._hides_secrets = False
         return None if found is _NO_VALUE else found
 
     def members(self, given: Any) -> dict[str, Any]:
@@ -106,7 +121,7 @@ class Evaluator:
             items = (self._member(f"[{at}]", each, is_strict) for at, each in enumerate(given))
             return [each for each in items if each is not _NO_VALUE]
         if is_strict and isinstance(given, str) and "{{resolve:" in given:
-            raise Unresolved(f"the dynamic reference in {_shown(given)}")
+            return self._with_dynamic_values(given)
         return given
 
     def _member(self, step: str, given: Any, is_strict: bool) -> Any:
@@ -123,6 +138,14 @@ class Evaluator:
         match call if len(call) == 1 else None:
             case {"Ref": name}:
                 return self._reference(self.value(name))
+            case {"Fn::GetAtt": str(name)}:
+                return self._given(name, f"Fn::GetAtt of {name}")
+            case {"Fn::GetAtt": [_, *_] as parts}:
+                name = ".".join(map(_text, self.value(parts)))
+                return self._given(name, f"Fn::GetAtt of {name}")
+            case {"Fn::ImportValue": inner}:
+                name = _text(self.value(inner))
+                return self._given(name, f"Fn::ImportValue of {name}")
             case {"Fn::If": [name, if_true, if_false]}:
                 return self._value(if_true if self.holds(name) else if_false, is_strict)
             case {"Fn::Sub": str(text)}:
@@ -163,19 +186,62 @@ class Evaluator:
     def _reference(self, name: Any) -> Any:
         if name == "AWS::NoValue":
             return _NO_VALUE
+        name = _text(name)
+        if (given := self._parameters.value(name)) is not None:
+            return self._as_declared(name, given)
         match self._entry("Parameters", name), self._entry("Resources", name):
             case {"Type": str(kind)}, _ if kind.startswith("AWS::SSM::Parameter::Value"):
-                raise Unresolved(f"the parameter {name}, whose value is in Parameter Store")
+                raise Unresolved(f"the parameter {name}, whose value is in Parameter Store", name)
             case {"Type": str(kind), "Default": str(default)}, _ if "List" in kind:
                 return self.value([part.strip() for part in default.split(",")])
             case {"Default": default}, _ if default is not None:
                 return self.value(default if isinstance(default, list) else _text(default))
             case dict(), _:
-                raise Unresolved(f"the parameter {name}, which has no default")
+                raise Unresolved(f"the parameter {name}, which has no default", name)
             case _, {"Type": str(kind), "Properties": dict(given)} if _NAME_PROPERTIES.get(kind) in given:
                 if (found := self.value(given[_NAME_PROPERTIES[kind]])) is not None:
                     return found
-        raise Unresolved(f"the reference to {name}")
+        raise Unresolved(f"the reference to {name}", name)
+
+    def _as_declared(self, name: str, given: Any) -> Any:
+        """Return a given value as CloudFormation would pass it: as text, or as a list of texts."""
+        declared = self._entry("Parameters", name)
+        declared = declared if isinstance(declared, dict) else {}
+        is_secret = str(declared.get("NoEcho")).lower() == "true"
+        if is_secret and self._hides_secrets:
+            raise Unresolved(f"the secret parameter {name}")
+        kind = str(declared.get("Type"))
+        if not isinstance(given, list) and ("List" in kind or name == "AWS::NotificationARNs"):
+            given = [part.strip() for part in _text(given).split(",")]
+        texts = list(map(_text, given if isinstance(given, list) else [given]))
+        allowed = declared.get("AllowedValues")
+        # For Parameter Store, these are the allowed keys and not the values behind them.
+        if isinstance(allowed, list) and not kind.startswith("AWS::SSM::"):
+            self._spend(_VALUE_WORK * len(allowed))
+            if not set(texts) <= set(map(_text, allowed)):
+                raise ExpressionError(
+                    f"the template does not allow this value of the parameter {name}",
+                    seen="(hidden)" if is_secret else given,
+                    limit=allowed,
+                    remedy="Give one of its AllowedValues.",
+                )
+        return self.value(texts if isinstance(given, list) else texts[0])
+
+    def _given(self, name: str, what: str) -> Any:
+        if (given := self._parameters.value(name)) is None:
+            raise Unresolved(what, name)
+        return self.value(list(map(_text, given)) if isinstance(given, list) else _text(given))
+
+    def _with_dynamic_values(self, text: str) -> str:
+        def replacement(found: re.Match[str]) -> str:
+            if self._hides_secrets or (given := self._parameters.value(found[1])) is None:
+                raise Unresolved(f"the dynamic reference in {_shown(text)}", found[1])
+            self._spend(len(value := _text(given)))
+            return value
+
+        if "{{resolve:" in (result := _DYNAMIC.sub(replacement, text)):
+            raise Unresolved(f"the dynamic reference in {_shown(text)}")
+        return result
 
     def _entry(self, section: str, name: Any) -> Any:
         entries = self._template.get(section)
