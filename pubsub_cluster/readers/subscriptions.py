@@ -61,10 +61,8 @@ class SubscriptionReader(Reader):
     record that declares a queue; without it, such a record is skipped with a note. `event_options` are those
     of a command's events, in place of `options`: their date formats and sheet apply if they fit. With
     `keeps_sets`, an item has the member ``set`` that `list` printed for it. Without `include_disabled`, rules
-    that an AWS export marks as disabled are skipped with a note. The other parameters are those of `Reader`.
-    `keeps_sets`, an item has the member ``set`` that `list` printed for it. `shared_parameters` is for a
-    caller that has one reader for each file, and reports the unused names itself. The other parameters are
-    those of `Reader`.
+    that an AWS export marks as disabled are skipped with a note. `shared_parameters` is for a caller that has
+    one reader for each file, and reports the unused names itself. The other parameters are those of `Reader`.
     """
 
     def __init__(

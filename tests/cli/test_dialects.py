@@ -164,6 +164,14 @@ def test_lambda_filters_see_the_decoded_body():
     assert printed("explain", "--rules", "filter.json", "filter.json:1", "--event", event)[0]["holds"]
 
 
+@pytest.mark.parametrize("source", [{}, {"EventSourceArn": "arn:aws:kinesis:eu-west-1:1:stream/a"}])
+def test_what_a_lambda_filter_implies_causes_no_warning(source):
+    criteria = {"Filters": [{"Pattern": '{"data": {"a": [2]}}'}]}
+    Path("filter.json").write_text(json.dumps({"FilterCriteria": criteria} | source))
+    event = json.dumps({"Records": [{"eventSource": "aws:kinesis", "kinesis": {"data": "eyJhIjogMn0="}}]})
+    assert printed("check", "filter.json", "--events", event, "--strict")[0]["match_count"] == 1
+
+
 def test_replace_warns_of_repeated_ids_and_ignored_owners():
     Path("rules").write_text(
         '{"id": "a", "expr": "x = 1"}\n{"id": "a", "expr": "x = 2", "owner": "bob"}\nx = 3\nx = 3'

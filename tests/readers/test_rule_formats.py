@@ -33,6 +33,10 @@ def read(given: Any, name: str = "rules", dialect: str | None = None) -> Outcome
     return Outcome(items, [f"{each.file}: {each.error}" for each in bad], list(map(str, notes)))
 
 
+def criteria(*patterns: str) -> dict[str, Any]:
+    return {"FilterCriteria": {"Filters": [{"Pattern": each} for each in patterns]}}
+
+
 def pattern_of(item: dict[str, Any]) -> Any:
     found = item["expr"]["filter"]
     return json.loads(found) if isinstance(found, str) else found
@@ -153,10 +157,10 @@ def test_template_rules_are_resolved() -> None:
             {"FilterPolicy": {"a": [1]}, "FilterPolicyScope": "MessageBody", "TopicArn": "arn:t"},
             None,
         ),
-        "Pipe": ({"$or": [{"a": [1]}, {"b": [2]}]}, True),
+        "Pipe": (criteria('{"a": [1]}', '{"b": [2]}'), True),
         "MailerPaid": ({"a": [1]}, None),
         "MailerNews": ({"FilterPolicy": {"a": [2]}}, None),
-        "MailerLate": ({"body": {"a": [3]}}, False),
+        "MailerLate": (criteria('{"body": {"a": [3]}}'), False),
     }
     assert items["shop/orders-prod"]["metadata"] == {
         "EventBusName": "shop",
@@ -164,7 +168,9 @@ def test_template_rules_are_resolved() -> None:
         "Targets": [{"Id": "mail", "Arn": {"Fn::GetAtt": "Mailer.Arn"}}],
     }
     for note, expected in zip(
-        notes, ("IsTest is false", "scheduled rule Nightly", "all topics"), strict=True
+        notes,
+        ("IsTest is false", "scheduled rule Nightly", "all sources", "--parameter Topic=", "all sources"),
+        strict=True,
     ):
         assert expected in note
 
@@ -224,6 +230,7 @@ def test_terraform_state_joins_targets_in_all_modules() -> None:
         resource(
             "module.m.aws_lambda_event_source_mapping.q",
             enabled=True,
+            event_source_arn="arn:q",
             filter_criteria=[{"filter": [{"pattern": '{"a": [3]}'}]}],
         ),
     ]
@@ -237,7 +244,7 @@ def test_terraform_state_joins_targets_in_all_modules() -> None:
         ("shop/big", True, {"a": [1]}),
         ("big", False, {"a": [1]}),
         (inner[2]["address"], None, {"FilterPolicy": '{"a": [2]}', "TopicArn": "arn:t"}),
-        (inner[3]["address"], True, {"a": [3]}),
+        (inner[3]["address"], True, criteria('{"a": [3]}') | {"EventSourceArn": "arn:q"}),
     ]
     assert items["shop/big"]["metadata"]["Targets"] == [{"Id": "t", "Arn": "arn:f"}]
     assert "Targets" not in items["big"]["metadata"]

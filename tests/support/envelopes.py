@@ -92,6 +92,21 @@ ENVELOPES = {
         "value.kg",
         [25],
     ),
+    "RabbitMQ": (
+        "lambda",
+        {"eventSourceArn": "arn:b", "rmqMessagesByQueue": {"q::/": [{"data": base64_of(HEAVY.encode())}]}},
+        "data.kg",
+        [25],
+    ),
+    "ActiveMQ": (
+        "lambda",
+        {
+            "eventSource": "aws:mq",
+            "messages": [{"data": base64_of(each.encode())} for each in (LIGHT, HEAVY)],
+        },
+        "data.kg",
+        [1, 25],
+    ),
     "PutEvents": ("put-events", {"Entries": [put_entry(LIGHT), put_entry(HEAVY)]}, "detail.kg", [1, 25]),
     "PutEvents entries": ("put-events", [put_entry(HEAVY)], "detail.kg", [25]),
     "logs": ("cloudwatch-logs", json.loads(LOGS), "kg", [25, None]),

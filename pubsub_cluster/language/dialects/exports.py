@@ -10,7 +10,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.dialects.pattern_json import decode_pattern
+from pubsub_cluster.language.dialects.lambda_filters import patterns_of
 
 SUBSCRIPTION_KEYS = ("FilterPolicy", "FilterPolicyScope", "TopicArn")
 RULE_LIST = re.compile(rb'\s*\{\s*("NextToken"\s*:[^,]*,\s*)?"Rules"\s*:\s*\[\s*(\]|\{\s*"[A-Z])')
@@ -20,6 +20,10 @@ LAMBDA_MAPPING, PIPE = "AWS::Lambda::EventSourceMapping", "AWS::Pipes::Pipe"
 _ON = ("true", "yes", "on", "enabled", "enabled_with_all_cloudtrail_management_events", "enabling", "running")
 _OFF = ("false", "no", "off", "disabled", "disabling", "stopped")
 _IN_TRANSITION = ("creating", "updating", "deleting")
+
+_SELF_MANAGED = {"SelfManagedEventSource", "KafkaBootstrapServers"}
+# An unresolved reference, or a wildcard or list of ActiveMQ destinations.
+_NOT_ONE_NAME = re.compile(r"[{*>,]")
 
 _OnNote = Callable[[str], None] | None
 
@@ -111,8 +115,13 @@ def policy_item(name: str, given: dict[str, Any], topic: Any, on_note: _OnNote) 
     }
 
 
-def criteria_item(name: Any, given: dict[str, Any], kind: str, on_note: _OnNote) -> dict[str, Any] | None:
-    """Return one item for all filters of an event source mapping or a pipe; None if it has none."""
+def criteria_item(
+    name: Any, given: dict[str, Any], kind: str, on_note: _OnNote, arn: Any = None
+) -> dict[str, Any] | None:
+    """Return one item for all filters of an event source mapping or a pipe; None if it has none.
+
+    `arn` is that of the source, for a template where `given` may hold it unresolved.
+    """
     match given.get("FilterCriteria") or {"Filters": None}:
         case {"Filters": None | []} if given.get("KMSKeyArn") or given.get("FilterCriteriaError"):
             text = (
@@ -125,19 +134,16 @@ def criteria_item(name: Any, given: dict[str, Any], kind: str, on_note: _OnNote)
         case {"Filters": None | []}:
             _tell(on_note, f"skipped {name or 'the filter criteria'}: it has no filters.")
             return None
-        case {"Filters": list(filters)} if all(
-            isinstance(each, dict) and each.get("Pattern") for each in filters
-        ):
-            patterns = [decode_pattern(each["Pattern"])[0] for each in filters]
-        case other:
-            limit = '{"Filters": [{"Pattern": ...}]}'
-            raise ExpressionError("the filter criteria are malformed", seen=other, limit=limit)
-    pattern = patterns[0] if len(patterns) == 1 else f'{{"$or": [{", ".join(patterns)}]}}'
+    filters = [{"Pattern": pattern} for pattern in patterns_of(given["FilterCriteria"])]
+    source = _source_of(given, arn or given.get("EventSourceArn", given.get("Source")))
+    is_self_managed = given.keys() & _SELF_MANAGED or str(given.get("Source")).startswith("smk://")
+    if name is not None and "EventSourceArn" not in source and not is_self_managed:
+        _tell(on_note, f"{name} applies to all sources: the ARN of its own is known only on deployment.")
     kept = ("EventSourceArn", "FunctionName", "FunctionArn", "Source", "Target", "State", "DesiredState")
     item = {
         "id": name,
         "dialect": "eventbridge",
-        "expr": pattern,
+        "expr": {"FilterCriteria": {"Filters": filters}} | source,
         "metadata": {"Type": kind} | _picked(given, *kept),
     }
     return _picked(item, *item) | _enabled(given)
@@ -151,6 +157,24 @@ def is_filter_criteria(metadata: Mapping[str, Any] | None) -> bool:
 def bus_name(given: Any) -> str:
     """Return the name of an event bus that is given by name or by ARN."""
     return re.sub(r"^arn:[^/]*/", "", given) if given and isinstance(given, str) else "default"
+
+
+def _source_of(given: dict[str, Any], arn: Any) -> dict[str, Any]:
+    """Return what is known of the source that a mapping or a pipe reads."""
+    found: dict[str, Any] = {}
+    if _is_one_name(arn) and str(arn).startswith("arn:"):
+        found["EventSourceArn"] = arn
+    of_pipe = given.get("SourceParameters")
+    groups = [one for one in of_pipe.values() if isinstance(one, dict)] if isinstance(of_pipe, dict) else []
+    for key, key_of_pipe in (("Topics", "TopicName"), ("Queues", "QueueName")):
+        names = given.get(key) or [one[key_of_pipe] for one in groups if key_of_pipe in one]
+        if isinstance(names, list) and names and all(map(_is_one_name, names)):
+            found[key] = names
+    return found
+
+
+def _is_one_name(given: Any) -> bool:
+    return isinstance(given, str) and not _NOT_ONE_NAME.search(given)
 
 
 def _subscription_item(attributes: dict[str, Any]) -> dict[str, Any]:

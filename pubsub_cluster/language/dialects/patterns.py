@@ -20,7 +20,7 @@ from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Atom, Expression, Quantified
 from pubsub_cluster.language.values import utf8_size_bytes
 
-_Combination: TypeAlias = dict[str, Field]
+Combination: TypeAlias = dict[str, Field]
 _Fields: TypeAlias = list[tuple[str, Field]]
 
 NAMES_KEPT_MAX = 1_024
@@ -30,14 +30,8 @@ _BUDGET_PER_WORK = 10
 
 def translate_pattern(given: Any, limits: Limits, prefix: str = "") -> Expression:
     """Return the tree of a pattern, with `prefix` before every name."""
-    text, root = decode_pattern(given)
-    translator = _Translator(limits)
-    try:
-        combinations = translator.combinations(root, prefix, ())
-    except InvalidPart as invalid:
-        raise invalid.located(text, root) from None
-    options = [list(translator.conditions(sorted(each.items()), 0, len(prefix), 0)) for each in combinations]
-    return all_of(options[0]) if len(options) == 1 else _factored(options)
+    translator = Translator(limits)
+    return factored([translator.conjuncts(each, prefix) for each in translator.read(given, prefix)])
 
 
 def lone_atom(text: str, limits: Limits) -> Atom | None:
@@ -63,27 +57,41 @@ def lone_atom(text: str, limits: Limits) -> Atom | None:
     return field.accepted[0] if is_lone else None
 
 
-def _factored(options: list[list[Expression]]) -> Expression:
+def factored(options: list[list[Expression]]) -> Expression:
     """Return a disjunction of conjunctions, with their common conditions in front for the index."""
+    if len(options) == 1:
+        return all_of(options[0])
     keyed = [{repr(each): each for each in option} for option in options]  # `==` confuses true with 1
     common = {key: each for key, each in keyed[0].items() if all(key in option for option in keyed)}
     rest = (all_of(each for key, each in option.items() if key not in common) for option in keyed)
     return all_of([*common.values(), any_of(rest)])
 
 
-class _Translator:
-    """Translates one pattern within a bounded amount of work."""
+class Translator:
+    """Translates the patterns of one subscription within a bounded amount of work."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._work = 0
 
-    def combinations(self, members: Any, prefix: str, place: Place) -> list[_Combination]:
+    def read(self, given: Any, prefix: str = "") -> list[Combination]:
+        """Return the ways to satisfy a pattern, with `prefix` before every name."""
+        text, root = decode_pattern(given)
+        try:
+            return self.combinations(root, prefix, ())
+        except InvalidPart as invalid:
+            raise invalid.located(text, root) from None
+
+    def conjuncts(self, combination: Combination, prefix: str = "") -> list[Expression]:
+        """Return the conditions of a combination that `read` gave for this `prefix`."""
+        return list(self.conditions(sorted(combination.items()), 0, len(prefix), 0))
+
+    def combinations(self, members: Any, prefix: str, place: Place) -> list[Combination]:
         """Return the ways to satisfy an object of the pattern, with fields by their dotted names."""
         if not isinstance(members, tuple) or not members:
             raise InvalidPart(place, "expected an object with at least one field")
         check_depth(len(place), self._limits)
-        found: list[_Combination] = [{}]
+        found: list[Combination] = [{}]
         for index, (key, value) in enumerate(members):
             options = self._member(prefix, key, value, (*place, index))
             self._spend(len(found) * sum(map(len, options)))
@@ -95,7 +103,7 @@ class _Translator:
                 found = [combination | option for combination in found for option in options]
         return found
 
-    def _member(self, prefix: str, key: str, value: Any, place: Place) -> list[_Combination]:
+    def _member(self, prefix: str, key: str, value: Any, place: Place) -> list[Combination]:
         if not 0 < len(prefix) + len(key) <= self._limits.name_size_bytes_max:
             raise InvalidPart(place, f"a field's name needs 1 to {self._limits.name_size_bytes_max} bytes")
         if isinstance(value, tuple):

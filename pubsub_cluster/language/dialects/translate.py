@@ -7,14 +7,14 @@ from typing import Any
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects import check_dialect
-from pubsub_cluster.language.dialects.patterns import translate_pattern
+from pubsub_cluster.language.dialects.lambda_filters import translate_pattern_or_criteria
 from pubsub_cluster.language.dialects.service_bus import translate_filter
 from pubsub_cluster.language.dialects.sns import translate_policy
 from pubsub_cluster.language.dialects.sql import translate_selector
 from pubsub_cluster.language.expression import Expression
 
 _FRONT_ENDS = {
-    "eventbridge": translate_pattern,
+    "eventbridge": translate_pattern_or_criteria,
     "sns": translate_policy,
     "sql": translate_selector,
     "servicebus": translate_filter,

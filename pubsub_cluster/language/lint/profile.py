@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Any
 
+from pubsub_cluster.language.dialects.lambda_filters import OPTIONAL_NAMES
 from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.expression import (
@@ -76,7 +77,7 @@ class EventProfile:
     def _findings(self, expression: Expression) -> Iterator[Finding | None]:
         for predicate, scope in islice(predicates_of(expression), PREDICATES_MAX):
             for name in (full_name(path, scope) for path in paths_of(predicate)):
-                if not self._kinds[name] and not self._is_other_sns_form(name):
+                if not (self._kinds[name] or name in OPTIONAL_NAMES or self._is_other_sns_form(name)):
                     finding = missing_finding(name, self._names)
                     if finding is None:
                         yield Finding("unknown_attribute", f"no event has a value for {cited(name)}.")

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.dialects.lambda_filters import BINARY, BROKER_CONTEXT, JSON, TEXT
 from pubsub_cluster.language.dialects.sns_messages import is_notification, is_queued, sns_event
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.compression import Allowance
@@ -30,6 +31,14 @@ _SQS_NAMES = {
     "Attributes": "attributes",
     "MessageAttributes": "messageAttributes",
     "MD5OfBody": "md5OfBody",
+}
+_ATTRIBUTE_MEMBERS = ("DataType", "StringValue", "BinaryValue", "StringListValues", "BinaryListValues")
+_BROKER_PAYLOADS = {
+    "aws:kafka": "value",
+    "SelfManagedKafka": "value",
+    "aws:mq": "data",
+    "aws:amq": "data",
+    "aws:rmq": "data",
 }
 _SEND_MEMBERS = {
     "QueueUrl",
@@ -62,9 +71,8 @@ class Context(NamedTuple):
 
 def entries_of(document: Event) -> list[Any]:
     """Return the entries of a batch, each with what it needs from the batch; otherwise the document."""
-    if isinstance(partitions := document.get("records"), dict) and "eventSource" in document:  # Kafka
-        lists = [each if isinstance(each, list) else [each] for each in partitions.values()]
-        return _with(document, "eventSource", [entry for each in lists for entry in each])
+    if (messages := _broker_messages(document)) is not None:
+        return _with(document, "eventSourceArn", _with(document, "eventSource", messages))
     if _is_firehose(document):
         return _with({"eventSource": _FIREHOSE_SOURCE}, "eventSource", document["records"])
     for name in _LISTS:
@@ -89,6 +97,8 @@ def open_sqs(entry: Event, _: Context) -> list[Event] | None:
     event = _renamed(entry, _SQS_NAMES)
     if isinstance(body := event.get("body"), str):
         event["body"] = _object_in(body.encode(), body)
+    if isinstance(attributes := entry.get("MessageAttributes"), dict):
+        event["messageAttributes"] = {name: _in_both_spellings(each) for name, each in attributes.items()}
     return [event]
 
 
@@ -101,8 +111,8 @@ def open_kinesis(entry: Event, context: Context) -> list[Event] | None:
 def open_lambda(entry: Event, context: Context) -> list[Event] | None:
     """Open a record from any of Lambda's event sources."""
     source = entry.get("eventSource")
-    if source in ("aws:kafka", "SelfManagedKafka"):
-        return [_with_payload(entry, "value", context)]
+    if isinstance(source, str) and source in _BROKER_PAYLOADS:
+        return [_broker_record(entry, _BROKER_PAYLOADS[source], context)]
     if not (isinstance(source, str) and source.startswith("aws:")):
         return None
     return open_sqs(entry, context) or open_kinesis(entry, context) or [entry]
@@ -149,6 +159,53 @@ def open_cloudwatch_logs(entry: Event, context: Context) -> Iterable[Any] | None
     ):
         return (_log_event(each, {}) for each in entry["events"])
     return None
+
+
+def _broker_messages(document: Event) -> list[Any] | None:
+    """Return the messages of Lambda's delivery from Kafka or Amazon MQ; None for any other document."""
+    if isinstance(partitions := document.get("records"), dict) and "eventSource" in document:
+        return [entry for each in partitions.values() for entry in _as_list(each)]
+    if isinstance(queues := document.get("rmqMessagesByQueue"), dict):
+        # Pipes gives a message's queue in `eventSourceKey`. Not every delivery has `eventSource`.
+        return [
+            {"eventSource": "aws:rmq", "eventSourceKey": key} | entry if isinstance(entry, dict) else entry
+            for key, each in queues.items()
+            for entry in _as_list(each)
+        ]
+    if isinstance(messages := document.get("messages"), list) and document.get("eventSource") in (
+        "aws:mq",
+        "aws:amq",
+    ):
+        return messages
+    return None
+
+
+def _as_list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def _broker_record(entry: Event, member: str, context: Context) -> Event:
+    """Decode a message of Kafka or Amazon MQ, and add its format and source for filters."""
+    event, known = _with_payload(entry, member, context), {}
+    if isinstance(event.get(member), dict):
+        known["format"] = JSON
+    elif isinstance(event.get(member), str):
+        known["format"] = BINARY if event is entry else TEXT
+    match entry:
+        case {"eventSource": "aws:rmq", "eventSourceKey": str(key)}:  # the queue and the virtual host
+            known["queue"] = key.rpartition("::")[0] or key
+        case {"destination": {"physicalName": str(name)} | {"physicalname": str(name)}}:
+            known["queue"] = name
+    arn = {"eventSourceARN": entry["eventSourceArn"]} if "eventSourceArn" in entry else {}
+    return arn | event | {BROKER_CONTEXT: known}
+
+
+def _in_both_spellings(attribute: Any) -> Any:
+    """Add Lambda's names, such as ``stringValue``, to an SQS attribute. Rules may use those of SQS too."""
+    if not isinstance(attribute, dict):
+        return attribute
+    names = [name for name in _ATTRIBUTE_MEMBERS if name in attribute]
+    return {name[0].lower() + name[1:]: attribute[name] for name in names} | attribute
 
 
 def _is_sent_to_queue(entry: Event) -> bool:

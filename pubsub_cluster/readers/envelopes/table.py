@@ -64,7 +64,9 @@ TABLE = {
         "kinesis kinesisSchemaVersion Data SequenceNumber StreamName StreamARN requestId invocationId",
     ),
     "lambda": Envelope(
-        aws.open_lambda, r"aws:\w+ SelfManagedKafka", "Records eventSource awsRegion bootstrapServers"
+        aws.open_lambda,
+        r"aws:\w+ SelfManagedKafka rmqMessagesByQueue",
+        "Records eventSource eventSourceArn awsRegion bootstrapServers",
     ),
     "put-events": Envelope(
         aws.open_put_events,

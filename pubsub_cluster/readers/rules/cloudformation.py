@@ -124,9 +124,20 @@ class _Template:
             )
             item = rule_item(record | {"Name": own or name}, self._on_note)
             return item if item is None or (own and bus) else item | {"id": name}
+        key = {_SUBSCRIPTION: "TopicArn", PIPE: "Source"}.get(kind, "EventSourceArn")
+        source, advice = None, ""
+        try:
+            source = self._evaluator.value(properties.get(key))
+        except Unresolved as error:
+            advice = f" Give it with {_option(error.name)}." if error.name else ""
+        notes: list[str] = []
         if kind == _SUBSCRIPTION:
-            return policy_item(name, record, self._text(properties.get("TopicArn")), self._on_note)
-        return criteria_item(name, record, kind, self._on_note)
+            item = policy_item(name, record, source if isinstance(source, str) else None, notes.append)
+        else:
+            item = criteria_item(name, record, kind, notes.append, source)
+        for note in notes:  # with an item, the only note is that of its unknown source
+            self._on_note(note + advice if item else note)
+        return item
 
     def _text(self, given: Any) -> str | None:
         with suppress(Unresolved):
@@ -138,8 +149,12 @@ class _Template:
         if isinstance(error, Unresolved):
             remedy = "Write the value in the template, or export the deployed rule."
             if error.name is not None:
-                option = f"--parameter {shlex.quote(f'{error.name}=VALUE')}"
+                option = _option(error.name)
                 remedy = f"Give it with {option} (`parameters` in Python), or write it in the template."
             return ExpressionError(f"{self._place}{error.place}: cannot resolve {error.what}", remedy=remedy)
         error.condition = f"{self._place}: {error.condition}"
         return error
+
+
+def _option(name: str) -> str:
+    return f"--parameter {shlex.quote(f'{name}=VALUE')}"

@@ -165,6 +165,11 @@ class _Stack:
         if isinstance(filters, list):
             filters = [{"Pattern": _at(each, "pattern")} for each in filters]
         record["FilterCriteria"] = {"Filters": filters}
+        if isinstance(groups := _at(record, "SourceParameters", 0), dict):
+            firsts = {name: _at(blocks, 0) for name, blocks in groups.items()}
+            record["SourceParameters"] = {
+                name: _capitalised(one) for name, one in firsts.items() if isinstance(one, dict)
+            }
         return criteria_item(
             address, record, PIPE if resource.type == _PIPE else LAMBDA_MAPPING, self._on_note
         )
