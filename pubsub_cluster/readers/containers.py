@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import importlib
 import io
 import os
 import re
@@ -17,7 +16,7 @@ from typing import IO, Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.readers.archives import CONTENT_TYPES, open_zip, tar_entries, workbook_part
-from pubsub_cluster.readers.compression import COMPRESSIONS
+from pubsub_cluster.readers.compression import COMPRESSIONS, decompressed
 from pubsub_cluster.readers.framing import is_registry_json, without_registry_prefixes
 from pubsub_cluster.readers.streams import Stream, is_pipe, read_chunks, unreadable
 
@@ -28,6 +27,8 @@ STDIN_NAME = "<stdin>"
 NESTING_MAX = 8
 UNCHECKED_SIZE_BYTES = 1 << 30
 """How much any file may expand to, whatever its size."""
+MEMBER_COST_BYTES = 2 << 10
+"""What each member of a compressed file counts for besides its content: even an empty one takes time."""
 MAGIC_SIZE_BYTES = 512
 UNREADABLE = (OSError, EOFError, UnicodeError, zlib.error, zipfile.BadZipFile, tarfile.TarError, RuntimeError)
 """Errors from files that are truncated, corrupt, encrypted or compressed by an unsupported method."""
@@ -147,17 +148,22 @@ class Unpacker:
 
     def _limited(self, file: Any) -> Iterator[bytes]:
         for chunk in read_chunks(file):
-            self._unpacked_bytes += len(chunk)
-            limit = max(UNCHECKED_SIZE_BYTES, self._expansion_max * self.stored_bytes())
-            if self._unpacked_bytes > limit:
-                self._is_stopped = True
-                raise EventError(
-                    f"the file expands to more than {self._expansion_max:,} times its size, in bytes",
-                    seen=self._unpacked_bytes,
-                    limit=limit,
-                    remedy="The rest was not read. If you trust the file, raise --expansion-max.",
-                )
+            self._count(len(chunk))
             yield chunk
+
+    def _count(self, size_bytes: int) -> None:
+        self._unpacked_bytes += size_bytes
+        if self._unpacked_bytes <= UNCHECKED_SIZE_BYTES:
+            return
+        limit = max(UNCHECKED_SIZE_BYTES, self._expansion_max * self.stored_bytes())
+        if self._unpacked_bytes > limit:
+            self._is_stopped = True
+            raise EventError(
+                f"the file expands to more than {self._expansion_max:,} times its size, in bytes",
+                seen=self._unpacked_bytes,
+                limit=limit,
+                remedy="The rest was not read. If you trust the file, raise --expansion-max.",
+            )
 
     def _unpack(self, place: Place, stream: Stream, depth: int) -> Iterator[tuple[Place, Stream]]:
         if depth > NESTING_MAX:
@@ -165,8 +171,8 @@ class Unpacker:
         head = stream.head(lambda data: len(data) >= MAGIC_SIZE_BYTES or b"\n" in data)
         if module := next((name for name, magic in _COMPRESSIONS.items() if re.match(magic, head)), None):
             inner = place._replace(name=_COMPRESSION_SUFFIX.sub("", place.name))
-            with importlib.import_module(module).open(io.BufferedReader(stream)) as file:
-                yield from self._unpack(inner, Stream(self._limited(file)), depth + 1)
+            content = Stream(decompressed(stream.chunks(), module, lambda: self._count(MEMBER_COST_BYTES)))
+            yield from self._unpack(inner, Stream(self._limited(content)), depth + 1)
         elif head.startswith((b"PK\x03\x04", b"PK\x05\x06")):
             with stream.random_access() as file, open_zip(file, is_packed=depth > 0) as archive:
                 if workbook_part(archive):
