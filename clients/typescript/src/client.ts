@@ -60,12 +60,14 @@ export class Client {
 
   /** Reports an expression's warnings, match rate and cost, without subscribing. */
   async preview(body: Schemas["PreviewRequest"], options: CallOptions = {}) {
-    return (await this.#transport.send<Reply<"preview">>("POST", "/v1/preview", { ...options, body })).body;
+    const call = { ...options, body, hasRules: true };
+    return (await this.#transport.send<Reply<"preview">>("POST", "/v1/preview", call)).body;
   }
 
   /** Shows why an event satisfies an expression or a subscription, or why not. */
   async explain(body: Schemas["ExplainRequest"], options: CallOptions = {}) {
-    return (await this.#transport.send<Reply<"explain">>("POST", "/v1/explain", { ...options, body })).body;
+    const call = { ...options, body, hasRules: true };
+    return (await this.#transport.send<Reply<"explain">>("POST", "/v1/explain", call)).body;
   }
 
   /** Returns the token's account, tenant, owner and roles. */

@@ -1,9 +1,13 @@
+import { refuseRounded } from "./numbers.js";
 import type { Rule } from "./types.js";
 
 const RESULT_ONLY = new Set(["etag", "warnings", "handle", "revision", "set", "state"]);
 
 /** Returns a rule as the gateway takes it, even if it is a result of this client. */
 export function sendable(rule: Rule): object {
+  refuseRounded("expr", rule.expr);
+  // New metadata may hold any number. That of a result must not lose digits on its way back.
+  if ("revision" in rule) refuseRounded("metadata", rule.metadata);
   const fields = Object.fromEntries(Object.entries(rule).filter(([name]) => !RESULT_ONLY.has(name)));
   return { ...fields, ...bound(rule, "valid_from"), ...bound(rule, "valid_until") };
 }

@@ -17,7 +17,13 @@ export class Sets {
     options: Query<"apply_set"> & ChangeOptions = {},
   ) {
     const { signal, idempotencyKey, ...query } = options;
-    const call = { body: { ...content, rules: content.rules.map(sendable) }, query, signal, idempotencyKey };
+    const call = {
+      body: { ...content, rules: content.rules.map(sendable) },
+      hasRules: true,
+      query,
+      signal,
+      idempotencyKey,
+    };
     return (await this.#transport.change<Reply<"apply_set">>("PUT", path(name), call)).body;
   }
 

@@ -1,5 +1,6 @@
+import { refuseRounded } from "./numbers.js";
 import { sendable } from "./rules.js";
-import { segment, type CallOptions, type ChangeOptions, type Result, type Transport } from "./transport.js";
+import { segment, type CallOptions, type ChangeOptions, type Transport } from "./transport.js";
 import type { Body, Query, Reply, Rule, Subscription } from "./types.js";
 
 const PATH = "/v1/subscriptions";
@@ -29,20 +30,21 @@ export class Subscriptions {
   get(id: string, options: CallOptions & Conditions): Promise<Tagged<Subscription> | null>;
   async get(id: string, options: CallOptions & Conditions = {}): Promise<Tagged<Subscription> | null> {
     const result = await this.#transport.send<Subscription>("GET", path(id), conditional(options));
-    return result.status === 304 ? null : tagged(result);
+    return result.status === 304 ? null : tagged(result.body);
   }
 
   /** Creates a subscription, or replaces all of it but its owner. It takes what `get` and `patch` return. */
   async put(id: string, rule: Rule, options: Query<"put_subscription"> & Change = {}) {
     const call = { ...conditional(options), query: { retained: options.retained }, body: sendable(rule) };
     const result = await this.#transport.change<Reply<"put_subscription">>("PUT", path(id), call);
-    return { ...tagged(result), created: result.status === 201 };
+    return { ...tagged(result.body), created: result.status === 201 };
   }
 
   /** Changes the given fields. Null clears one, and `metadata` is merged in the same way. */
   async patch(id: string, changes: Body<"patch_subscription">, options: Change = {}) {
+    refuseRounded("expr", changes.expr);
     const call = { ...conditional(options), body: changes };
-    return tagged(await this.#transport.change<Reply<"patch_subscription">>("PATCH", path(id), call));
+    return tagged((await this.#transport.change<Reply<"patch_subscription">>("PATCH", path(id), call)).body);
   }
 
   /** Keeps a subscription from matching. */
@@ -63,8 +65,8 @@ export class Subscriptions {
   /** Yields all subscriptions, or those of one `owner`, oldest first. `limit` is the size of a page. */
   async *list(options: Omit<Query<"list_subscriptions">, "after"> & CallOptions = {}) {
     const { signal, ...query } = options;
-    for await (const found of this.#transport.pages<Subscription>(PATH, { query, signal })) {
-      yield { ...found, etag: `"${found.revision}"` };
+    for await (const found of this.#transport.pages<Subscription>(PATH, { query, signal, hasRules: true })) {
+      yield tagged(found);
     }
   }
 
@@ -79,6 +81,7 @@ export class Subscriptions {
     const { signal, idempotencyKey, ...query } = options;
     const call = {
       body: typeof rules === "string" ? rules : rules.map(sendable),
+      hasRules: true,
       query,
       signal,
       idempotencyKey,
@@ -92,9 +95,15 @@ function path(id: string): string {
 }
 
 function conditional({ ifMatch, ifNoneMatch, signal, idempotencyKey }: Change) {
-  return { headers: { "if-match": ifMatch, "if-none-match": ifNoneMatch }, signal, idempotencyKey };
+  return {
+    headers: { "if-match": ifMatch, "if-none-match": ifNoneMatch },
+    signal,
+    idempotencyKey,
+    hasRules: true,
+  };
 }
 
-function tagged<T>({ body, headers }: Result<T>): Tagged<T> {
-  return { ...body, etag: headers.get("etag") ?? "" };
+/** The `ETag` header is not used: a compressing proxy changes it, and `If-Match` would then never fit. */
+function tagged<T extends { revision: number }>(body: T): Tagged<T> {
+  return { ...body, etag: `"${body.revision}"` };
 }

@@ -1,6 +1,7 @@
 /** Requests, with their authentication, time limits and retries. */
 
 import { errorOf, noReply, PubSubError } from "./errors.js";
+import { parseRules, stringifyRules } from "./numbers.js";
 
 const BACKOFF_MS_MIN = 100;
 const BACKOFF_MS_MAX = 5_000;
@@ -38,6 +39,8 @@ export interface Call extends ChangeOptions {
   headers?: Record<string, string | undefined>;
   /** Sent as JSON; a string is sent as it is. */
   body?: object | string;
+  /** The body or the response has rules, whose numbers must stay as they were written. */
+  hasRules?: boolean;
   retryForMs?: number;
   /** How long the gateway may wait on purpose, besides `timeoutMs`. */
   waitMs?: number;
@@ -72,7 +75,7 @@ export class Transport {
     const { status, headers } = response;
     if (status === 204 || status === 304) return { body: undefined as T, status, headers };
     if (!headers.get("content-type")?.startsWith("application/json")) throw errorOf(response, read);
-    return { body: JSON.parse(read) as T, status, headers };
+    return { body: (call.hasRules ? parseRules(read) : JSON.parse(read)) as T, status, headers };
   }
 
   /** Like `send`, with an `Idempotency-Key` that makes any request safe to repeat. */
@@ -117,7 +120,7 @@ export class Transport {
 
   async #exchange<T>(method: string, path: string, call: Call, read: (response: Response) => Promise<T>) {
     const url = this.url + path + queryString(call.query ?? {});
-    const body = typeof call.body === "object" ? json(call.body) : (call.body ?? null);
+    const body = typeof call.body === "object" ? json(call.body, call.hasRules) : (call.body ?? null);
     const endMs = performance.now() + (call.retryForMs ?? this.#options.retryForMs ?? 30_000);
     const timeoutMs = (this.#options.timeoutMs ?? 120_000) + (call.waitMs ?? 0);
     const send = this.#options.fetch ?? fetch;
@@ -175,12 +178,12 @@ export function segment(name: string): string {
 }
 
 /** Refuses a Buffer, Map, Promise and the like, which would become an object without their content. */
-export function json(body: object): string {
+export function json(body: object, hasRules = false): string {
   const kind = Object.prototype.toString.call(body);
   if (kind !== "[object Object]" && kind !== "[object Array]") {
     throw new TypeError(`${kind} cannot be sent. Pass a plain object, an array or JSON text.`);
   }
-  return JSON.stringify(body);
+  return hasRules ? stringifyRules(body) : JSON.stringify(body);
 }
 
 function queryString(query: NonNullable<Call["query"]>): string {

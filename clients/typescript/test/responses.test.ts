@@ -145,3 +145,21 @@ test("send halves a refused batch, and the next call throws for the event at fau
   await client.flush();
   assert.deepEqual(accepted, [0, 1, 2, 3, 5, 6, 7]);
 });
+
+test("an edited rule keeps its other numbers, and one that may be rounded is not sent", async () => {
+  const [a, b] = ["1234567890123456789", "1234567890123456788"];
+  const text = `{"revision":1,"expr":{"user":[${a},${b}],"n":[1.0]},"metadata":{"id":${a}}}`;
+  const replies = [1, 2, 3].map(
+    () => new Response(text, { headers: { "content-type": "application/json" } }),
+  );
+  const { client, requests } = scripted(replies);
+  const rule = await client.subscriptions.get("a");
+  const expr = rule.expr as { user: number[] };
+  const put = (changes: object) => client.subscriptions.put("a", { ...rule, ...changes });
+  await put({ expr: { ...expr, user: [...expr.user, 7], n: [2] } });
+  assert.equal(await requests[1]?.text(), `{"expr":{"user":[${a},${b},7],"n":[2]},"metadata":{"id":${a}}}`);
+  await assert.rejects(put({ expr: { ...expr, user: expr.user.slice(1) } }), /`expr` .* rounded/);
+  await assert.rejects(put({ expr: structuredClone(expr) }), /`expr` .* rounded/);
+  await assert.rejects(put({ metadata: structuredClone(rule.metadata) }), /`metadata` .* rounded/);
+  await client.subscriptions.put("a", { expr: { n: [1e18] }, metadata: { ns: 2 ** 60 } });
+});

@@ -102,6 +102,61 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     same(await failure(subscriptions.get(id)), "404 unknown_id");
   },
 
+  async "conditions hold behind a proxy that changes the ETag"(_, options) {
+    const { subscriptions } = new Client({
+      ...options,
+      async fetch(url, init) {
+        const response = await fetch(url, init);
+        const headers = new Headers(response.headers);
+        headers.set("etag", `W/${headers.get("etag") ?? ""}`); // as nginx does when it compresses
+        return new Response(response.body, { status: response.status, headers });
+      },
+    });
+    const made = await subscriptions.put("proxied", { expr: "proxied = 1" });
+    const { etag } = await subscriptions.get("proxied");
+    same([etag, await subscriptions.get("proxied", { ifNoneMatch: etag })], [made.etag, null]);
+    const patched = await subscriptions.patch("proxied", { expr: "proxied = 2" }, { ifMatch: etag });
+    same(await failure(subscriptions.delete("proxied", { ifMatch: etag })), "412 precondition_failed");
+    await subscriptions.delete("proxied", { ifMatch: patched.etag });
+  },
+
+  async "a rule that is listed and sent back is unchanged"(client, { url, token }) {
+    const { subscriptions, sets } = client;
+    const owner = "unchanged";
+    const metadata =
+      '"metadata": {"user": 1234567890123456789, "all": [1.0, -0.0, 1e300, "2.0", {"a": 2.0}]}';
+    const rules = [
+      '"dialect": "eventbridge", "expr": {"user": [1234567890123456789, 1234567890123456788, 1.0]}',
+      '"dialect": "eventbridge", "expr": "{\\"user\\": [1234567890123456789]}"',
+      '"dialect": "sns", "expr": {"FilterPolicy": {"user": [5.0]}, "FilterPolicyScope": "MessageBody"}',
+      '"dialect": "sql", "expr": "user / 2.0 = 1234567890123456789"',
+      '"expr": {"attr": "user", "op": "=", "value": 9007199254740993}, "enabled": false',
+      '"expr": "user = 1", "valid_from": 1, "valid_until": 2',
+      '"expr": "user = 1", "valid_from": "2300-01-01T00:00:00.000001Z", "valid_until": 253402300799999999',
+    ].map((rule, n) => `{"id": "unchanged-${n}", "owner": "${owner}", ${rule}, ${metadata}}`);
+    const headers = { authorization: `Bearer ${String(token)}`, "content-type": "application/json" };
+    const stored = async () => {
+      const response = await fetch(`${url}/v1/subscriptions?owner=${owner}`, { headers });
+      return (await response.text()).replace(/"revision":\d+/g, "");
+    };
+    await fetch(`${url}/v1/sets/${owner}`, { method: "PUT", headers, body: `{"rules": [${rules.join()}]}` });
+    const [before, listed] = [await stored(), await all(subscriptions.list({ owner, limit: 3 }))];
+    same(listed.length, rules.length);
+    for (const rule of listed) {
+      await subscriptions.put(rule.id, { ...rule, metadata: { ...rule.metadata, seen: true } });
+      const patched = await subscriptions.patch(rule.id, { expr: rule.expr, metadata: { seen: null } });
+      await subscriptions.put(rule.id, patched);
+      await subscriptions.put(rule.id, await subscriptions.get(rule.id));
+    }
+    same(await stored(), before);
+    same((await subscriptions.load(listed, { replace: true })).replaced, rules.length);
+    same(await stored(), before);
+    await sets.apply(owner, { rules: listed });
+    same(await stored(), before);
+    same((await client.publish('{"user": 1234567890123456789}')).matches, [["unchanged-0", "unchanged-1"]]);
+    await sets.delete(owner);
+  },
+
   async "a paused subscription does not match"(client) {
     const publish = await topic(client, "paused");
     same([(await client.subscriptions.pause("paused")).state, (await publish(1)).matches], ["paused", [[]]]);
