@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
@@ -52,11 +52,14 @@ class Decoded(NamedTuple):
         If an envelope was opened: for each entry, the position of its document in the message.
     unopened : str, optional
         The name of an envelope that was left as it is, because the option was not given.
+    notes : sequence of str
+        On the control messages that were left out.
     """
 
     entries: list[Entry]
     documents: list[int] | None = None
     unopened: str | None = None
+    notes: Sequence[str] = ()
 
 
 def is_plain(body: bytes, envelope: str | None) -> bool:
@@ -110,11 +113,11 @@ def decode_message(
     for document_idx, entry in enumerate(entries):
         opened = opener.entries(entry.text, events_max + 1)
         is_opened |= opened is not None
-        events += opened or [entry]
+        events += [entry] if opened is None else opened
         if len(events) > events_max:
             raise too_many_events(events_max)
         documents += [document_idx] * (len(events) - len(documents))
-    return Decoded(events, documents if is_opened else None)
+    return Decoded(events, documents if is_opened else None, notes=opener.notes)
 
 
 def too_many_events(events_max: int) -> LimitError:

@@ -7,21 +7,28 @@ import json
 import re
 from collections import defaultdict
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.parse import urlencode
 
 import pytest
 
 from pubsub_cluster import Engine, read_events
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.activity.envelopes import SHOWN_S, UnopenedEnvelopes
+from pubsub_cluster.gateway.api.events import _Publisher
+from pubsub_cluster.protocol.messages import Answer
 from pubsub_cluster.readers.compression import COMPRESSIONS
 from pubsub_cluster.readers.framing import without_registry_prefixes
 from tests.cli.rules.test_check import run
 from tests.support.envelopes import (
+    CONFIRMATION,
     ENVELOPES,
     HEAVY,
     LIGHT,
     LOGS,
     NOTIFICATION,
+    PROBE,
+    SUBSCRIBE_URL,
     encoded,
     lambda_logs,
     put_entry,
@@ -57,6 +64,9 @@ INPUTS = {
     "Firehose": (gzip.compress(LOGS + LOGS), [YES, NO, YES, NO]),
     "bad entry": (BAD_ENTRY, [YES, REFUSED, NO, YES]),
     "mixed": (LIGHT.encode() + b"\n" + encoded(NOTIFICATION), [NO, YES]),
+    "confirmation": (encoded(CONFIRMATION), []),
+    "empty page": (b'{"Records": [], "NextShardIterator": "a"}', []),
+    "probe and logs": (gzip.compress(encoded(PROBE) + LOGS), [YES, NO]),
 } | {
     case: (encoded(document), [YES if kg == 25 else NO for kg in values])
     for case, (_, document, _, values) in ENVELOPES.items()
@@ -129,6 +139,7 @@ def through_reader(engine, path):
     return found
 
 
+@pytest.mark.filterwarnings("ignore:.*skipped a")
 def test_every_entrance_gives_the_same_answers(cluster, http, topics, tmp_path, monkeypatch):
     monkeypatch.setattr("pubsub_cluster.gateway.kafka.decoding.BATCH_SIZE_BYTES", 2_000)
     engine, rules = Engine(), tmp_path / "rules.json"
@@ -186,6 +197,20 @@ def test_publish_and_the_bridge_report_unopened_envelopes(cluster, topics, caplo
     with cluster.client() as client:
         names = {each["envelope"] for each in client.status()["unopened_envelopes"]}
     assert names >= {"put-events", "cloudwatch-logs"} and "--envelope" in run("status", *data).stdout
+
+
+def test_a_confirmation_is_shown_and_not_matched(cluster, http, topics, caplog):
+    for _ in range(2):  # the second takes the short path
+        reply = post(http, encoded(CONFIRMATION), "sns").json()
+        [warning] = reply["warnings"]
+        assert (reply["event_count"], warning["code"]) == (0, "control_message")
+        assert SUBSCRIBE_URL in warning["message"]
+    # The gateway logs in a process of its own, so run its decoding here too.
+    _Publisher(Mock(), Answer.NONE, {}, DEFAULT_LIMITS, "sns", {}).start(encoded(CONFIRMATION))
+    assert SUBSCRIBE_URL in caplog.text
+    caplog.clear()
+    topics.send([encoded(CONFIRMATION)])
+    assert bridged(topics, cluster, envelope="sns") == ([], []) and SUBSCRIBE_URL in caplog.text
 
 
 def test_the_status_forgets_an_envelope_that_no_longer_comes():

@@ -120,3 +120,12 @@ ENVELOPES = {
     "log search": ("cloudwatch-logs", {"events": [{"logStreamName": "s", "message": HEAVY}]}, "kg", [25]),
 }
 """The envelope's name, a document, a field, and its value in each event."""
+
+SUBSCRIBE_URL = "https://sns.invalid/?Action=ConfirmSubscription&Token=abc"
+CONFIRMATION = {
+    "Type": "SubscriptionConfirmation",
+    "TopicArn": "parcels",
+    "Message": "Please confirm.",
+    "SubscribeURL": SUBSCRIBE_URL,
+}
+PROBE = log_batch("CWL CONTROL MESSAGE", group="") | {"messageType": "CONTROL_MESSAGE"}

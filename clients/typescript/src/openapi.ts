@@ -791,6 +791,24 @@ export interface components {
             text: string;
         };
         /**
+         * ControlMessage
+         * @description A warning that a service's own message, such as an SNS confirmation, was left out of the events.
+         */
+        ControlMessage: {
+            /**
+             * Code
+             * @constant
+             */
+            code: "control_message";
+            /**
+             * Envelope
+             * @description The value of the request's `envelope`.
+             */
+            envelope: string;
+            /** Message */
+            message: string;
+        };
+        /**
          * CostlySubscription
          * @description A subscription whose patterns, comparisons and checks take much time.
          */
@@ -1396,7 +1414,7 @@ export interface components {
              */
             refused_count: number;
             /** Warnings */
-            warnings?: components["schemas"]["UnopenedEnvelope"][] | null;
+            warnings?: (components["schemas"]["UnopenedEnvelope"] | components["schemas"]["ControlMessage"])[] | null;
         };
         /**
          * Queue

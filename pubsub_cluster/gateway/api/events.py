@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import re
 from collections.abc import Callable
 from itertools import islice, pairwise
@@ -27,6 +28,7 @@ from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
 from pubsub_cluster.protocol.messages import Answer
 from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, Headers, is_binary_mode
+from pubsub_cluster.readers.envelopes.control import ControlLog
 from pubsub_cluster.readers.messages import (
     ARRAY_START,
     decode_message,
@@ -37,6 +39,8 @@ from pubsub_cluster.readers.messages import (
 
 UNCOUNTED_SEPARATORS_MAX = 1 << 18
 """With no more commas or lines than this, splitting a body takes little memory whatever it holds."""
+# A service that posts its confirmation shows the reply to nobody.
+_control_log = ControlLog(logging.getLogger("pubsub_cluster.gateway"))
 _ANSWERS = {"ids": Answer.HANDLES, "counts": Answer.COUNTS, "none": Answer.NONE}
 _ENVELOPE = Query(
     description="Take the events out of this envelope. Without it, an envelope is one event, with a warning.",
@@ -132,7 +136,11 @@ class _Publisher:
             options = options | {"unopened": name}
             message = unopened_warning(name, "?envelope=")
             extras["warnings"] = [{"code": "unopened_envelope", "envelope": name, "message": message}]
+        elif decoded.notes:
+            common = {"code": "control_message", "envelope": self._envelope}
+            extras["warnings"] = [common | {"message": note} for note in decoded.notes]
         sent = self._client.start_publish(payload, self._answer, options, self._limits, on_finish)
+        _control_log.add(decoded.notes)
         return _Post(self._client, sent, self._answer, refused, extras)
 
 

@@ -189,6 +189,14 @@ class UnopenedEnvelope(BaseModel):
     message: str
 
 
+class ControlMessage(BaseModel):
+    """A warning that a service's own message, such as an SNS confirmation, was left out of the events."""
+
+    code: Literal["control_message"]
+    envelope: str = Field(description="The value of the request's `envelope`.")
+    message: str
+
+
 class Published(BaseModel):
     """The result of publishing."""
 
@@ -202,7 +210,7 @@ class Published(BaseModel):
         None,
         description="If envelopes were opened: for each event, the position of its document in the body.",
     )
-    warnings: list[UnopenedEnvelope] | None = None
+    warnings: list[UnopenedEnvelope | ControlMessage] | None = None
 
 
 def raw_body(item: dict[str, Any]) -> dict[str, Any]:

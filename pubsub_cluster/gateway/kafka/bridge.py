@@ -28,6 +28,7 @@ from pubsub_cluster.gateway.kafka.outbox import Outbox
 from pubsub_cluster.gateway.kafka.records import VALUE_HEADERS, Outgoing, Place, dead_letter, results
 from pubsub_cluster.gateway.kafka.settings import Settings
 from pubsub_cluster.protocol.envelopes import unopened_warning
+from pubsub_cluster.readers.envelopes.control import ControlLog
 
 BATCHES_PENDING_MAX = 128  # more than the cluster can answer within the producer's `linger.ms`
 STOP_S_MAX = 10.0
@@ -68,6 +69,7 @@ class Bridge:
         self._batches: deque[_Batch] = deque()  # only the first is in flight, so listeners keep the order
         self._outbox = Outbox(self._producer)
         self._unopened: set[str] = set()  # the envelopes that the log has warned of
+        self._control_log = ControlLog(log)
         self._is_paused = False
         self._deadline_s = math.inf
         self._warned_s = -math.inf
@@ -138,6 +140,7 @@ class Bridge:
         if events.unopened is not None and events.unopened not in self._unopened:
             self._unopened.add(events.unopened)
             log.warning("%s", unopened_warning(events.unopened, "--envelope "))
+        self._control_log.add(events.notes)
         request = MatchRequest(self._client, events.documents(), events.unopened)
         return _Batch(events, records[len(events.records) :], offsets, request)
 
@@ -186,7 +189,7 @@ class Bridge:
             first, stop = stop, stop + count
             dropped = VALUE_HEADERS if settings.drop_value_headers else events.stale_headers.get(first, ())
             if not count:
-                self.totals.tombstone_count += 1
+                self.totals.tombstone_count += record.value() is None
             elif count > 1 and not any(isinstance(outcome, list) for outcome in outcomes[first:stop]):
                 count = 1  # nothing was published, so the whole record can be sent again
             for event_idx in range(first, first + count):

@@ -27,7 +27,7 @@ class Events(NamedTuple):
     Attributes
     ----------
     records : list of (Message, int)
-        Each with the number of its events, which is 0 for a tombstone.
+        Each with the number of its events, which is 0 for a tombstone, a control message or an empty page.
     texts : list of bytes
         The JSON of each event.
     errors : dict of int to PubSubError
@@ -36,6 +36,8 @@ class Events(NamedTuple):
         An envelope among them that is matched as it stands.
     stale_headers : dict of int to tuple of str
         By the position of a record's first event, the prefixes of the headers that decoding made untrue.
+    notes : list of str
+        On the control messages that were left out.
     """
 
     records: list[tuple[Message, int]]
@@ -43,6 +45,7 @@ class Events(NamedTuple):
     errors: dict[int, PubSubError]
     unopened: str | None
     stale_headers: dict[int, tuple[str, ...]]
+    notes: list[str]
 
     def documents(self) -> list[bytes]:
         """Return what to publish: null stands for a bad event, so that the cluster counts it as refused."""
@@ -57,6 +60,7 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
     texts: list[bytes] = []
     errors: dict[int, PubSubError] = {}
     stale_headers: dict[int, tuple[str, ...]] = {}
+    notes: list[str] = []
     unopened, size_bytes = None, 0
     for record in records:
         value, listed = record.value(), headers_of(record)
@@ -77,14 +81,17 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         first = len(texts)
         try:
             decoded = decode_message(value or b"", headers, envelope, UNPACKED_SIZE_BYTES_MAX, _EVENTS_MAX)
-            if not decoded.entries:
+            if not decoded.entries and decoded.documents is None:
                 raise EventError("the record holds no event", remedy="Send a JSON object.")
         except PubSubError as error:
             errors[first] = error.detached()
             texts.append(b"")
         else:
             unopened = unopened or decoded.unopened
-            if not is_opened:
+            notes += decoded.notes
+            if not decoded.entries:  # its position is that of the next record's first event
+                stale_headers.pop(first, None)
+            elif not is_opened:
                 stale_headers[first] = _stale_headers(value or b"", decoded)
             for text, refusal in decoded.entries:
                 if refusal is not None:
@@ -94,7 +101,7 @@ def events_of(records: list[Message], envelope: str | None) -> Events:
         counted.append((record, len(texts) - first))
         if size_bytes >= BATCH_SIZE_BYTES:
             break
-    return Events(counted, texts, errors, unopened, stale_headers)
+    return Events(counted, texts, errors, unopened, stale_headers, notes)
 
 
 def _stale_headers(value: bytes, decoded: Decoded) -> tuple[str, ...]:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import math
+import warnings
 from collections.abc import Mapping
 from typing import Any
 
@@ -14,6 +16,11 @@ from pubsub_cluster.base.errors import EventError
 ENVELOPE = "$sns"
 """The member of an event that holds all of the message but its attributes."""
 HAS_OBJECT = "MessageIsObject"
+URL_SHOWN_MAX = 2_048
+_CONFIRMATIONS = {
+    "SubscriptionConfirmation": "confirm the subscription",
+    "UnsubscribeConfirmation": "subscribe again",
+}
 
 
 def sns_event(message: Mapping[str, Any]) -> dict[str, Any]:
@@ -25,15 +32,37 @@ def sns_event(message: Mapping[str, Any]) -> dict[str, Any]:
     Lambda labels numbers and arrays as strings. In its records, a string that spells an array becomes that
     array, and one that spells a number has both values.
 
+    A ``SubscriptionConfirmation`` or ``UnsubscribeConfirmation`` is not an event, and should not be matched.
+    It causes a warning with its ``SubscribeURL``.
+
     Raises
     ------
     EventError
         An attribute's value does not have its declared type.
     """
+    event = converted(message)
+    if isinstance(found := event.get(ENVELOPE), dict) and (text := confirmation_text(found)) is not None:
+        warnings.warn(f"this is not an event but {text}", stacklevel=2)
+    return event
+
+
+def confirmation_text(message: Mapping[str, Any]) -> str | None:
+    """Describe a confirmation with its URL, which is quoted and never fetched; None for other messages."""
+    kind, url = message.get("Type"), message.get("SubscribeURL")
+    if not (isinstance(kind, str) and kind in _CONFIRMATIONS and isinstance(url, str)):
+        return None
+    return (
+        f"an SNS {kind}. Its signature was not checked. To {_CONFIRMATIONS[kind]}, make sure that its "
+        f"SubscribeURL belongs to SNS and to your topic, and open it: {json.dumps(url[:URL_SHOWN_MAX])}"
+    )
+
+
+def converted(message: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what `sns_event` does, for a caller that deals with confirmations itself."""
     found = _notification(message)
     if found is None:
         return dict(message)
-    attributes, body = found.pop("MessageAttributes", None) or {}, _decoded(found.get("Message"))
+    attributes, body = found.pop("MessageAttributes", None) or {}, decoded_json(found.get("Message"))
     if not isinstance(attributes, Mapping):
         raise EventError("MessageAttributes is not an object", seen=attributes)
     found[HAS_OBJECT] = isinstance(body, dict)
@@ -57,7 +86,7 @@ def is_notification(record: Mapping[str, Any]) -> bool:
 
 def _notification(record: Mapping[str, Any], may_be_raw: bool = True) -> dict[str, Any] | None:
     body = record.get("Body", record.get("body"))
-    inner = _decoded(body) if is_queued(record) else record.get("Sns", record)
+    inner = decoded_json(body) if is_queued(record) else record.get("Sns", record)
     if isinstance(inner, Mapping) and (
         "MessageAttributes" in inner or inner.keys() >= {"Message", "TopicArn"}
     ):
@@ -75,7 +104,7 @@ def _value(name: str, typed: Any) -> Any:
     kind = str(typed.get("Type") or typed.get("DataType") or typed.get("dataType"))
     value = typed.get("Value", typed.get("StringValue", typed.get("stringValue")))
     if kind.endswith(".Array"):
-        if isinstance(items := _decoded(value), list):
+        if isinstance(items := decoded_json(value), list):
             return items
     elif kind.startswith("Number"):
         for convert in (int, float):
@@ -88,13 +117,14 @@ def _value(name: str, typed: Any) -> Any:
 
 
 def _with_lost_type(value: Any) -> Any:
-    spelled = _decoded(value) if isinstance(value, str) else None
+    spelled = decoded_json(value) if isinstance(value, str) else None
     if isinstance(spelled, list) and spelled and not any(isinstance(one, list | dict) for one in spelled):
         return spelled
     return [value, spelled] if type(spelled) in (int, float) else value
 
 
-def _decoded(value: Any) -> Any:
+def decoded_json(value: Any) -> Any:
+    """Return the value that a string spells, or None if it is not JSON. Other values stay as they are."""
     try:
         return msgspec.json.decode(value) if isinstance(value, str) else value
     except (msgspec.MsgspecError, ValueError, RecursionError):

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.lambda_filters import BINARY, BROKER_CONTEXT, JSON, TEXT
-from pubsub_cluster.language.dialects.sns_messages import is_notification, is_queued, sns_event
+from pubsub_cluster.language.dialects.sns_messages import converted, is_notification, is_queued
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.compression import Allowance
 
@@ -81,13 +81,19 @@ def entries_of(document: Event) -> list[Any]:
     return [document]
 
 
+def is_empty_broker_delivery(document: Event) -> bool:
+    """Return whether a document is Lambda's delivery from Kafka or Amazon MQ, without any message."""
+    source = document.get("eventSource", "aws:rmq")
+    return isinstance(source, str) and source in _BROKER_PAYLOADS and _broker_messages(document) == []
+
+
 def open_sns(entry: Event, context: Context) -> list[Event] | None:
     """Open a notification, its Lambda or SQS record, or the arguments of ``Publish`` or ``PublishBatch``."""
     if not context.is_named and _is_sent_to_queue(entry):  # it has MessageAttributes too
         return None
     if context.is_named and entry.keys() == {"Id", "Message"}:  # listed without its topic
         entry = entry | {"MessageAttributes": {}}
-    return [sns_event(entry)] if is_notification(entry) or (context.is_named and is_queued(entry)) else None
+    return [converted(entry)] if is_notification(entry) or (context.is_named and is_queued(entry)) else None
 
 
 def open_sqs(entry: Event, _: Context) -> list[Event] | None:
@@ -222,7 +228,9 @@ def _is_firehose(document: Event) -> bool:
 
 
 def _is_log_batch(document: Event) -> bool:
-    return "logGroup" in document and _has_log_events(document.get("logEvents"))
+    return "logGroup" in document and (
+        document.get("logEvents") == [] or _has_log_events(document.get("logEvents"))
+    )
 
 
 def _has_log_events(found: Any) -> bool:

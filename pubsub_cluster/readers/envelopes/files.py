@@ -42,7 +42,7 @@ def opened_blocks(block: Block, source: Source, envelope: str) -> Iterator[Block
             held, held_bytes, stored_bytes = [], 0, 0
 
     for number, line in zip(block.numbers, block.lines, strict=True):
-        for text, entry, error in _events(line, envelope):
+        for text, entry, error in _events(line, envelope, source):
             if error is None:
                 held.append((number, text, entry))
                 held_bytes += len(text)
@@ -54,11 +54,14 @@ def opened_blocks(block: Block, source: Source, envelope: str) -> Iterator[Block
     yield from flush()
 
 
-def _events(line: bytes, envelope: str) -> list[tuple[bytes, int | None, PubSubError | None]]:
+def _events(line: bytes, envelope: str, source: Source) -> list[tuple[bytes, int | None, PubSubError | None]]:
+    opener = Opener(envelope)
     try:
-        entries = Opener(envelope).entries(line)
+        entries = opener.entries(line)
     except LimitError as error:
         return [(line, None, error)]
+    for note in opener.notes:
+        source.note(note)
     if entries is None:
         return [(line, None, None)]
     return [(text, at if len(entries) > 1 else None, error) for at, (text, error) in enumerate(entries)]

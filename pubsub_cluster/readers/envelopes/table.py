@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.compression import UNPACKED_SIZE_BYTES_MAX, Allowance
-from pubsub_cluster.readers.envelopes import aws
+from pubsub_cluster.readers.envelopes import aws, control
 from pubsub_cluster.readers.source import encode_record
 
 
@@ -88,7 +88,9 @@ class Entry(NamedTuple):
 
 
 def _any_of(names: Iterable[str]) -> bytes:
-    return b'"(?:%b)"' % "|".join(sorted({name for each in names for name in each.split()})).encode()
+    listed = sorted({name for each in names for name in each.split()})
+    initials = "".join(sorted({name[0] for name in listed}))  # one test then rules out most strings
+    return f'"(?=[{initials}])(?:{"|".join(listed)})"'.encode()
 
 
 starts_like_envelope = re.compile(
@@ -101,8 +103,8 @@ starts_like_envelope = re.compile(
 @functools.cache
 def _marker(envelope: str) -> re.Pattern[bytes]:
     if envelope in TABLE:
-        return re.compile(_any_of([TABLE[envelope].markers, TABLE[envelope].weak_markers]))
-    return re.compile(_any_of(each.markers for each in TABLE.values()))
+        return re.compile(_any_of([TABLE[envelope].markers, TABLE[envelope].weak_markers, control.MARKERS]))
+    return re.compile(_any_of([*(each.markers for each in TABLE.values()), control.MARKERS]))
 
 
 def may_hold(text: bytes, envelope: str | None) -> bool:
@@ -131,10 +133,17 @@ def envelope_of(document: bytes) -> str | None:
 
 
 class Opener:
-    """Opens the envelopes of one message, which share a limit on their unpacked size."""
+    """Opens the envelopes of one message, which share a limit on their unpacked size.
+
+    Attributes
+    ----------
+    notes : list of str
+        What to tell the user of the control messages that were left out.
+    """
 
     def __init__(self, envelope: str, size_bytes_max: int = UNPACKED_SIZE_BYTES_MAX) -> None:
         self._envelope = envelope
+        self.notes: list[str] = []
         self._kinds = [kind for name, kind in TABLE.items() if envelope in (name, "auto")]
         self._context = aws.Context(envelope != "auto", Allowance(size_bytes_max))
         self._output = Allowance(size_bytes_max)  # each event repeats the members that a batch shares
@@ -142,22 +151,42 @@ class Opener:
     def entries(self, document: bytes, entries_max: int | None = None) -> list[Entry] | None:
         """Return the events of an envelope; None for any other document. Raises `LimitError`.
 
-        An entry of another kind stays as it is. A bad one keeps its place, with its error. Entries beyond
-        `entries_max` are left out, so give one more than is acceptable.
+        An entry of another kind stays as it is. A bad one keeps its place, with its error. Control
+        messages and empty pages give no events. Entries that follow `entries_max` events are left out, so
+        give one more than is acceptable.
         """
         if not may_hold(document, self._envelope) or (found := _decoded(document)) is None:
             return None
-        entries = aws.entries_of(found)[:entries_max]
-        opened = [self._open(entry) for entry in entries]
+        if control.is_empty_page(found, self._context.is_named):
+            return []
+        entries = aws.entries_of(found)
+        opened = [self._open(entry) for entry in entries[:entries_max]]
         if all(each is None for each in opened):
             return None
-        return list(self._encoded(entries, opened))
+        events = list(self._encoded(entries[:entries_max], opened))
+        for entry in entries[len(opened) :]:  # control messages may have left room for these
+            if entries_max is None or len(events) >= entries_max:
+                break
+            events += self._encoded([entry], [self._open(entry)])
+        return events
+
+    def _is_event(self, opened: Any) -> bool:
+        if (note := control.opened_note(opened)) is not None:
+            self._add_note(note)
+        return note is None
+
+    def _add_note(self, note: str) -> None:
+        if note not in self.notes and len(self.notes) < control.NOTES_MAX:
+            self.notes.append(note)
 
     def _open(self, entry: Any) -> Iterable[Any] | EventError | None:
+        if isinstance(entry, dict) and (note := control.bare_note(entry)):
+            self._add_note(note)
+            return ()
         for kind in self._kinds if isinstance(entry, dict) else ():
             try:
                 if (events := kind.open(entry, self._context)) is not None:
-                    return events
+                    return filter(self._is_event, events)
             except EventError as error:
                 return error.detached()
         return None
