@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.cli.common import (
     EXIT_ERROR,
@@ -155,7 +155,7 @@ def _read_candidates(
 ) -> tuple[list[tuple[dict[str, Any], Candidate]], int]:
     """Return the valid subscriptions with their origins, and how many others were reported."""
     from pubsub_cluster.api.changes import expression_json
-    from pubsub_cluster.language.subscription import enabled_given, window_given
+    from pubsub_cluster.language.record import record_of
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader
 
@@ -173,15 +173,22 @@ def _read_candidates(
         subjects, on_bad=on_bad, on_note=print_note, dialect=dialect, event_options=event_options
     )
     found = []
+    ids: set[str | None] = set()
     for block, number, item in reader.items():
         origin = {"file": block.path, "line": number, "id": item.get("id"), **item_fields(item["expr"])}
         try:
-            window = window_given(item.get("valid_from"), item.get("valid_until"))
-            if not enabled_given(item.get("enabled", True)):
+            record = record_of(item, limits)
+            if record.id is not None and record.id in ids:
+                raise DuplicateIdError(
+                    "an earlier rule has this id", seen=record.id, remedy="Use unique ids."
+                )
+            if not record.enabled:
                 origin["enabled"] = False
-            if isinstance(metadata := item.get("metadata"), dict):
-                origin["metadata"] = metadata
+            if record.metadata is not None:
+                origin["metadata"] = item["metadata"]
+            window = record.valid_from, record.valid_until
             found.append((origin, Candidate(expression_json(item["expr"]), schema, limits, window)))
+            ids.add(record.id)
         except CallerError as error:
             reader.bad(BadLine(block.file, number, error, block.path))
     return found, reader.bad_count

@@ -13,7 +13,7 @@ from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, qualified, unqualif
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
-from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry

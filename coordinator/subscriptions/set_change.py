@@ -33,7 +33,8 @@ from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.storage.change_log import encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import Row
 from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, SetEntries
-from pubsub_cluster.language.subscription import Form, window_given
+from pubsub_cluster.language.record import record_of
+from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
@@ -130,8 +131,10 @@ class SetChange:
             if not isinstance(item.id, str):
                 raise ExpressionError("a subscription in a set needs a text as its id", seen=body.get("id"))
             compiled = self._registry.staging.compile(body)
-            window = window_given(body.get("valid_from"), body.get("valid_until"))
-            for code, message in self._registry.linter.check(*compiled, *window):
+            record = record_of(body, self._registry.limits)
+            for code, message in self._registry.linter.check(
+                *compiled, record.valid_from, record.valid_until
+            ):
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})

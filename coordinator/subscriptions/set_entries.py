@@ -12,13 +12,12 @@ from typing import Any, NamedTuple, TypeAlias
 from pubsub_cluster.base.errors import DuplicateIdError, PubSubError
 from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
-from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.language.record import DEFAULT_OWNER, DEFAULTS
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
 from pubsub_cluster.shm.files.change_groups import Change
 
 Member: TypeAlias = tuple[str, int] | None
-_CLEARED = {"valid_from": None, "valid_until": None, "metadata": None, "enabled": True}
 
 
 class Rule(NamedTuple):
@@ -105,7 +104,7 @@ class SetEntries:
         return item, rule.compiled, (self._fields.name, rule.digest)
 
     def _update(self, stored: str, rule: Rule) -> tuple[dict[str, Any], Compiled, Member]:
-        item = {field: rule.body.get(field, cleared) for field, cleared in _CLEARED.items()}
+        item = {field: rule.body.get(field, cleared) for field, cleared in DEFAULTS.items()}
         return (
             item | {"id": stored, "expr": rule.body["expr"]},
             rule.compiled,

@@ -22,6 +22,7 @@ import orjson
 
 from pubsub_cluster.base.errors import (
     CallerError,
+    DuplicateIdError,
     ExpressionError,
     LimitError,
     ProtocolError,
@@ -29,11 +30,18 @@ from pubsub_cluster.base.errors import (
     WindowError,
     error_from_dict,
 )
+from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
-from pubsub_cluster.language.timestamps import validity_us
-from pubsub_cluster.protocol.change_items import without_reported
-from pubsub_cluster.protocol.messages import Fields, Message, check_field_names
+from pubsub_cluster.language.record import (
+    DEFAULTS,
+    NAME_KEYS,
+    WINDOW_KEYS,
+    check_finite,
+    standard_item,
+    standard_update,
+)
+from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, Fields, Message, check_field_names
 
 
 class Keep(enum.Enum):
@@ -51,6 +59,7 @@ ITEMS_PER_REQUEST = 2_000
 
 _CARRIED = frozenset({str, dict, orjson.Fragment})
 """Expression types that need no conversion."""
+_ENCODED_MARK = orjson.dumps(MARK)[:-1]  # how a reserved name starts
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,26 +169,18 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
     """
     if not isinstance(item, Mapping):
         raise ProtocolError("an item is not a mapping", seen=item, remedy='Give {"expr": ..., "id": ...}.')
-    body = without_reported(dict(item))
-    dialect = body.pop("dialect", None)
+    body = standard_update(item) if "id" in fields.required else standard_item(item)
     check_field_names("an item", body.keys(), fields)
-    for name in ("valid_from", "valid_until"):
-        if name in body:
-            body[name] = validity_us(name, body[name])
+    for name in WINDOW_KEYS:
         if isinstance(body.get(name), float):  # JSON says null for a NaN, and that is unbounded
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])
     if "expr" in body:
-        body["expr"] = orjson.Fragment(expression_json(in_dialect(body["expr"], dialect)))
-    elif dialect is not None:
-        raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
+        body["expr"] = orjson.Fragment(expression_json(body["expr"]))
     try:
         data = orjson.dumps(body)
     except orjson.JSONEncodeError as error:
         raise ProtocolError("an item has a field that cannot be encoded as JSON", seen=str(error)) from None
     if b"null" in data and body.get("metadata") is not None:
-        # Imported here: most clients never come here.
-        from pubsub_cluster.language.subscription import check_finite
-
         check_finite(body["metadata"])
     if len(data) > size_bytes_max:
         raise LimitError(
@@ -203,19 +204,38 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
         for name in fields.required | {"expr"}:
             if not _CARRIED.issuperset(map(type, map(itemgetter(name), items))):
                 return None
-        for name in names & {"valid_from", "valid_until"}:
+        for name in names.intersection(NAME_KEYS):
+            if not {str}.issuperset([type(item.get(name, "")) for item in items]):
+                return None
+        for name in names.intersection(WINDOW_KEYS):
             if any(type(item.get(name, 0)) is not int for item in items):
                 return None
         data = orjson.dumps(list(map(_with_wrapped_filter, items)) if "dialect" in names else items)
     except (KeyError, ExpressionError, orjson.JSONEncodeError):
         return None
-    return None if b"null" in data or len(data) > size_bytes_max else data
+    return None if b"null" in data or _ENCODED_MARK in data or len(data) > size_bytes_max else data
 
 
 def _with_wrapped_filter(item: Mapping[str, Any]) -> dict[str, Any]:
     body = dict(item)
     body["expr"] = in_dialect(body["expr"], body.pop("dialect", None))
     return body
+
+
+def replacement(item: Mapping[str, Any], owner: str) -> dict[str, Any]:
+    """Return the update that makes a subscription of `owner` equal to a new item.
+
+    Raises
+    ------
+    CallerError
+        A `DuplicateIdError` if the item names another owner.
+    """
+    body = standard_item(item)
+    check_field_names("an item", body.keys(), SUBSCRIBE_ITEM_FIELDS)
+    if body.pop("owner", owner) != owner:
+        remedy = "An owner cannot be changed: delete the subscription first."
+        raise DuplicateIdError("this id has another owner", seen=owner, remedy=remedy)
+    return DEFAULTS | body
 
 
 def parts_of(encoded: Sequence[bytes], count_max: int, size_bytes_max: int) -> Iterator[tuple[int, int]]:

@@ -20,6 +20,7 @@ import orjson
 from pubsub_cluster.api.changes import encode_item, parts_of
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
@@ -96,7 +97,7 @@ class Definition:
         ]
         usable = [rule for rule in named if rule is not None]
         if owner is not None:
-            usable = [rule if "owner" in rule else {**rule, "owner": owner} for rule in usable]
+            usable = [rule if rule.get("owner") is not None else {**rule, "owner": owner} for rule in usable]
         try:
             encoded = [orjson.dumps(rule, option=_CANONICAL) for rule in usable]
         except orjson.JSONEncodeError:
@@ -121,8 +122,8 @@ class Definition:
             if not isinstance(rule, Mapping):
                 remedy = 'Give {"id": ..., "expr": ...}.'
                 raise ExpressionError("a rule is not a mapping", seen=rule, remedy=remedy)
-            if (id := rule.get("id")) is None:
-                owned = rule if owner is None else {"owner": owner, **rule}
+            if (id := name_text(rule.get("id"))) is None:
+                owned = rule if owner is None or rule.get("owner") is not None else {**rule, "owner": owner}
                 encoded = encode_item(owned, SUBSCRIBE_ITEM_FIELDS, INT64_MAX)
                 self._anonymous.add(id := f"{self.name}/{content_id(orjson.loads(encoded))}")
             elif not isinstance(id, str):
@@ -130,7 +131,7 @@ class Definition:
         except PubSubError as error:
             self._refuse(None, error)
             return None
-        return {**rule, "id": str.__str__(id)}
+        return {**rule, "id": id}
 
     def _encoded(self, rule: dict[str, Any]) -> bytes:
         try:

@@ -31,7 +31,7 @@ from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.workloads.rules import Rules
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.language.subscription import DEFAULT_OWNER
+from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
 
 FIGURE, UNIT = "memory of everything", "bytes/subscription"

@@ -1,7 +1,7 @@
 """The asyncio client.
 
 It shares its calls with `Client`. The event loop watches the socket's descriptor, reads incoming messages and
-wakes the waiting tasks. Only `preview` uses a thread, and many tasks may share one client.
+wakes the waiting tasks. Only evaluations such as `preview` use a thread, and many tasks may share one client.
 """
 
 from __future__ import annotations

@@ -177,6 +177,8 @@ class Client:
     unsubscribe = _blocking(Calls.unsubscribe)
     unsubscribe_many = _bulk(_blocking(Calls.unsubscribe_many))
     unsubscribe_owner = _blocking(Calls.unsubscribe_owner)
+    describe = _blocking(Calls.describe)
+    explain = _blocking(Calls.explain)
     describe_many = _bulk(_blocking(Calls.describe_many))
     subscription_page = _blocking(Calls.subscription_page)
     subscriptions = _iterating(Calls.subscriptions)

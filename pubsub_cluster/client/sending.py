@@ -56,7 +56,7 @@ def document_of(event: Any) -> bytes:
     elif (fields := fields_of(event)) is not None:
         return document_from_dict(fields)
     raise EventError(
-        "`send` takes one event",
+        "this is not one event",
         seen=type(event).__name__,
         remedy="Pass a dict, a model, a dataclass or one JSON object. Use `publish` for a batch.",
     )

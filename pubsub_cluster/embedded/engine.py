@@ -17,14 +17,16 @@ from pubsub_cluster.api.changes import (
     Subscription,
     Validity,
     expression_json,
+    replacement,
     subscription_from,
     subscriptions_from,
 )
+from pubsub_cluster.api.explanation import Explanation, explain_event
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
-from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.embedded import saving
@@ -34,26 +36,22 @@ from pubsub_cluster.embedded.inputs import (
     chunks_of,
     document_of,
     match_in_batches,
-    plain_name,
     timestamp_of,
     written_form,
 )
 from pubsub_cluster.embedded.locks import Locks
 from pubsub_cluster.embedded.matcher import Matcher
-from pubsub_cluster.embedded.results import Explanation, Subscribed
+from pubsub_cluster.embedded.results import Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.reference.explain import explain
+from pubsub_cluster.language.record import CHANGEABLE_KEYS, name_text, standard_item, standard_update
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
-from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.preview.report import Preview
-from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
-from pubsub_cluster.protocol.batch.decode import exact_values
+from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents, trimmed_to
 from pubsub_cluster.protocol.batch.recent import decode_sample
 from pubsub_cluster.protocol.messages import (
-    CHANGEABLE_FIELDS,
     SUBSCRIBE_ITEM_FIELDS,
     UPDATE_ITEM_FIELDS,
     Fields,
@@ -63,7 +61,7 @@ from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.registry import Registry
 
 PRIVATE_ROWS_MAX = 1 << 20
-_UPDATE_FIELDS = UPDATE_ITEM_FIELDS._replace(optional=CHANGEABLE_FIELDS)  # an engine has no revisions
+_UPDATE_FIELDS = UPDATE_ITEM_FIELDS._replace(optional=CHANGEABLE_KEYS)  # an engine has no revisions
 _NOT_PICKLED = frozenset({"_locks", "_table", "_matcher", "_units", "_clock"})
 
 
@@ -115,6 +113,7 @@ class Engine:
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
         enabled: bool = True,
+        replace: bool = False,
     ) -> Subscribed:
         """Make a subscription; return its id, handle, number of clauses and whether it can never match.
 
@@ -125,20 +124,23 @@ class Engine:
         CallerError
             The expression is not well formed, or the id exists; nothing is changed.
         """
-        item: dict[str, Any] = {"id": plain_name(id), "expr": written_form(expression, dialect)}
+        item: dict[str, Any] = {"id": id, "expr": written_form(expression, dialect)}
         if valid_from is not None or valid_until is not None:
-            item["valid_from"] = validity_us("valid_from", valid_from)
-            item["valid_until"] = validity_us("valid_until", valid_until)
+            item["valid_from"], item["valid_until"] = valid_from, valid_until
         if owner is not None:
-            item["owner"] = plain_name(owner)
+            item["owner"] = owner
         if metadata is not None:
             item["metadata"] = metadata
         if enabled is not True:
             item["enabled"] = enabled
-        return self._change(Registry.subscribe_now, item)
+        return self._change(Registry.subscribe_now, standard_item(item), replace)
 
     def subscribe_many(
-        self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
+        self,
+        items: Iterable[Mapping[str, Any]],
+        on_progress: Callable[[int], None] | None = None,
+        *,
+        replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         """Make many subscriptions; a refused item has its error in its place and does not stop the others.
 
@@ -148,8 +150,10 @@ class Engine:
             Each has ``expr``, and may have ``id owner valid_from valid_until metadata enabled dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
+        replace : bool
+            As for `Client.subscribe`.
         """
-        return self._change_many(Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, items, on_progress)
+        return self._change_many(Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, items, on_progress, replace)
 
     def update(
         self,
@@ -162,16 +166,15 @@ class Engine:
         **window: Validity | Keep | None,
     ) -> Subscribed:
         """Replace those fields of a subscription that are given; see `Client.update`."""
-        window = {name: validity_us(name, value) for name, value in window.items()}
         item = {
-            "id": plain_name(id),
+            "id": name_text(id) if isinstance(id, str) else id,
             "expr": KEEP if expression is KEEP else written_form(expression, dialect),
             "metadata": metadata,
             "enabled": enabled,
             **window,
         }
         given = {name: value for name, value in item.items() if value is not KEEP}
-        return self._change(Registry.stage_update, given)
+        return self._change(Registry.stage_update, standard_update(given))
 
     def update_many(
         self, items: Iterable[Mapping[str, Any]], on_progress: Callable[[int], None] | None = None
@@ -193,8 +196,12 @@ class Engine:
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
 
-    def _change(self, stage: Callable[[Registry, Any], Any], item: dict[str, Any]) -> Subscribed:
+    def _change(
+        self, stage: Callable[[Registry, Any], Any], item: dict[str, Any], replace: bool = False
+    ) -> Subscribed:
         with self._locks.state:
+            if replace and self._has(item["id"]):
+                stage, item = Registry.stage_update, self._replacement(item)
             answer = self._table.change(stage, item)
         if "warnings" in answer:
             report_findings([subscription_from(answer)], set())
@@ -206,6 +213,7 @@ class Engine:
         fields: Fields,
         items: Iterable[Mapping[str, Any]],
         on_progress: Callable[[int], None] | None,
+        replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         results: list[Subscription | PubSubError] = []
         for chunk in chunks_of(items):  # the caller's iterator and callback run without the lock
@@ -213,6 +221,8 @@ class Engine:
             usable = [item for item in checked if not isinstance(item, PubSubError)]
             with self._locks.state:
                 answers = self._table.change_many(op, usable)
+                if replace:
+                    self._replace_existing(usable, answers)
             if len(usable) < len(checked):
                 rest = iter(answers)
                 answers = [item if isinstance(item, PubSubError) else next(rest) for item in checked]
@@ -221,6 +231,22 @@ class Engine:
                 on_progress(len(results))
         report_findings(results, set())
         return results
+
+    def _replace_existing(self, items: list[Any], answers: list[Any]) -> None:
+        """Update the subscriptions whose id was taken, and put the outcomes in `answers`."""
+        updates = {}
+        for at, answer in enumerate(answers):
+            if isinstance(answer, DuplicateIdError):
+                try:
+                    updates[at] = self._replacement(items[at].body())
+                except CallerError as error:
+                    answers[at] = error.detached()
+        for at, answer in zip(updates, self._table.change_many(Op.UPDATE, [*updates.values()]), strict=True):
+            answers[at] = answer
+
+    def _replacement(self, item: dict[str, Any]) -> dict[str, Any]:
+        _, _, live = self._table.registry.live(item["id"])
+        return replacement(item, live.owner)
 
     # -- events ------------------------------------------------------------------------------------
 
@@ -329,15 +355,10 @@ class Engine:
         if at is not None:
             at = timestamp_of(at)
         format, document = document_of(event)
-        header, buffers, _ = payload_from_documents(format, [document])
-        check_payload(header, buffers, table.limits)
+        payload = payload_from_documents(format, [document])
         with self._locks.state:
             _, row, _ = self._table.registry.live(id)
-            raw = decode_payload(header, buffers, table.schema, table.limits)
-            if raw.refused:
-                raise raw.refused.pop(0)
-            (values,) = exact_values(header, buffers, [0], table.schema, table.limits)
-            tree = explain(table.expressions([row])[0], values, table.schema)
+            tree = explain_event(table.expressions([row])[0], payload, table.schema, table.limits)
             in_window = table.is_in_window(row, self._clock.at(None) if at is None else at)
             return Explanation(id, in_window, tree, table.is_enabled(row))
 
@@ -388,11 +409,14 @@ class Engine:
     def __contains__(self, id: object) -> bool:
         """Return whether a subscription has this id."""
         with self._locks.state:
-            try:
-                self._table.registry.live(id)
-            except CallerError:
-                return False
-            return True
+            return self._has(id)
+
+    def _has(self, id: object) -> bool:
+        try:
+            self._table.registry.live(id)
+        except CallerError:
+            return False
+        return True
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the ids as of this call, oldest first."""

@@ -102,11 +102,6 @@ def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.R
     return msgspec.Raw(expression_json(dict(expression) if isinstance(expression, Mapping) else expression))
 
 
-def plain_name(name: str | None) -> str | None:
-    """Convert an instance of a subclass of `str`, such as NumPy's, which could not be saved."""
-    return str.__str__(name) if isinstance(name, str) else name
-
-
 def timestamp_of(at: Any) -> int:
     """Return the `at` argument as a Python integer; raises `ProtocolError`."""
     timestamp: int = int(at) if isinstance(at, np.integer) else at

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import CallerError, StartError, StoreError
@@ -139,7 +140,7 @@ def of_tenant(file: PackedFile, snapshot: Snapshot, tenant: str | None) -> Snaps
 def _unqualified(change: Change) -> Change:
     member = change.member and (unqualified(change.member[0]), change.member[1])
     name, owner = unqualified(change.subscription_id), unqualified(change.owner)
-    return change._replace(subscription_id=name, owner=owner, member=member)
+    return msgspec.structs.replace(change, subscription_id=name, owner=owner, member=member)
 
 
 class Settings(NamedTuple):

@@ -1,19 +1,14 @@
-"""Validates a subscription's expression, validity window and metadata.
-
-The coordinator and offline catalogue builds share these checks.
-"""
+"""Compiles a subscription's expression, for the coordinator and for offline catalogue builds."""
 
 from __future__ import annotations
 
-import math
-from typing import Any, Literal, TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
-import orjson
 
 from pubsub_cluster.base.budget import Budget
-from pubsub_cluster.base.errors import ExpressionError, WindowError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Limits, check_limit
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import MARK, TENANT_ATTRIBUTE, tenant_key, tenant_of
 from pubsub_cluster.language.compiler.from_json import JsonCompiler
 from pubsub_cluster.language.compiler.from_pattern import PatternCompiler
@@ -24,9 +19,7 @@ from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKi
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
 
-DEFAULT_OWNER = "default"
 Form: TypeAlias = NormalForm | Conjunction
-State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 PAUSED = NormalForm((), ())
 """What the catalogue holds of a paused subscription: it never matches and costs no time."""
 _AND_OF_TWO = -4  # in `NormalForm.program`
@@ -100,94 +93,6 @@ def decoded(expression: bytes) -> Any:
         return msgspec.json.decode(expression)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise ExpressionError("the expression is not JSON", seen=str(error)) from None
-
-
-def window_given(valid_from: Any, valid_until: Any) -> tuple[int | None, int | None]:
-    """Validate and return a validity window, or raise `WindowError`."""
-    if valid_from is None and valid_until is None:
-        return None, None
-    for name, value in (("valid_from", valid_from), ("valid_until", valid_until)):
-        if value is None:
-            continue
-        if not isinstance(value, int) or isinstance(value, bool) or not INT64_MIN <= value <= INT64_MAX:
-            raise WindowError(f"{name} must be a 64-bit integer of microseconds since the epoch", seen=value)
-    if valid_from is not None and valid_until is not None and valid_until <= valid_from:
-        raise WindowError(
-            "the end of a validity window must be after its start",
-            seen=[valid_from, valid_until],
-            remedy="Swap them.",
-        )
-    return valid_from, valid_until
-
-
-def state_of(enabled: bool, valid_from: int | None, valid_until: int | None, now_us: int) -> State:
-    """Return whether a subscription can match at a time and, if not, why."""
-    if valid_until is not None and valid_until <= now_us:
-        return "expired"
-    if not enabled:
-        return "paused"
-    return "pending" if valid_from is not None and now_us < valid_from else "active"
-
-
-def enabled_given(value: Any) -> bool:
-    """Validate and return the member ``enabled``, or raise `ExpressionError`."""
-    if type(value) is not bool:
-        raise ExpressionError("`enabled` must be true or false", seen=value, remedy="Omit it for true.")
-    return value
-
-
-def encode_metadata(value: Any, limits: Limits) -> bytes | None:
-    """Return a subscription's metadata as bytes of JSON; None for null.
-
-    Raises
-    ------
-    ExpressionError
-        Not an object, a number in it is not finite, or an answer could not carry it: an integer beyond 64
-        bits, or nested too deeply.
-    LimitError
-        Larger than `limits.metadata_size_bytes_max`.
-    """
-    if value is None:
-        return None
-    if not isinstance(value, dict):
-        raise ExpressionError("metadata must be a JSON object", seen=type(value).__name__)
-    try:
-        data = orjson.dumps(value)
-    except TypeError as error:
-        raise ExpressionError(
-            "metadata cannot be encoded as JSON",
-            seen=str(error),
-            limit="64-bit integers and about 250 levels of nesting",
-            remedy="Write large numbers as strings.",
-        ) from None
-    if b"null" in data:
-        check_finite(value)
-    check_limit(
-        "metadata_size_bytes_max",
-        len(data),
-        limits.metadata_size_bytes_max,
-        "UTF-8 bytes in a subscription's metadata",
-        "Store large values elsewhere, keyed by the subscription's id.",
-    )
-    return data
-
-
-def check_finite(metadata: Any) -> None:
-    """Raise `ExpressionError` for NaN or infinity in metadata, which JSON would encode as null."""
-    pending = [metadata]
-    while pending:
-        value = pending.pop()
-        if isinstance(value, dict):
-            pending.extend(value.values())
-        elif isinstance(value, list | tuple):
-            pending.extend(value)
-        elif isinstance(value, float) and not math.isfinite(value):
-            raise ExpressionError(
-                "metadata contains NaN or an infinity",
-                seen=repr(value),
-                limit="finite numbers",
-                remedy="Remove it, or write it as a string.",
-            )
 
 
 def restricted(form: NormalForm, tenant: str) -> NormalForm:

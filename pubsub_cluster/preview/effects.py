@@ -10,9 +10,10 @@ from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.record import state_of
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import decoded, state_of
+from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.decode import flat_events

@@ -19,7 +19,6 @@ from pubsub_cluster.protocol.messages import (
     Op,
 )
 
-_REPORTED = frozenset({"handle", "revision", "set", "state", "valid_from_time", "valid_until_time"})
 _RequestId = Annotated[str, msgspec.Meta(min_length=1, max_length=REQUEST_ID_SIZE_MAX)]
 
 
@@ -57,13 +56,6 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
         if self.if_revision is not msgspec.UNSET:
             body["if_revision"] = self.if_revision
         return body
-
-
-def without_reported(item: dict[str, Any]) -> dict[str, Any]:
-    """Return an item without the read-only members of a description, so that one can be sent back."""
-    if "set" not in item or "enabled" not in item:
-        return item
-    return {name: value for name, value in item.items() if name not in _REPORTED}
 
 
 class _Change(msgspec.Struct, tag_field="op", forbid_unknown_fields=True):

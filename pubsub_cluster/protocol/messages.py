@@ -16,6 +16,7 @@ import orjson
 
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.base.tenants import MARK
+from pubsub_cluster.language.record import CHANGEABLE_KEYS, OPTIONAL_KEYS
 
 MAGIC = b"PSC1"
 PROTOCOL_VERSION = 1
@@ -190,9 +191,8 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),
     Op.SETS: frozenset({"result"}),
 }
-CHANGEABLE_FIELDS = frozenset({"expr", "valid_from", "valid_until", "metadata", "enabled"})
-SUBSCRIBE_ITEM_FIELDS = Fields(frozenset({"expr"}), CHANGEABLE_FIELDS - {"expr"} | {"id", "owner"})
-UPDATE_ITEM_FIELDS = Fields(frozenset({"id"}), CHANGEABLE_FIELDS | {"if_revision"})
+SUBSCRIBE_ITEM_FIELDS = Fields(frozenset({"expr"}), frozenset(OPTIONAL_KEYS))
+UPDATE_ITEM_FIELDS = Fields(frozenset({"id"}), CHANGEABLE_KEYS | {"if_revision"})
 RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
 """Default and maximum number of retained events returned for a new subscription."""
 DESCRIBED_IDS_MAX = 1_000

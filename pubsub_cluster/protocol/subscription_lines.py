@@ -14,14 +14,12 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of, in_dialect
+from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of
 from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
-from pubsub_cluster.language.timestamps import parse_timestamp
-from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
+from pubsub_cluster.language.record import ITEM_KEYS, standard_item, without_reported
+from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 
-OPTIONAL_KEYS = ("id", "owner", "valid_from", "valid_until", "metadata", "enabled")
-ITEM_KEYS = frozenset({"expr", "dialect", *OPTIONAL_KEYS})
 COMMENT_STARTS = (b"#", b"--", b"//")
 DIGEST_BYTES = 12
 _NATIVE_STARTS = (b'{"and"', b'{"or"', b'{"not"', b'{"attr"', b'{"op"')
@@ -75,13 +73,10 @@ def read_item(
             elif on_skip is not None:
                 on_skip(f"skipped the queue {name}: only `apply` creates queues.")
             return None
-        item["expr"] = in_dialect(item["expr"], item.pop("dialect", dialect))
-    for name in ("valid_from", "valid_until"):
-        if isinstance(item.get(name), str):
-            item[name] = parse_timestamp(f"`{name}`", item[name])
-    for name in ("id", "owner"):
-        if type(item.get(name)) is int:
-            item[name] = str(item[name])
+    set_name = item.pop("set", None)
+    item = standard_item(item, dialect)
+    if set_name is not None:
+        item["set"] = set_name
     if owner is not None:
         item.setdefault("owner", owner)
     return item

@@ -13,7 +13,8 @@ from typing import Any, TypeAlias
 from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import is_export
-from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS, content_id, read_item
+from pubsub_cluster.language.record import ITEM_KEYS
+from pubsub_cluster.protocol.subscription_lines import content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.fields import FieldReader

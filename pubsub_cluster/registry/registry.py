@@ -28,13 +28,13 @@ from pubsub_cluster.registry.owner_rows import OwnerRows
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
 from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Staging
-from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.cutover import CatalogueCutover, Copy
 from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change, column_of, new_rows
 from pubsub_cluster.shm.files.details import Details, Members
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -126,11 +126,9 @@ class Registry:
         """
         staging = self.staging
         change, form = staging.new_subscription(item)
-        version, _, handle, name, owner, _, valid_from, valid_until, _, enabled, _ = change
-        stored, answer = owned_form(form, owner), staging.answer_of(change, form)
-        row = self.catalogue.append(
-            handle, name, owner, stored if enabled else PAUSED, valid_from, valid_until
-        )
+        version, handle, name = change.version, change.handle, change.subscription_id
+        stored, answer = owned_form(form, change.owner), staging.answer_of(change, form)
+        row = self._append_one(change, stored if change.enabled else PAUSED)
         self.row_versions.add(row, version)
         self._live.add(name, row)
         staging.next_version, staging.next_handle = version + 1, handle + 1
@@ -352,8 +350,7 @@ class Registry:
         if form is None:
             self._forget(change)
         else:
-            _, _, handle, name, owner, _, valid_from, valid_until, _, _, _ = change
-            self._apply_one(change, self.catalogue.append(handle, name, owner, form, valid_from, valid_until))
+            self._apply_one(change, self._append_one(change, form))
         self.version = change.version
         self.staging.settle((change,))
         self.live_count = len(self._live)
@@ -380,14 +377,14 @@ class Registry:
         self.staging.settle(written)
         self.live_count = len(self._live)
 
+    def _append_one(self, change: Change, form: Form) -> int:
+        return self.catalogue.append(
+            change.handle, change.subscription_id, change.owner, form, change.valid_from, change.valid_until
+        )
+
     def _append(self, changes: list[Change], forms: Sequence[Form]) -> None:
-        versions, operations, handles, names, owners, _, valid_from, valid_until, *details = zip(
-            *changes, strict=True
-        )
-        first_row = self.catalogue.append_rows(
-            NewRows(handles, names, owners, forms, valid_from, valid_until)
-        )
-        has_updates = UPDATE in operations
+        first_row = self.catalogue.append_rows(new_rows(changes, forms))
+        names, has_updates = column_of(changes, "subscription_id"), UPDATE in column_of(changes, "operation")
         if has_updates and (len(names) < MANY_IDS or len(set(names)) < len(names)):
             for row, change in enumerate(changes, first_row):
                 self._apply_one(change, row)
@@ -397,11 +394,10 @@ class Registry:
                 [one for one, row in zip(changes, self.rows_of(names), strict=True) if row >= 0]
             )
         self._live.add_many(names, first_row)
-        self.row_versions.add_many(first_row, versions)
-        metadata, enabled, members = details
+        self.row_versions.add_many(first_row, column_of(changes, "version"))
         if self._held is not None and not has_updates:  # only the changes of one set are held
             self.details.follow_new_members(changes)
-        elif has_updates or any(metadata) or not all(enabled) or any(members):  # a new id has none to remove
+        elif has_updates or any([one.metadata or one.member or not one.enabled for one in changes]):
             self.details.follow(changes)
 
     def _apply_one(self, change: Change, row: int) -> None:

@@ -13,10 +13,11 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import compress, count, groupby, repeat
-from operator import add, attrgetter, itemgetter, sub
+from operator import add, attrgetter, sub
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from pubsub_cluster.base.budget import Budget, NotQuick, QuickBudget
 from pubsub_cluster.base.errors import (
@@ -36,28 +37,29 @@ from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.predicate import NormalForm
+from pubsub_cluster.language.record import (
+    CHANGEABLE_KEYS,
+    DEFAULT_OWNER,
+    Record,
+    members_of,
+    record_of,
+)
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import (
-    DEFAULT_OWNER,
     PAUSED,
     ExpressionReader,
     Form,
     compile_within_budget,
     decoded,
-    enabled_given,
-    encode_metadata,
     owned_form,
-    window_given,
 )
 from pubsub_cluster.language.values import check_name
-from pubsub_cluster.protocol.change_items import ChangeItem, without_reported
-from pubsub_cluster.protocol.messages import CHANGEABLE_FIELDS
+from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.catalogue.draft import forms_capacity
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
-_SUBSCRIBE_KEYS = CHANGEABLE_FIELDS | {"id", "owner"}
-_UPDATE_KEYS = CHANGEABLE_FIELDS | {"id", "if_revision"}
+_UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
@@ -67,14 +69,11 @@ KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 NEW, UNSETTLED = 0, -1  # revisions that no subscription has
 
 Answer: TypeAlias = dict[str, Any]
-_Fields: TypeAlias = tuple[str, int | None, int | None, bytes | None, bool]
-"""Owner, window, metadata and whether it is enabled."""
 
-_DEFAULT_FIELDS: _Fields = DEFAULT_OWNER, None, None, None, True
+_DEFAULT_RECORD = Record()
 _id_of = attrgetter("subscription_id")
 _UNUSUAL = ChangeItem(msgspec.Raw())
-# These skip the constructors of the named tuples, which are Python functions.
-_new_change = partial(tuple.__new__, Change)
+# This skips the constructor of the named tuple, which is a Python function.
 _new_counts = partial(tuple.__new__, CatalogueCounts)
 
 
@@ -138,23 +137,24 @@ def new_row(change: Change, form: Form) -> NewRow:
     )
 
 
-def or_none(value: Any) -> Any:
-    """Return a member of an item; None where it is absent."""
-    return None if value is msgspec.UNSET else value
-
-
 def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
     """Return an item's members, which must be among `keys`; raises `ExpressionError`."""
-    if type(item) is ChangeItem:
-        item = item.body()
-    if not isinstance(item, dict):
-        raise ExpressionError(
-            "a subscription must be a JSON object", seen=type(item).__name__, limit=sorted(keys)
-        )
-    if not keys.issuperset(item) and not keys.issuperset(item := without_reported(item)):
-        unknown = item.keys() - keys
-        raise ExpressionError("unknown key in a subscription", seen=sorted(unknown), limit=sorted(keys))
-    return item
+    return members_of(item.body() if type(item) is ChangeItem else item, keys)
+
+
+def _change_of(
+    version: int,
+    operation: int,
+    handle: int,
+    name: str,
+    expression: bytes,
+    record: Record,
+    member: tuple[str, int] | None = None,
+) -> Change:
+    return Change(
+        version, operation, handle, name, record.owner, expression, record.valid_from, record.valid_until,
+        record.metadata, record.enabled, member,
+    )  # fmt: skip
 
 
 class LiveSubscription(NamedTuple):
@@ -182,6 +182,7 @@ class Compiled(NamedTuple):
     expression: bytes
 
 
+_live_fields = attrgetter(*LiveSubscription._fields)
 _new_compiled = partial(tuple.__new__, Compiled)
 
 
@@ -211,7 +212,7 @@ class _Plain(NamedTuple):
     ids: list[str]
     forms: list[Form | None]
     expressions: list[bytes]
-    fields: list[_Fields]
+    records: list[Record]
 
 
 class Staging:
@@ -391,7 +392,7 @@ class Staging:
         ]
         expressions = [bytes(item.expr) for item in typed]
         forms: list[Form | None] = [*self.expressions.known.texts(expressions)]
-        fields = [_DEFAULT_FIELDS] * len(typed)
+        records = [_DEFAULT_RECORD] * len(typed)
         for number, item in enumerate(typed):
             is_default = (
                 item.owner is item.valid_from is item.valid_until is item.metadata is unset
@@ -403,29 +404,22 @@ class Staging:
             if ids[number] and len(expressions[number]) <= QUICK_SIZE_BYTES_MAX:
                 try:
                     if not is_default:
-                        fields[number] = self._plain_fields(item)
+                        records[number] = self._plain_record(item)
                     self._budget.renew()
                     forms[number] = form or self._quick_form(item.expr, expressions[number])
                 except (NotQuick, PubSubError):
                     pass
             if time.monotonic() > until_s:
                 stop = number + 1
-                return _Plain(ids[:stop], forms[:stop], expressions[:stop], fields[:stop])
-        return _Plain(ids, forms, expressions, fields)
+                return _Plain(ids[:stop], forms[:stop], expressions[:stop], records[:stop])
+        return _Plain(ids, forms, expressions, records)
 
-    def _plain_fields(self, item: ChangeItem) -> _Fields:
-        """Validate the optional members; raises `NotQuick` for those that need `subscribe`."""
-        owner = DEFAULT_OWNER
-        if item.owner is not msgspec.UNSET:
-            owner = check_name(item.owner, what="owner", limits=self.limits)
-        if item.if_revision is not msgspec.UNSET or not owner.isascii() or MARK in owner:
+    def _plain_record(self, item: ChangeItem) -> Record:
+        """Validate an item; raises `NotQuick` if its owner needs `subscribe`."""
+        record = record_of(item.body(), self.limits)
+        if not record.owner.isascii() or MARK in record.owner:
             raise NotQuick
-        return (
-            owner,
-            *window_given(or_none(item.valid_from), or_none(item.valid_until)),
-            encode_metadata(or_none(item.metadata), self.limits),
-            item.enabled is msgspec.UNSET or enabled_given(item.enabled),
-        )
+        return record
 
     def _reserve_plain(self, plain: _Plain) -> CatalogueCounts | None:
         """Reserve space for the usual items in bulk; None if they do not all fit."""
@@ -436,7 +430,7 @@ class Staging:
         spelled = sum([len(one.numbers) for one in forms if isinstance(one, Conjunction)])
         needed = forms_capacity(general)
         text = b"".join(compress(plain.expressions, [type(one) is Conjunction for one in plain.forms]))
-        owners = set(map(itemgetter(0), plain.fields))
+        owners = {record.owner for record in plain.records}
         reserved = CatalogueCounts(
             len(forms),
             len(forms),
@@ -457,15 +451,18 @@ class Staging:
 
     def _subscribe_plain(self, plain: _Plain, part: slice) -> list[tuple[Change, Answer] | Exception]:
         """Stage usual items whose ids are not applied, with space reserved; the last ones may be left."""
-        ids, expressions, fields = plain.ids[part], plain.expressions[part], plain.fields[part]
+        ids, expressions, records = plain.ids[part], plain.expressions[part], plain.records[part]
         if len(set(ids)) < len(ids) or not self._overlay.keys().isdisjoint(ids):
             return []
         forms = list(filter(None, plain.forms[part]))
-        is_default = fields.count(_DEFAULT_FIELDS) == len(fields)
-        owners, *others = map(repeat, _DEFAULT_FIELDS) if is_default else zip(*fields, strict=True)
-        versions, handles = count(self.next_version), count(self.next_handle)
-        columns = versions, repeat(SUBSCRIBE), handles, ids, owners, expressions, *others, repeat(None)
-        changes: list[Change] = list(map(_new_change, zip(*columns, strict=False)))
+        is_default = records.count(_DEFAULT_RECORD) == len(records)
+        numbers = count(self.next_version), repeat(SUBSCRIBE), count(self.next_handle)
+        if is_default:
+            changes = list(
+                map(Change, *numbers, ids, repeat(DEFAULT_OWNER), expressions, *[repeat(None)] * 2)
+            )
+        else:
+            changes = list(map(_change_of, *numbers, ids, expressions, records))
         try:
             answers = self._answers_of(changes, forms, is_default)
         except Exception:
@@ -531,21 +528,11 @@ class Staging:
         if (live := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
             what, remedy = "live subscriptions", "Unsubscribe some."
             check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
-        body = body_of(item, _SUBSCRIBE_KEYS)
-        owner = check_name(body["owner"], what="owner", limits=limits) if "owner" in body else DEFAULT_OWNER
-        name = self._new_id(body.get("id"), handle, owner)
-        valid_from = valid_until = metadata = None
-        if "valid_from" in body or "valid_until" in body:
-            valid_from, valid_until = window_given(body.get("valid_from"), body.get("valid_until"))
-        if "metadata" in body:
-            metadata = encode_metadata(body["metadata"], limits)
-        enabled = "enabled" not in body or enabled_given(body["enabled"])
+        body = item.body() if type(item) is ChangeItem else item
+        record = record_of(body, limits)
+        name = self._new_id(record.id, handle, record.owner)
         form, expression = compiled or self.compile(body)
-        change = _new_change(
-            (self.next_version, SUBSCRIBE, handle, name, owner, expression, valid_from, valid_until, metadata,
-             enabled, member)
-        )  # fmt: skip
-        return change, form
+        return _change_of(self.next_version, SUBSCRIBE, handle, name, expression, record, member), form
 
     def prepare(self, change: Change, form: Form | None) -> Prepared:
         """Do the part of staging a valid change that only a change of the same id can affect."""
@@ -581,7 +568,7 @@ class Staging:
             return []
         handles = count(self.next_handle)
         changes: list[Change] = [
-            _new_change((version, one.operation, next(handles) if is_new else one.handle, *one[3:]))
+            replace(one, version=version, handle=next(handles) if is_new else one.handle)
             for version, one, is_new in zip(count(self.next_version), drafts, are_new, strict=False)
         ]
         self._drop_refused(changes)
@@ -604,23 +591,17 @@ class Staging:
         """Return the change that `update` would stage, and the form of its expression."""
         body = body_of(item, _UPDATE_KEYS)
         name, live = self._known(body.get("id"), body.get("if_revision"))
-        window = window_given(
-            body.get("valid_from", live.valid_from), body.get("valid_until", live.valid_until)
-        )
-        metadata = live.metadata
-        if "metadata" in body:
-            metadata = encode_metadata(body["metadata"], self.limits)
-        enabled = enabled_given(body.get("enabled", live.enabled))
-        if "expr" not in body and not CHANGEABLE_FIELDS.isdisjoint(body):
+        kept = {"valid_from": live.valid_from, "valid_until": live.valid_until, "enabled": live.enabled}
+        record = record_of(kept | {key: body[key] for key in CHANGEABLE_KEYS & body.keys()}, self.limits)
+        record.owner = live.owner
+        if "metadata" not in body:
+            record.metadata = live.metadata
+        if "expr" not in body and not CHANGEABLE_KEYS.isdisjoint(body):
             body = {"expr": msgspec.Raw(self._expression(name))}
         form, expression = compiled or self.compile(body)
         if member is None and live.member is not None:
             member = live.member[0], EDITED
-        change = Change(
-            self.next_version, UPDATE, live.handle, name, live.owner, expression, *window, metadata, enabled,
-            member,
-        )  # fmt: skip
-        return change, form
+        return _change_of(self.next_version, UPDATE, live.handle, name, expression, record, member), form
 
     def unsubscribe(self, item: Any) -> tuple[Change, Answer]:
         """Stage the removal of a live subscription, given its id, or ``id`` and ``if_revision``."""
@@ -657,13 +638,12 @@ class Staging:
         self._changes.append(change)
         self._forms.append(form)
 
-    def _new_id(self, given: Any, handle: int, owner: str = DEFAULT_OWNER) -> str:
-        if given is None:
+    def _new_id(self, name: str | None, handle: int, owner: str) -> str:
+        if name is None:
             name = qualified(tenant_of(owner), f"s{handle}")
             while self.find(name) is not None:
                 name += "'"
             return name
-        name = check_name(given, what="subscription id", limits=self.limits)
         last = self._overlay.get(name)
         if self._find_row(name) >= 0 if last is None else last.operation != UNSUBSCRIBE:
             raise DuplicateIdError(
@@ -699,8 +679,7 @@ class Staging:
         if change is not None:
             if change.operation == UNSUBSCRIBE:
                 return None
-            _, _, handle, _, owner, _, *fields = change
-            return LiveSubscription._make((handle, owner, *fields))
+            return LiveSubscription._make(_live_fields(change))
         row = self._find_row(name)
         return None if row < 0 else self._live_of(row, name)
 

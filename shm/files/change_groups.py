@@ -7,13 +7,17 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from operator import attrgetter
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 import msgspec
 import numpy as np
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.language.subscription import Form
+from pubsub_cluster.shm.catalogue import NewRows
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 SUBSCRIBE, UPDATE, UNSUBSCRIBE = 1, 2, 3
@@ -25,8 +29,8 @@ SEARCHED_MAX = 32  # for more changes of one group, decoding all is faster than 
 _GROUP = "changes-"
 
 
-class Change(NamedTuple):
-    """One change of the catalogue.
+class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """One change of the catalogue. It is stored as an array, so new fields go last and need a default.
 
     Attributes
     ----------
@@ -59,6 +63,20 @@ class Change(NamedTuple):
     metadata: bytes | None = None
     enabled: bool = True
     member: tuple[str, int] | None = None
+
+
+def column_of(changes: Sequence[Change], field: str) -> list[Any]:
+    """Return one field of each change."""
+    return list(map(attrgetter(field), changes))
+
+
+def new_rows(changes: Sequence[Change], forms: Sequence[Form]) -> NewRows:
+    """Return the catalogue rows of changes that each add one."""
+    column = partial(column_of, changes)
+    return NewRows(
+        column("handle"), column("subscription_id"), column("owner"), forms, column("valid_from"),
+        column("valid_until"),
+    )  # fmt: skip
 
 
 encode_changes = msgspec.msgpack.Encoder().encode

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader
-from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRows
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.change_groups import Change, new_rows
 
 CAPACITY_ROWS_MIN = 1 << 24
 """Generous because rows may have many literals and untouched pages cost no memory."""
@@ -19,7 +19,6 @@ def recompile(groups: Iterable[list[Change]], row_count: int, schema: Schema) ->
     writer = CatalogueWriter.in_memory(max(row_count, CAPACITY_ROWS_MIN))
     reader = ExpressionReader(schema)
     for changes in groups:
-        _, _, handles, ids, owners, _, valid_from, valid_until, *_ = zip(*changes, strict=True)
         forms = [reader.form_of(one.expression or b"") if one.enabled else PAUSED for one in changes]
-        writer.append_rows(NewRows(handles, ids, owners, forms, valid_from, valid_until))
+        writer.append_rows(new_rows(changes, forms))
     return pack_catalogue(CatalogueReader.of(writer).columns, writer.counts(), 0)

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import msgspec
 import numpy as np
 import zmq
 
@@ -154,7 +155,7 @@ def open_stores(data_dir: Path) -> Opened:
         accounts, registry = Accounts(data_dir), new_registry()
         data: dict[str, Any] = {"accounts": (accounts.by_name, accounts.quotas, accounts.server_key)}
         with contextlib.closing(ChangeLog(data_dir, "full")) as log:
-            requests = RecoveredRequests(log, lambda change: change._asdict())
+            requests = RecoveredRequests(log, msgspec.structs.asdict)
             with newest_snapshot(data_dir, log.lineage, SCHEMA, log.end.version) as snapshot:
                 if snapshot is not None:
                     registry.take_over(snapshot)

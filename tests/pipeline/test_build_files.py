@@ -160,7 +160,7 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
         }
         changes += mine
     by_id = sorted(rows, key=lambda row: row["id"].encode())
-    assert [change._asdict() for change in changes] == [
+    assert [msgspec.structs.asdict(change) for change in changes] == [
         {
             "version": number,
             "operation": SUBSCRIBE,

@@ -82,5 +82,5 @@ def test_window_times_may_be_rfc_3339() -> None:
         b'{"expr": "a = 1", "valid_from": "1970-01-01T00:00:01Z", "valid_until": 2000000}', None
     )
     assert plainly(item) == {"expr": "a = 1", "valid_from": 1_000_000, "valid_until": 2_000_000}
-    with pytest.raises(WindowError, match="`valid_from` is not a timestamp"):
+    with pytest.raises(WindowError, match="valid_from is not a timestamp"):
         subscription_lines.read_item(b'{"expr": "a = 1", "valid_from": "tomorrow"}', None)

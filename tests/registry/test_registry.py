@@ -91,7 +91,9 @@ def decoded(staged: list[tuple[Change, Any] | Exception]) -> list[Any]:
         else:
             assert isinstance(one, tuple)
             change, answer = one
-            found.append((change._replace(expression=json.loads(change.expression or b"null")), answer))
+            found.append(
+                (msgspec.structs.replace(change, expression=json.loads(change.expression or b"null")), answer)
+            )
     return found
 
 
@@ -281,7 +283,7 @@ def test_previously_stored_metadata_is_returned_unchanged() -> None:
     stored = b'{"n":100000000000000000000,"deep":' + b"[" * 260 + b"]" * 260 + b"}"
     made = registry.stage_subscribe({"id": "a", "expr": EXPR})[0]
     registry = new_registry()
-    registry.replay(lambda: [made._replace(metadata=stored)])
+    registry.replay(lambda: [msgspec.structs.replace(made, metadata=stored)])
     assert described(registry, "a")["metadata"]["n"] == 1e20
 
 

@@ -7,13 +7,16 @@ errors of `base.errors`. A resent request keeps its ids so that the cluster can 
 from __future__ import annotations
 
 import os
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Any, Literal, TypeAlias, TypeVar
+from itertools import islice
+from numbers import Integral
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
-from pubsub_cluster.api.changes import KEEP, Keep, Listed, Subscription, Validity
+from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, KEEP, Keep, Listed, Subscription, Validity
 from pubsub_cluster.api.encoding import (
     Batch,
     Publication,
@@ -35,15 +38,20 @@ from pubsub_cluster.client.operations.inspection import InspectionCalls
 from pubsub_cluster.client.operations.schema import SchemaCalls
 from pubsub_cluster.client.operations.sets import SetCalls
 from pubsub_cluster.client.pending import BasePending
+from pubsub_cluster.client.replacing import create_or_replace
 from pubsub_cluster.client.sending import OnSendError, SendBuffer, document_of, payload_of_documents
 from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.record import state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.inputs import payload_of
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
 from pubsub_cluster.protocol.paths import client_endpoint, default_data_dir
+
+if TYPE_CHECKING:
+    from pubsub_cluster.api.explanation import Explanation
 
 PENDING_MAX = 512
 """Maximum `publish_soon` requests in flight; more would overflow the socket queues."""
@@ -92,6 +100,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         metadata: Mapping[str, Any] | None = None,
         enabled: bool = True,
         retained: int = RETAINED_DEFAULT,
+        replace: bool = False,
     ) -> Subscription:
         """Create a subscription. On return it is durable and applies to every later batch.
 
@@ -113,6 +122,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             False creates it paused: it matches nothing until `update` enables it.
         retained : int
             Maximum retained events to return in `Subscription.retained`; 0 skips the search.
+        replace : bool
+            If the id exists, replace that subscription. It keeps its handle and owner, and omitted fields
+            return to their defaults. Naming another owner is a `DuplicateIdError`.
 
         Raises
         ------
@@ -132,7 +144,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         }
         if enabled is not True:
             item["enabled"] = enabled
-        return _raised((await self.subscribe_many([item], retained=retained))[0])
+        return _raised((await self.subscribe_many([item], retained=retained, replace=replace))[0])
 
     async def subscribe_many(
         self,
@@ -140,6 +152,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         on_progress: Callable[[int], None] | None = None,
         *,
         retained: int = RETAINED_DEFAULT,
+        replace: bool = False,
     ) -> list[Subscription | PubSubError]:
         """Create many subscriptions with pipelined requests. A rejected item does not affect the others.
 
@@ -153,13 +166,23 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         retained : int
             As for `subscribe`. Use 0 for a large load if many events are retained: each request searches for
             at most four seconds, and its remaining subscriptions are created with `Retained.error` set.
+        replace : bool
+            As for `subscribe`. Of several items with one id, the last valid one remains.
 
         Returns
         -------
         list of Subscription or PubSubError
             In the order of the items.
         """
-        return await _collected(self._catalogue.subscribe(items, retained), on_progress)
+        found = self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
+        return await _collected(found, on_progress)
+
+    async def _replace(
+        self, items: Iterable[Mapping[str, Any]], retained: int
+    ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
+        coming = iter(items)
+        while part := list(islice(coming, ITEMS_PER_REQUEST)):
+            yield [result for result, _ in await create_or_replace(self._catalogue, part, retained)]
 
     async def subscribe_stream(
         self, items: Iterable[Mapping[str, Any]], *, retained: int = RETAINED_DEFAULT
@@ -238,6 +261,42 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
     async def unsubscribe_owner(self, owner: str) -> int:
         """Remove all subscriptions of an owner, a page at a time; return their number."""
         return await self._catalogue.remove_owner(owner)
+
+    async def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
+        """Return the fields of one subscription that `describe_many` names; `expression` adds ``expr``.
+
+        Raises
+        ------
+        UnknownIdError
+        """
+        [found] = await self._catalogue.describe([id], expression)
+        if isinstance(found, PubSubError):
+            raise found
+        return {name: value for name, value in found.items() if name != "ok"}
+
+    async def explain(self, id: str, event: Any, *, at: int | None = None) -> Explanation:
+        """Return why a subscription matches an event or does not. The event is not published.
+
+        The client evaluates it, and judges the validity window by its own clock or at the time `at`.
+
+        Raises
+        ------
+        UnknownIdError, EventError, LimitError
+        """
+        from pubsub_cluster.api.explanation import Explanation, explain_event  # loads the naive matcher
+        from pubsub_cluster.language.syntax.json_form import expression_from_any
+
+        now_us = time.time_ns() // 1_000 if at is None else at
+        if not isinstance(now_us, Integral):
+            raise CallerError("`at` must be an integer of microseconds since the epoch", seen=repr(at))
+        payload = payload_of_documents([document_of(event)])
+        found = await self.describe(id, expression=True)
+        schema, limits, _ = await self.sample()
+        tree = await self._compute(
+            lambda: explain_event(expression_from_any(found["expr"], limits, schema), payload, schema, limits)
+        )
+        in_window = state_of(True, found["valid_from"], found["valid_until"], now_us) == "active"
+        return Explanation(id, in_window, tree, found["enabled"])
 
     async def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False

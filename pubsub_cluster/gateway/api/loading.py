@@ -1,10 +1,9 @@
-"""Creates or replaces subscriptions, for PUT and for bulk loads."""
+"""Loads the subscriptions of a bulk request."""
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Sequence, Set
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
@@ -13,74 +12,17 @@ from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, Subscription
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
-    ForbiddenError,
-    PreconditionError,
     PubSubError,
-    UnknownIdError,
     error_from_dict,
 )
-from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.gateway.api.documents import subscriptions_of
-from pubsub_cluster.gateway.http.preconditions import Preconditions
+from pubsub_cluster.gateway.http.conditional import ConditionalClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, problem_of
 from pubsub_cluster.language.lint.findings import COST_CODE
 from pubsub_cluster.protocol.batch.payload import json_bytes
 
-ATTEMPTS_MAX = 10
 INVALID_EXCESS_MAX = 20_000
 """A load stops once it has this many more invalid items than others: it is probably the wrong file."""
-_CLEARED = dict.fromkeys(("valid_from", "valid_until", "metadata")) | {"enabled": True}
-CONFLICTS = DuplicateIdError, UnknownIdError, PreconditionError
-"""The errors of a change whose subscription was created, removed or changed since it was read."""
-
-
-async def store(
-    client: AsyncClient,
-    items: Sequence[dict[str, Any]],
-    replaceable: Set[str],
-    retained: int = 0,
-    conditions: Preconditions | None = None,
-) -> list[tuple[Subscription | PubSubError, bool]]:
-    """Create items, or replace those with a `replaceable` id; return each result and whether it existed."""
-    results: dict[int, tuple[Subscription | PubSubError, bool]] = {}
-    ids = {
-        at: id for at, item in enumerate(items) if isinstance(id := item.get("id"), str) and id in replaceable
-    }
-    pending = list(range(len(items)))
-    for _ in range(ATTEMPTS_MAX):
-        named = [at for at in pending if at in ids]
-        found = dict(zip(named, await client.describe_many(ids[at] for at in named), strict=True))
-        new, updates = {}, {}
-        for at in pending:
-            old = found.get(at)
-            if conditions is not None and not isinstance(old, ForbiddenError):
-                conditions.check(old["revision"] if isinstance(old, dict) else None)
-            if isinstance(old, ForbiddenError):
-                results[at] = old, True
-            elif not isinstance(old, dict):
-                new[at] = items[at]
-            elif items[at].get("owner") in (None, old["owner"]):
-                updates[at] = _CLEARED | {name: value for name, value in items[at].items() if name != "owner"}
-                if conditions is not None:
-                    updates[at]["if_revision"] = old["revision"]
-            else:
-                remedy = "An owner cannot be changed: delete the subscription first."
-                results[at] = (
-                    DuplicateIdError("this id has another owner", seen=old["owner"], remedy=remedy),
-                    True,
-                )
-        made = await client.subscribe_many(new.values(), retained=retained)
-        made += await client.update_many(updates.values())
-        pending = []
-        for at, result in zip([*new, *updates], made, strict=True):
-            results[at] = result, at in updates
-            if at in ids and isinstance(result, CONFLICTS):
-                pending.append(at)
-        if not pending:
-            break
-    return [results[at] for at in range(len(items))]
-
-
 COST_WARNINGS_MAX = 100
 """Warnings about speed stop once a reply has so many of any kind, which leaves room for mistakes."""
 
@@ -120,7 +62,12 @@ class LoadReport:
 
 
 async def load_body(
-    client: AsyncClient, body: bytes, owner: str | None, dialect: str | None, replace: bool, seed: str | None
+    client: ConditionalClient,
+    body: bytes,
+    owner: str | None,
+    dialect: str | None,
+    replace: bool,
+    seed: str | None,
 ) -> LoadReport:
     """Load the items of a body, a few thousand at a time; raise the first error if none is valid.
 
@@ -151,7 +98,7 @@ async def load_body(
             elif replace and isinstance(item.get("id"), str):
                 replaceable.add(item["id"])
             items[index] = item
-        for index, outcome in zip(items, await store(client, list(items.values()), replaceable), strict=True):
+        for index, outcome in zip(items, await client.store(list(items.values()), replaceable), strict=True):
             report.add(index, *outcome, had_id=had_id[index])
             duplicate_count += isinstance(
                 outcome[0], DuplicateIdError

@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from pubsub_cluster.language.dialects import DIALECTS
-from pubsub_cluster.language.subscription import State
+from pubsub_cluster.language.record import State
 
 Expression = Annotated[
     str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
@@ -35,14 +35,15 @@ class RequestBody(BaseModel):
 class SubscriptionItem(RequestBody):
     """A subscription, as in a file for `load`."""
 
-    id: str | None = None
+    id: str | int | None = None
     expr: Expression
     dialect: Dialect = None
-    owner: str | None = Field(None, description="Who is notified.")
+    owner: str | int | None = Field(None, description="Who is notified.")
     valid_from: Time = None
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it.")
+    ok: Annotated[bool | None, _IGNORED] = None
     handle: Annotated[int | None, _IGNORED] = None
     revision: Annotated[int | None, _IGNORED] = None
     set: Annotated[str | None, _IGNORED] = None

@@ -19,7 +19,8 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.client.aio import AsyncClient
-from pubsub_cluster.gateway.api.loading import ATTEMPTS_MAX, load_body, store
+from pubsub_cluster.client.replacing import ATTEMPTS_MAX
+from pubsub_cluster.gateway.api.loading import load_body
 from pubsub_cluster.gateway.api.models import (
     Loaded,
     Patched,
@@ -38,13 +39,10 @@ from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, 
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
 from pubsub_cluster.language.dialects import in_dialect, item_fields
 from pubsub_cluster.language.lint.findings import findings_to_json
-from pubsub_cluster.language.subscription import State, state_of
-from pubsub_cluster.language.timestamps import validity_us
+from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, State, name_text, standard_update, state_of
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
-from pubsub_cluster.protocol.subscription_lines import ITEM_KEYS
 
 T = TypeVar("T")
-WINDOW = ("valid_from", "valid_until")
 
 
 class _AnyText(PathConvertor):
@@ -115,10 +113,10 @@ async def put_subscription(
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Create a subscription (201), or replace all of it but its owner (200)."""
-    if item.id not in (None, id):
+    if name_text(item.id) not in (None, id):
         raise CallerError("the ids in the body and the path differ", seen=item.id, limit=id)
     fields = {name: value for name, value in item if value is not None and name in ITEM_KEYS}
-    [(made, existed)] = await store(caller.client, [{**fields, "id": id}], {id}, retained, conditions)
+    [(made, existed)] = await caller.client.store([{**fields, "id": id}], {id}, retained, conditions)
     if isinstance(made, PubSubError):
         raise made
     result = {name: getattr(made, name) for name in ("id", "handle", "revision", "clauses", "never")}
@@ -141,7 +139,7 @@ async def patch_subscription(
 ) -> Response:
     """Change the given members of a subscription, and keep the others."""
     given = {name: value for name, value in patch if name in patch.model_fields_set}
-    given |= {name: validity_us(name, given[name]) for name in WINDOW if name in given}
+    given |= standard_update({name: given[name] for name in WINDOW_KEYS if name in given})
     if given.get("enabled", True) is None:
         given["enabled"] = True
 
@@ -192,7 +190,7 @@ async def describe(client: AsyncClient, id: str) -> dict[str, Any]:
 def representation(description: dict[str, Any]) -> dict[str, Any]:
     """Return the client's description of a subscription as a `Subscription`."""
     fields = {name: value for name, value in description.items() if name != "ok"}
-    return with_times(fields, *WINDOW) | item_fields(fields["expr"]) | {"state": present_state(fields)}
+    return with_times(fields, *WINDOW_KEYS) | item_fields(fields["expr"]) | {"state": present_state(fields)}
 
 
 def present_state(found: dict[str, Any]) -> State:

@@ -9,10 +9,10 @@ import msgspec
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.gateway.api.models import RequestBody
-from pubsub_cluster.gateway.api.subscriptions import WINDOW, present_state
+from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.api.times import time_text
 from pubsub_cluster.gateway.console import expression_text
-from pubsub_cluster.language.subscription import State
+from pubsub_cluster.language.record import WINDOW_KEYS, State
 from pubsub_cluster.language.timestamps import parse_timestamp
 
 
@@ -35,7 +35,7 @@ class Draft(RequestBody):
     def of(cls, found: dict[str, Any], limits: Limits) -> Self:
         """Return the draft of a description with its expression."""
         fields = {name: found[name] for name in ("id", "owner", "enabled", "revision", "set")}
-        for name in WINDOW:
+        for name in WINDOW_KEYS:
             fields[name] = "" if found[name] is None else time_text(found[name]) or str(found[name])
         metadata = (
             b"" if found["metadata"] is None else msgspec.json.format(msgspec.json.encode(found["metadata"]))
@@ -50,7 +50,7 @@ class Draft(RequestBody):
     def fields(self) -> dict[str, Any]:
         """Return the other given fields as the client takes them; raises `CallerError`."""
         fields: dict[str, Any] = {} if self.enabled is None else {"enabled": self.enabled}
-        for name in WINDOW:
+        for name in WINDOW_KEYS:
             if (text := getattr(self, name)) is not None:
                 fields[name] = parse_timestamp(f"`{name}`", text.strip() or None)
         if self.metadata is not None:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import reduce
 from operator import xor
 from typing import Any
 
+from pubsub_cluster.api.changes import Subscription
 from pubsub_cluster.api.plans import Definition, Plan
-from pubsub_cluster.base.errors import BusyError, PreconditionError, UnknownQueueError
+from pubsub_cluster.base.errors import BusyError, PreconditionError, PubSubError, UnknownQueueError
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.client.replacing import create_or_replace
 from pubsub_cluster.gateway.http.preconditions import Preconditions
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.sets import set_tag
@@ -36,6 +38,17 @@ class _ConditionalDefinition(Definition):
 
 class ConditionalClient(AsyncClient):
     """An `AsyncClient` for conditional requests. The tag of something that does not exist is empty."""
+
+    async def store(
+        self,
+        items: Sequence[dict[str, Any]],
+        replaceable: Set[str],
+        retained: int = 0,
+        conditions: Preconditions | None = None,
+    ) -> list[tuple[Subscription | PubSubError, bool]]:
+        """Do `create_or_replace` under the conditions of a request."""
+        check = None if conditions is None else conditions.check
+        return await create_or_replace(self._catalogue, items, retained, replaceable, check)
 
     async def tagged_queue(self, name: str, action: str = "get", **fields: Any) -> tuple[dict[str, Any], str]:
         """Return the result of a ``queue`` request, and the queue's tag afterwards."""

@@ -22,16 +22,9 @@ from pubsub_cluster.base.arrays import I8, U1, U8
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.record import record_of, standard_item
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import (
-    DEFAULT_OWNER,
-    PAUSED,
-    ExpressionReader,
-    Form,
-    encode_metadata,
-    window_given,
-)
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -211,32 +204,30 @@ class FragmentWriter:
         """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
         if name is None:
             raise ExpressionError("the subscription has no id", remedy="Give every subscription a unique id.")
-        name = check_name(name, what="subscription id", limits=self._limits)
+        item = {
+            "id": name, "owner": owner, "valid_from": valid_from, "valid_until": valid_until,
+            "metadata": None if metadata is None else _decoded(metadata), "enabled": enabled,
+        }  # fmt: skip
+        record = record_of(standard_item(item), self._limits)
         if name == self._last_id:  # rows are sorted by id
             raise DuplicateIdError("a subscription with this id exists", seen=name, remedy="Use another id.")
-        owner = DEFAULT_OWNER if owner is None else check_name(owner, what="owner", limits=self._limits)
         if text is None:
             raise ExpressionError("the expression is missing", remedy='Give it as "expr".')
         if self._has_handles and (handle is None or handle < 1):
             raise ExpressionError(
                 "the handle is missing, duplicated or out of range", seen=handle, limit="1 or more"
             )
-        if valid_from is not None or valid_until is not None:
-            window_given(valid_from, valid_until)
-        kept = None
-        if metadata is not None:
-            kept = encode_metadata(_decoded(metadata), self._limits)
         expression = expression_bytes(text)
         form = self._read.form_of(expression)
         for code, message in self._linter.check(form, expression, valid_from, valid_until):
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
-        if kept is not None:
-            self._details.metadata[name] = kept
-        if enabled is False:
+        if record.metadata is not None:
+            self._details.metadata[name] = record.metadata
+        if not record.enabled:
             self._details.paused.add(name)
             form = PAUSED
-        return name, owner, form, valid_from, valid_until, expression, handle
+        return name, record.owner, form, valid_from, valid_until, expression, handle
 
     def _write(self) -> WrittenFile:
         counts = self._writer.counts()

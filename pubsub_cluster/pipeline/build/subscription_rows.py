@@ -21,11 +21,13 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects.exports import RULE_LIST
-from pubsub_cluster.language.subscription import enabled_given
+from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.records import columns_of
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
@@ -40,6 +42,7 @@ LINE_COLUMNS = {name: kind for name, kind in COLUMNS.items() if name != "handle"
 DIGEST_BYTES = 12
 _LINE_TYPES = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in LINE_COLUMNS.items())
 _HEAD_LINES, _HEAD_WIDTH = 4, 4_096
+_ANY_SIZE = Limits(name_size_bytes_max=1 << 30, metadata_size_bytes_max=1 << 30)  # the build checks its own
 
 
 def read_subscriptions(
@@ -199,18 +202,9 @@ def _refused_row(text: str, file: str | None, error: PubSubError) -> dict[str, A
 
 
 def _row_of_item(item: dict[str, Any], line: bytes) -> dict[str, Any]:
-    for name in ("id", "owner"):
-        if not isinstance(item.get(name), str | None):
-            raise CallerError(f"`{name}` must be a string", seen=item[name])
-    for name in ("valid_from", "valid_until"):
-        value = item.get(name)
-        if value is not None and (type(value) is not int or not -(2**63) <= value < 2**63):
-            raise CallerError(f"`{name}` must be a 64-bit integer (microseconds)", seen=value)
-    expression, metadata = item["expr"], item.get("metadata")
-    row = {name: item.get(name) for name in ("id", "owner", "valid_from", "valid_until")}
-    row["expr"] = msgspec.json.encode(expression).decode()
-    row["metadata"] = None if metadata is None else msgspec.json.encode(metadata).decode()
-    row["enabled"] = enabled_given(item.get("enabled", True))
+    row = columns_of(record_of(item, _ANY_SIZE))
+    row["owner"] = item.get("owner")  # null, so that the caller's default applies
+    row["expr"] = msgspec.json.encode(item["expr"]).decode()
     if row["id"] is None:
         row["id"] = hashlib.blake2b(line.strip(), digest_size=DIGEST_BYTES).hexdigest()
     return row

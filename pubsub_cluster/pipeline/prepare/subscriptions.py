@@ -22,29 +22,22 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.dialects import filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.record import OPTIONAL_KEYS, WINDOW_KEYS, record_of, standard_item
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.language.subscription import (
-    DEFAULT_OWNER,
-    ExpressionReader,
-    Form,
-    enabled_given,
-    encode_metadata,
-    window_given,
-)
+from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
-from pubsub_cluster.language.timestamps import parse_timestamp
-from pubsub_cluster.language.values import check_name
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
+from pubsub_cluster.pipeline.io.records import columns_of
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
-from pubsub_cluster.protocol.subscription_lines import OPTIONAL_KEYS, read_item
+from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
@@ -138,20 +131,13 @@ class SubscriptionPreparer:
         CallerError
             The subscription is invalid.
         """
-        given = item.get("id")
-        name = check_name(place if given is None else given, what="subscription id", limits=self._limits)
-        owner = check_name(item.get("owner", DEFAULT_OWNER), what="owner", limits=self._limits)
-        valid_from, valid_until = window_given(item.get("valid_from"), item.get("valid_until"))
-        metadata = encode_metadata(item.get("metadata"), self._limits)
+        record = record_of(item if item.get("id") is not None else item | {"id": place}, self._limits)
         written = msgspec.json.encode(item["expr"])
         stored, form = self._compiled(item["expr"], written)
-        found = self._linter.check(form, written, valid_from, valid_until)
-        return {
-            "id": name, "owner": owner, "expr": stored.decode(), "valid_from": valid_from,
-            "valid_until": valid_until, "metadata": None if metadata is None else metadata.decode(),
-            "enabled": enabled_given(item.get("enabled", True)),
-            **({"warnings": msgspec.json.encode(found).decode()} if found else {}),
-        }  # fmt: skip
+        row = columns_of(record) | {"expr": stored.decode()}
+        if found := self._linter.check(form, written, record.valid_from, record.valid_until):
+            row["warnings"] = msgspec.json.encode(found).decode()
+        return row
 
     def _compiled(self, given: Any, written: bytes) -> tuple[bytes, Form]:
         """Return an expression as it is stored, and compiled; `written` is `given` as JSON."""
@@ -224,17 +210,17 @@ class SubscriptionPreparer:
             item = read_item(row["expr"].encode(errors="surrogatepass"), None)
         if item is None or item.keys() != {"expr"}:
             raise ExpressionError("column `expr` holds no expression", seen=row["expr"])
-        item |= {name: value for name, value in row.items() if name != "expr" and value is not None}
-        for name in ("valid_from", "valid_until"):
+        item |= {name: value for name, value in row.items() if name in OPTIONAL_KEYS and value is not None}
+        for name in WINDOW_KEYS:
             if isinstance(item.get(name), str):
-                item[name] = parse_timestamp(f"`{name}`", self._dates.iso(item[name]) or item[name])
+                item[name] = self._dates.iso(item[name]) or item[name]
         if "enabled" in item:
             item["enabled"] = BOOLEANS.get(str(item["enabled"]).lower(), item["enabled"])
         if isinstance(item.get("metadata"), str):
             item["metadata"] = _metadata(item["metadata"])
         if self._owner is not None:
             item.setdefault("owner", self._owner)
-        return item
+        return standard_item(item)
 
     def _table(self, given: Iterable[_InputRow]) -> pa.RecordBatch:
         found: list[dict[str, Any]] = []

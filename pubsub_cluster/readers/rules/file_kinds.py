@@ -15,8 +15,9 @@ from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, EventError
 from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, collection_of
+from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, ITEM_KEYS
+from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup

@@ -19,7 +19,7 @@ from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 class EngineLike(Protocol):
     """What is needed of `pubsub_cluster.Engine`."""
 
-    def subscribe(self, expression: Any, *, id: str | None = None) -> dict[str, Any]:
+    def subscribe(self, expression: Any) -> dict[str, Any]:
         """Make a subscription."""
 
     def rebuild(self) -> int:
@@ -46,9 +46,7 @@ class EngineMatcher:
         position = 0
         while position < len(book.rules):
             try:
-                made = engine.subscribe(
-                    expression_to_json(book.expressions[position]), id=book.rules[position].id
-                )
+                made = engine.subscribe(expression_to_json(book.expressions[position]))
             except PubSubError as error:
                 book.without(position, error)
                 continue

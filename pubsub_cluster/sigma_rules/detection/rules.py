@@ -16,15 +16,16 @@ from typing import IO, Any, NamedTuple
 
 import msgspec
 
-from pubsub_cluster.base.errors import ExpressionError, PubSubError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.dialects import dialect_of
 from pubsub_cluster.language.dialects.exports import is_filter_criteria
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.record import NAME_KEYS, Record, record_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.language.subscription import ExpressionReader, enabled_given, window_given
+from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.blocks import OnNote
@@ -320,23 +321,33 @@ def _subscription_book(
             expression = item["expr"]
             tree = expression_from_any(expression, limits, schema)
             rule_id = str(item.get("id") or where)
-            window = window_given(item.get("valid_from"), item.get("valid_until"))
-            enabled = enabled_given(item.get("enabled", True))
+            record, findings = _record(item, limits)
+            window = record.valid_from, record.valid_until
             if rule_id in known:
                 raise ExpressionError("a rule with this id already exists", seen=rule_id)
             encoded = msgspec.json.encode(expression)
-            if findings := linter.check(compiler.form_of(encoded), encoded, *window):
+            if findings := [*findings, *linter.check(compiler.form_of(encoded), encoded, *window)]:
                 book.findings.append((block.path, number, findings))
         except PubSubError as error:
             book.refused.append(Refusal(where, str(item.get("id", "")), str(error)))
             continue
         known.add(rule_id)
         rule = BookRule(
-            rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression), enabled=enabled
+            rule_id, rule_id, "", (), where, window, dialect=dialect_of(expression), enabled=record.enabled
         )
         book.rules.append(_with_details(rule, item))
         book.expressions.append(tree)
     return book
+
+
+def _record(item: dict[str, Any], limits: Limits) -> tuple[Record, list[Finding]]:
+    """Validate an item. An invalid id, owner or metadata only gives a warning: matching needs none."""
+    try:
+        return record_of(item, limits), []
+    except CallerError as error:
+        needed = {key: value for key, value in item.items() if key not in (*NAME_KEYS, "metadata")}
+        warning = Finding("not_loadable", f"the rule is used here, but `load` would refuse it: {error}")
+    return record_of(needed, limits), [warning]
 
 
 def _with_details(rule: BookRule, item: dict[str, Any]) -> BookRule:

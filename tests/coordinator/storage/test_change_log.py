@@ -93,7 +93,9 @@ def test_a_full_disk_is_an_error_and_loses_nothing(tmp_path: Path) -> None:
 
     limited._connect = connect_to_small_disk  # type: ignore[method-assign]
     limited.start()
-    limited.commit([change(version)._replace(expression=b"x" * 4_000) for version in range(2, 50)])
+    limited.commit(
+        [msgspec.structs.replace(change(version), expression=b"x" * 4_000) for version in range(2, 50)]
+    )
     (report,) = wait_for(limited, 1)
     assert report.error is not None
     assert "full" in str(report.error)
@@ -123,14 +125,16 @@ def test_log_of_format_4_opens_with_its_subscriptions_enabled_and_in_no_set(tmp_
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection:
         with connection:
             connection.execute("UPDATE meta SET value = '4' WHERE key = 'format'")
-            insert_rows(connection, [Row(1, 1, msgspec.msgpack.encode([tuple(change(1))[:9]]))])
+            insert_rows(
+                connection, [Row(1, 1, msgspec.msgpack.encode([msgspec.structs.astuple(change(1))[:9]]))]
+            )
         with contextlib.closing(ChangeLog(tmp_path, "full")) as store:
             assert [(one.version, one.enabled, one.member) for one in store.replay()] == [(1, True, None)]
         assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("5",)
 
 
 def test_log_in_the_previous_format_is_migrated(tmp_path: Path) -> None:
-    before_metadata = msgspec.msgpack.encode([tuple(change(1))[:8]])
+    before_metadata = msgspec.msgpack.encode([msgspec.structs.astuple(change(1))[:8]])
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection, connection:
         connection.execute("CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID")
         connection.execute(
@@ -154,7 +158,7 @@ def written(tmp_path: Path, count: int) -> None:
     store = ChangeLog(tmp_path, "full")
     store.start()
     for version in range(1, count + 1):
-        store.commit([change(version)._replace(expression=b"x" * 2_000)])
+        store.commit([msgspec.structs.replace(change(version), expression=b"x" * 2_000)])
     wait_for(store, count)
     store.close()
 

@@ -1,0 +1,245 @@
+"""The same subscriptions through every entrance get the same verdict and are stored alike."""
+
+import asyncio
+import json
+import uuid
+from datetime import UTC, date, datetime
+from random import Random
+from types import MappingProxyType
+
+import numpy as np
+import pytest
+
+from pubsub_cluster import AsyncClient, Engine, PubSubError
+from tests.cli.rules.test_check import run
+from tests.support.gateways import tenant_client
+from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, VALID, stored_fields
+
+pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
+
+ITEMS = VALID | INVALID
+KEYWORDS = {"id", "dialect", "owner", "valid_from", "valid_until", "metadata", "enabled"}
+
+
+@pytest.fixture
+def tenant():
+    return uuid.uuid4().hex
+
+
+@pytest.fixture
+def client(served, tenant):
+    with served.client(tenant=tenant) as client:
+        yield client
+
+
+@pytest.fixture
+def http(served, tenant):
+    with tenant_client(served, tenant) as http:
+        yield http
+
+
+@pytest.fixture
+def rules_file(tmp_path):
+    path = tmp_path / "rules.ndjson"
+    path.write_text("".join(json.dumps(item) + "\n" for item in ITEMS.values()))
+    return path
+
+
+def stored_in(target):
+    ids = [one.id for one in target.subscriptions()]
+    return {one["id"]: stored_fields(one) for one in target.describe_many(ids, expressions=True)}
+
+
+def printed(result):
+    return list(map(json.loads, result.stdout.splitlines()))
+
+
+def names_at(line_numbers):
+    return {list(ITEMS)[number - 1] for number in line_numbers}
+
+
+def one_by_one(call):
+    """Return the names of the items for which `call` raises."""
+    refused = set()
+    for name, item in ITEMS.items():
+        try:
+            call(item)
+        except PubSubError as error:
+            assert error.code != "defect", name
+            refused.add(name)
+    return refused
+
+
+def subscribe_with_keywords(target, item):
+    if "expr" in item and item.keys() <= KEYWORDS | {"expr"}:
+        target.subscribe(item["expr"], **{name: item[name] for name in KEYWORDS & item.keys()})
+    elif isinstance(result := target.subscribe_many([item])[0], PubSubError):
+        raise result
+
+
+@pytest.fixture(params=["engine", "client"])
+def target(request, client, interpreted):
+    return Engine() if request.param == "engine" else client
+
+
+@pytest.mark.parametrize("replace", [False, True])
+def test_subscribe_many(target, replace):
+    for _ in range(1 + replace):
+        results = target.subscribe_many(ITEMS.values(), replace=replace)
+        assert [isinstance(one, PubSubError) for one in results] == [name in INVALID for name in ITEMS]
+        assert stored_in(target) == STORED
+
+
+def test_subscribe(target):
+    assert one_by_one(lambda item: subscribe_with_keywords(target, item)) == INVALID.keys()
+    assert stored_in(target) == STORED
+
+
+def test_python_values_are_converted_alike(target):
+    moment, key = datetime(2020, 1, 1, tzinfo=UTC), uuid.uuid4()
+    since = int(moment.timestamp()) * 10**6
+    for id, valid_from in ((np.int64(7), moment), (key, date(2020, 1, 1)), (np.str_("x"), np.int64(since))):
+        fields = {"id": id, "owner": id, "valid_from": valid_from, "metadata": MappingProxyType({"a": 1})}
+        expected = {"expr": "x = 1", "owner": str(id), "valid_from": since, "valid_until": None}
+        expected |= {"metadata": {"a": 1}, "enabled": True}
+        for call in (subscribe_with_keywords, lambda target, item: target.subscribe_many([item])):
+            call(target, {"expr": "x = 1", **fields})
+            assert stored_in(target) == {str(id): expected}
+            target.unsubscribe(str(id))
+
+
+def test_async_client(served, tenant, client):
+    async def subscribe():
+        async with AsyncClient(served.data_dir, tenant=tenant, timeout_s=60) as other:
+            await other.subscribe_many(ITEMS.values())
+            return [id for id in STORED if await other.explain(id, EVENT)]
+
+    assert asyncio.run(subscribe()) == MATCHING
+    assert stored_in(client) == STORED
+
+
+def test_apply_call(client):
+    assert one_by_one(lambda item: client.apply("all", [item], dry_run=True)) == INVALID.keys()
+    client.apply("all", VALID.values())
+    assert stored_in(client) == STORED
+    assert not client.apply("all", VALID.values())
+
+
+def test_a_null_owner_takes_the_default_that_is_given(client, http):
+    item = {"id": "a", "expr": "x = 1", "owner": None}
+    client.apply("all", [item], owner="ann")
+    http.post("/v1/subscriptions", params={"owner": "ann"}, json=[item | {"id": "b"}]).raise_for_status()
+    assert [client.describe(id)["owner"] for id in "ab"] == ["ann", "ann"]
+
+
+def test_http_post(http, client):
+    reply = http.post("/v1/subscriptions", content=json.dumps([*ITEMS.values()])).json()
+    assert names_at(error["index"] + 1 for error in reply["errors"]) == INVALID.keys()
+    assert stored_in(client) == STORED
+
+
+def test_http_put(http, client):
+    for name, item in ITEMS.items():
+        id = item["id"] if name in VALID or item["id"] == name else "other"
+        reply = http.put(
+            f"/v1/subscriptions/{id}", content=json.dumps(item), headers={"content-type": "application/json"}
+        )
+        assert reply.status_code == 201 if name in VALID else reply.is_client_error, (name, reply.text)
+    assert stored_in(client) == STORED
+
+
+def test_http_set(http, client):
+    for name, item in ITEMS.items():
+        reply = http.put("/v1/sets/all?dry_run=true", content=json.dumps({"rules": [item]}))
+        assert reply.is_success if name in VALID else reply.is_client_error, (name, reply.text)
+    http.put("/v1/sets/all", json={"rules": [*VALID.values()]}).raise_for_status()
+    assert stored_in(client) == STORED
+
+
+def test_load_and_list(served, tenant, client, rules_file):
+    cluster = ("--data", served.data_dir, "--tenant", tenant)
+    for options in (["--dry-run"], cluster, [*cluster, "--replace"]):
+        [summary] = printed(run("load", rules_file, "--json", *options))
+        assert names_at(error["line"] for error in summary["errors"]) == INVALID.keys()
+    assert stored_in(client) == STORED
+    rules_file.write_text(run("list", *cluster).stdout)
+    client.unsubscribe_many(STORED)
+    assert run("load", rules_file, *cluster).exit_code == 0
+    assert stored_in(client) == STORED
+
+
+def test_apply_command(served, tenant, client, rules_file):
+    for name, item in INVALID.items():
+        rules_file.write_text(json.dumps(item))
+        result = run("apply", rules_file, "--name", "all", "--data", served.data_dir, "--tenant", tenant)
+        assert result.exit_code == 1, name
+    rules_file.write_text("\n".join(map(json.dumps, VALID.values())))
+    run("apply", rules_file, "--name", "all", "--data", served.data_dir, "--tenant", tenant)
+    assert stored_in(client) == STORED
+
+
+def test_check(rules_file, tmp_path, monkeypatch):
+    monkeypatch.setenv("PUBSUB_CLUSTER_DATA", str(tmp_path / "none"))
+    lines = printed(run("check", rules_file, "--json"))
+    assert names_at(line["line"] for line in lines if "error" in line) == INVALID.keys()
+    rules_file.write_text('{"id": 1, "expr": "x = 1"}\n{"id": "1", "expr": "x = 2"}\n')
+    assert [run(*command, rules_file).exit_code for command in (["check"], ["load", "--dry-run"])] == [1, 1]
+
+
+def test_match_reports_each_invalid_rule(rules_file, interpreted):
+    """Released versions matched with a rule whose id, owner or metadata is invalid, so those only warn."""
+    for name, item in INVALID.items():
+        rules_file.write_text(json.dumps(item))
+        result = run("match", "--rules", rules_file, json.dumps(EVENT), "--json")
+        is_descriptive = name.startswith(("id", "owner", "metadata")) and "reserved" not in name
+        assert ("[not_loadable]" if is_descriptive else "Refused") in result.stderr, name
+        assert (result.exit_code, len(printed(result))) == ((0, 1) if is_descriptive else (1, 0)), name
+    rules_file.write_text("\n".join(map(json.dumps, VALID.values())))
+    result = run("match", "--rules", rules_file, json.dumps(EVENT), "--json")
+    assert sorted(line["rule_id"] for line in printed(result)) == sorted(MATCHING)
+    assert result.exit_code == 0 and "not_loadable" not in result.stderr
+
+
+def test_whatever_is_accepted_can_be_matched_explained_verified_and_backed_up(
+    served, tenant, client, http, tmp_path, interpreted
+):
+    client.subscribe_many(ITEMS.values())
+    assert client.dry_run([EVENT]).ids_of(0) == MATCHING
+    with served.client() as operator:
+        operator.verify()
+        operator.backup(tmp_path / "backup")
+    engine = Engine.load(tmp_path / "backup", tenant=tenant)
+    assert stored_in(engine) == STORED
+    assert engine.match(EVENT) == MATCHING
+    for id in STORED:
+        assert client.explain(id, EVENT) == engine.explain(id, EVENT)
+        assert bool(client.explain(id, EVENT)) == (id in MATCHING)
+        http.post("/v1/explain", json={"id": id, "event": EVENT}).raise_for_status()
+    described = [client.describe(id, expression=True) for id in STORED]
+    for again in (described, client.describe_many(STORED, expressions=True)):
+        copy = Engine()
+        copy.subscribe_many(again)
+        assert stored_in(copy) == STORED
+
+
+def test_replace_agrees_with_a_dictionary(target):
+    rng, model = Random(8), {}
+    choices = {"owner": "ab", "metadata": [{"a": 1}, {"b": 2}], "enabled": [False], "valid_from": [1, 2]}
+    for _ in range(25):
+        items = [
+            {"id": rng.choice("pqrstuvw"), "expr": rng.choice(("x = 1", "x = 2", "x ="))}
+            | {name: rng.choice(values) for name, values in choices.items() if rng.random() < 0.4}
+            for _ in range(rng.randint(1, 5))
+        ]
+        for item, result in zip(items, target.subscribe_many(items, replace=True), strict=True):
+            owner = model.get(item["id"], {"owner": item.get("owner", "default")})["owner"]
+            is_valid = item["expr"] != "x =" and item.get("owner", owner) == owner
+            assert isinstance(result, PubSubError) != is_valid, items
+            if is_valid:
+                model[item["id"]] = stored_fields(item | {"owner": owner})
+        assert stored_in(target) == model
+        if model and rng.random() < 0.5:
+            target.unsubscribe(model.popitem()[0])
+    made = [target.subscribe(f"y = {n}", id="one", replace=True) for n in (1, 2)]
+    assert made[0].handle == made[1].handle
+    assert target.describe("one", expression=True)["expr"] == "y = 2"
