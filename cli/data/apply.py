@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -34,6 +35,8 @@ class RuleFiles:
     rules : list of dict
     queues : dict of str to dict
     bad : list of BadLine
+    without_rules : list of Place
+        The files that declare nothing, although they may once have.
     """
 
     def __init__(
@@ -43,6 +46,7 @@ class RuleFiles:
 
         self.queues: dict[str, dict[str, Any]] = {}
         self.bad: list[BadLine] = []
+        self._queue_paths: set[str] = set()
         reader = SubscriptionReader(
             paths,
             options,
@@ -53,6 +57,8 @@ class RuleFiles:
         )
         self._entries = list(reader.items(id_prefix=f"{name}/")) if paths else []
         self.rules = [rule for _, _, rule in self._entries]
+        used = self._queue_paths | {block.path for block, _, _ in self._entries}
+        self.without_rules = [place for path, place in reader.rule_files.items() if path not in used]
 
     def _note(self, found: Note) -> None:
         from pubsub_cluster.readers import BadLine
@@ -66,6 +72,7 @@ class RuleFiles:
     def _declare(self, block: Block, number: int, name: str, settings: dict[str, Any]) -> None:
         from pubsub_cluster.readers import BadLine
 
+        self._queue_paths.add(block.path)
         if self.queues.setdefault(name, settings) != settings:
             error = DuplicateIdError("this queue is declared twice", seen=name, remedy="Remove one.")
             self.bad.append(BadLine(block.file, number, error, block.path))
@@ -93,7 +100,11 @@ class RuleFiles:
 @click.option("--dry-run", is_flag=True, help="Print the plan and change nothing.")
 @click.option("--owner", help="Owner for rules that name none.")
 @click.option("--owner-from-id", is_flag=True, help="Make each rule that names no owner its own owner.")
-@click.option("--allow-empty", is_flag=True, help="Remove the whole set if there are no rules, or no PATH.")
+@click.option(
+    "--allow-empty",
+    is_flag=True,
+    help="Remove rules although a file has none. Without PATH, remove the set.",
+)
 @click.option("--adopt", is_flag=True, help="Take over subscriptions with the same ids that are in no set.")
 @dialect_option
 @subscription_options
@@ -124,8 +135,6 @@ def apply(
       pubsub-cluster apply rules/ --name shop
       pubsub-cluster apply --name shop --allow-empty
     """
-    from pubsub_cluster.readers.rules.file_kinds import DOCUMENT_SUFFIXES
-
     if not paths and not flags["allow_empty"]:
         raise click.UsageError("Specify a PATH, or --allow-empty to remove the set.")
     if owner is not None and owner_from_id:
@@ -133,15 +142,14 @@ def apply(
     for path in paths:
         if isinstance(path, str) and path != "-" and not Path(path).exists():
             raise click.UsageError(f"cannot read {path}: No such file or directory")
-        if isinstance(path, str) and Path(path).suffix in DOCUMENT_SUFFIXES and _is_empty_file(Path(path)):
-            remedy = "Delete it, or write [] in it."
-            raise CallerError("the file is empty, as after a failed export", seen=path, remedy=remedy)
     files = RuleFiles(paths, name, read_options, dialect)
     for rule in files.rules if owner_from_id else ():
         rule.setdefault("owner", rule["id"])
     plan = None
     if not files.bad:
         with connect() as client:
+            if files.rules and files.without_rules and not flags["allow_empty"]:
+                _confirm_removals(client, name, files, flags["dry_run"])
             plan = _apply(client, name, files, owner, flags)
     if plan is None:
         _print_errors(files.bad, as_json)
@@ -158,8 +166,39 @@ def apply(
         note(SECRET_NOTE)
 
 
-def _is_empty_file(path: Path) -> bool:
-    return path.is_file() and path.stat().st_size < 8 and not path.read_bytes().strip()
+def _confirm_removals(client: Client, name: str, files: RuleFiles, is_dry_run: bool) -> None:
+    """Ask before rules are removed that may have been in a file that is still there.
+
+    The cluster does not know the file of a rule. Only an id that was made from a file's name tells.
+    """
+    from pubsub_cluster.protocol.subscription_lines import DIGEST_BYTES
+
+    kept = {str(rule["id"]) for rule in files.rules}
+    own_ids = {f"{name}/{place.folder}{PurePosixPath(place.name).stem}" for place in files.without_rules}
+    from_file_name = re.compile(rf"{re.escape(name)}/(?![0-9a-f]{{{2 * DIGEST_BYTES}}}$)")
+    removed = [
+        id
+        for id in client.set_members(name)
+        if id not in kept and (id in own_ids or not from_file_name.match(id))
+    ]
+    if not removed:
+        return
+    first, *others = (place.path for place in files.without_rules)
+    subject = f"{first} and {counted(len(others), 'other file')} have" if others else f"{first} has"
+    many = counted(len(removed), "subscription")
+    condition = f"{subject} no rules, and {many} of {name} would be removed, such as {removed[0]}"
+    remedy = "If that is intended, delete the file or confirm it with --allow-empty."
+    if is_dry_run:
+        note(printable(f"{condition}. {remedy}"))
+    elif sys.stdin.isatty():
+        click.confirm(printable(f"{condition}. Go on?"), abort=True, err=True)
+    else:
+        raise CallerError(
+            f"nothing was applied, because {condition}",
+            remedy=remedy,
+            removed_count=len(removed),
+            paths=[first, *others],
+        )
 
 
 def _apply(

@@ -15,6 +15,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from pubsub_cluster.api.changes import Validity
 from pubsub_cluster.api.encoding import Batch
+from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.client.blocking import each, run
 from pubsub_cluster.client.durable import DurableListener
 from pubsub_cluster.client.listener import Listener
@@ -61,7 +62,8 @@ def _bulk(method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[C
     def bulk(self: Client, /, *args: Any, **kwargs: Any) -> R:
         def unlocked(given: Any) -> Any:
             if isinstance(given, Iterable) and not isinstance(given, Sized):
-                return self._session.items(iter(given))
+                items = self._session.items(iter(given))
+                return FileItems(items, given.incomplete) if isinstance(given, FileItems) else items
             return self._session.callback(given) if callable(given) else given
 
         call: Callable[..., R] = method

@@ -12,6 +12,7 @@ import struct
 import tarfile
 import zipfile
 from collections.abc import Iterator
+from functools import partial
 from typing import IO, Self
 
 from pubsub_cluster.base.errors import EventError
@@ -110,9 +111,11 @@ def tar_entries(file: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarI
             yield archive, entry
         # Reading on also makes a decompressor compare its checksum, which comes last.
         metered.bytes_max = math.inf
-        while archive.fileobj is not None and (rest := archive.fileobj.read(tarfile.RECORDSIZE)):
-            if b"ustar" in rest:
-                raise _damaged("the tar archive has members after its end mark")
+        read = partial(archive.fileobj.read, tarfile.RECORDSIZE)  # type: ignore[union-attr]
+        for i, rest in enumerate(iter(read, b"")):
+            # The mark is two blocks of zeros, and the first has been read. Padding may be anything.
+            if b"ustar" in rest or (i == 0 and any(rest[: tarfile.BLOCKSIZE])):
+                raise _damaged("the tar archive has data after its end mark")
 
 
 def _damaged(condition: str) -> EventError:

@@ -69,6 +69,8 @@ class UnsupportedFormatError(Exception):
 
 
 OnFailure = Callable[[Place, PubSubError | UnsupportedFormatError], None]
+Select = Callable[[Path, list[Path]], list[Path]]
+"""Takes a folder and what is in it, and returns what to read."""
 
 
 @contextlib.contextmanager
@@ -82,13 +84,15 @@ def reporting(place: Place, on_failure: OnFailure) -> Iterator[None]:
         on_failure(place, unreadable(error))
 
 
-def expand(inputs: Iterable[Input], on_failure: OnFailure) -> Iterator[tuple[Place, Path | IO[bytes]]]:
+def expand(
+    inputs: Iterable[Input], on_failure: OnFailure, select: Select | None = None
+) -> Iterator[tuple[Place, Path | IO[bytes]]]:
     """Yield the inputs, each folder replaced by its files in the order of their names."""
     for given in inputs:
         if given == STDIN:
             yield Place(STDIN_NAME, STDIN_NAME, True), sys.stdin.buffer
         elif isinstance(given, str | os.PathLike):
-            yield from _walk(Path(given), (), on_failure)
+            yield from _walk(Path(given), (), on_failure, select)
         elif isinstance(given, io.TextIOBase) or not hasattr(given, "read"):
             raise CallerError(
                 "cannot read this input", seen=type(given).__name__, limit="a path or a file opened with 'rb'"
@@ -98,7 +102,9 @@ def expand(inputs: Iterable[Input], on_failure: OnFailure) -> Iterator[tuple[Pla
             yield Place(name, Path(name).name, True), given
 
 
-def _walk(path: Path, above: tuple[Path, ...], on_failure: OnFailure) -> Iterator[tuple[Place, Path]]:
+def _walk(
+    path: Path, above: tuple[Path, ...], on_failure: OnFailure, select: Select | None
+) -> Iterator[tuple[Place, Path]]:
     folder = "".join(f"{each.name}/" for each in above[1:])
     place = Place(_printable(str(path)), _printable(path.name), not above, _printable(folder))
     with reporting(place, on_failure):
@@ -109,9 +115,10 @@ def _walk(path: Path, above: tuple[Path, ...], on_failure: OnFailure) -> Iterato
         elif above and path.is_symlink():
             raise UnsupportedFormatError("a link to a folder", "Name it to read it.")
         else:
-            for child in sorted(path.iterdir()):
+            children = sorted(path.iterdir())
+            for child in select(path, children) if select else children:
                 if not _METADATA.search(child.name + "/" * child.is_dir()):
-                    yield from _walk(child, (*above, path), on_failure)
+                    yield from _walk(child, (*above, path), on_failure, select)
 
 
 def _printable(name: str) -> str:

@@ -92,7 +92,7 @@ class Reader:
         """Yield blocks of JSON lines. With `tables`, columnar data may come as `Block.table` instead."""
         has_blocks = False
         try:
-            for place, given in expand(self._inputs, self._on_failure):
+            for place, given in expand(self._inputs, self._on_failure, self._children):
                 self._first_path = self._first_path or place.path
                 with reporting(place, self._on_failure), contextlib.ExitStack() as stack:
                     file = stack.enter_context(given.open("rb")) if isinstance(given, Path) else given
@@ -165,6 +165,9 @@ class Reader:
     def _note_unused_dates(self) -> None:
         if self.file_count and (text := self._dates.unused_note()):
             self._on_note(Note(self._first_path, text))
+
+    def _children(self, folder: Path, children: list[Path]) -> list[Path]:
+        return children
 
     def _is_wanted(self, place: Place) -> bool:
         member = self.options.member

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote
 from pubsub_cluster.readers.containers import Place
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
@@ -155,7 +156,9 @@ class Source:
 
     def note(self, text: str, topic: str | None = None) -> None:
         """Tell the user how the file was read, once per `topic` or text."""
-        if (topic or text) not in self._noted and len(self._noted) <= NOTES_PER_FILE_MAX:
+        if isinstance(text, Incomplete):  # `apply` depends on it, so the limit does not hold
+            self._on_note(Note(self.path, text))
+        elif (topic or text) not in self._noted and len(self._noted) <= NOTES_PER_FILE_MAX:
             self._noted.add(topic or text)
             is_shown = len(self._noted) <= NOTES_PER_FILE_MAX
             self._on_note(Note(self.path, text if is_shown else "further notes are not shown."))

@@ -2,34 +2,42 @@
 
 from __future__ import annotations
 
+import io
 import itertools
 import re
+import warnings
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 from functools import partial
-from pathlib import PurePosixPath
-from typing import Any, TypeAlias
+from pathlib import Path, PurePosixPath
+from typing import IO, Any, TypeAlias
 
+from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import check_dialect
-from pubsub_cluster.language.dialects.exports import is_export
+from pubsub_cluster.language.dialects.exports import Incomplete, is_export
 from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.protocol.subscription_lines import content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.fields import FieldReader
+from pubsub_cluster.readers.formats.columnar import read_arrow
 from pubsub_cluster.readers.formats.registry import XLSX, Format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
+from pubsub_cluster.readers.rules import cdk
 from pubsub_cluster.readers.rules.collections import items_of
 from pubsub_cluster.readers.rules.enabled_column import truth_value, with_enabled_role
 from pubsub_cluster.readers.rules.file_kinds import (
     DOCUMENT_SUFFIXES,
     LINES,
-    may_hold_rules,
+    Holds,
     rule_format,
     rule_workbook,
+    what_it_holds,
 )
+from pubsub_cluster.readers.rules.gaps import comment_gap
+from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, NoRulesError, refuse_other_file
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
 from pubsub_cluster.readers.source import Source, encode_record
@@ -64,6 +72,13 @@ class SubscriptionReader(Reader):
     `keeps_sets`, an item has the member ``set`` that `list` printed for it. Without `include_disabled`, rules
     that an AWS export marks as disabled are skipped with a note. `shared_parameters` is for a caller that has
     one reader for each file, and reports the unused names itself. The other parameters are those of `Reader`.
+
+    Whatever part of the input is not understood reaches `on_bad`, or `on_note` as an `Incomplete` text.
+
+    Attributes
+    ----------
+    rule_files : dict of str to Place
+        By path, the files so far that may be meant to hold rules, whether or not any were found.
     """
 
     def __init__(
@@ -85,6 +100,7 @@ class SubscriptionReader(Reader):
         self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
         self._include_disabled = include_disabled
         self._faulty_paths: set[str] = set()
+        self.rule_files: dict[str, Place] = {}
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
         self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
@@ -165,6 +181,8 @@ class SubscriptionReader(Reader):
                     numbers = itertools.count(number, step)
                     count = yield from self._collection(block, numbers, documents.pop(), owner)
                     shift = shifts[block.path] = shift + step * (count - 1)
+                elif line and (gap := comment_gap(line, number)):
+                    on_skip(gap)
             self.last_numbers[block.path] = block.numbers[-1] + shift
         for note in self._own_parameters.unused_notes():
             self._on_note(note)
@@ -174,8 +192,11 @@ class SubscriptionReader(Reader):
     ) -> Generator[Entry, None, int]:
         """Yield the rules of a document, and return the number of its records."""
         on_note, count = partial(self._note, block.path), 0
+        stage = cdk.stage_prefix(block.folder, block.file)
         for item, number in zip(items_of(document, owner, on_note, self._parameters), numbers, strict=False):
             count += 1
+            if stage and isinstance(item, dict) and item.get("id") is not None:
+                item["id"] = f"{stage}{item['id']}"
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))
             elif item is not None and (self._include_disabled or not self._skip_disabled(block, item)):
@@ -197,6 +218,8 @@ class SubscriptionReader(Reader):
 
     def _format(self, source: Source) -> Format:
         chosen = super()._format(source)
+        if chosen.read is read_arrow:
+            return chosen._replace(read=partial(read_arrow, validates=True))
         return rule_workbook(source, self._is_for_events) if chosen is XLSX else chosen
 
     def _field_reader(self, source: Source, chosen: Format) -> FieldReader | None:
@@ -207,12 +230,58 @@ class SubscriptionReader(Reader):
             super()._note_unused_dates()
 
     def _text_format(self, source: Source) -> Format:
+        if cdk.is_own_file(source):
+            raise NoRulesError("a file of the AWS CDK", f"{FORMATS_REMEDY} Give the folder, or a template.")
+        refuse_other_file(source, self._dialect, partial(_trial, self.options))
         return rule_format(source, self._dialect)
 
+    def _children(self, folder: Path, children: list[Path]) -> list[Path]:
+        return cdk.current_children(folder, children, self._on_note)
+
+    def _is_wanted(self, place: Place) -> bool:
+        if not super()._is_wanted(place) or (not place.is_named and cdk.is_asset(place.folder + place.name)):
+            return False
+        self.rule_files[place.path] = place
+        return True
+
+    def _file_blocks(self, stored: Place, file: IO[bytes], tables: bool) -> Iterator[Block]:
+        before = self.file_count, self.skipped_count
+        yield from super()._file_blocks(stored, file, tables)
+        if before == (self.file_count, self.skipped_count):  # an archive without members
+            self._is_wanted(stored)
+
     def _on_failure(self, place: Place, failure: PubSubError | UnsupportedFormatError) -> None:
-        if isinstance(failure, UnsupportedFormatError) and may_hold_rules(place.name, failure):
-            failure = failure.error
+        if not place.is_named and cdk.is_asset(place.folder + place.name):
+            return
+        if isinstance(failure, UnsupportedFormatError):
+            holds = what_it_holds(place.name, failure)
+            if holds is Holds.RULES:
+                failure = failure.error
+            elif holds is Holds.NOTHING:
+                self.rule_files.pop(place.path, None)
+            elif holds is Holds.LOST and not place.is_named:
+                self.skipped_count += 1
+                text = f"skipped: this is {failure}, and not what its name says. Replace or remove it."
+                self._note(place.path, Incomplete(text))
+                return
         super()._on_failure(place, failure)
+
+
+def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[dict[str, Any] | None]:
+    """Yield what `text` gives as a rule file without a name; see `other_files.Trial`."""
+    others: list[dict[str, Any] | None] = []
+    reader = SubscriptionReader(
+        io.BytesIO(text),
+        replace(options, encoding="utf-8"),
+        on_bad=lambda _: others.append(None),
+        on_note=lambda _: None,
+        dialect=dialect,
+        on_queue=lambda block, number, name, settings: others.append({"queue": name}),
+    )
+    for _, _, item in reader.items():
+        yield from (*others, item)
+        others.clear()
+    yield from others
 
 
 def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
@@ -258,8 +327,23 @@ def read_subscriptions(
     `owner` and `dialect` apply to those that name none. A rule that an AWS export or template marks as
     disabled is skipped with a warning; with `include_disabled` it is yielded with ``"enabled": False``. The
     other arguments are those of `read_events`.
+
+    If a file is not whole, such as one page of an export, there is a warning, and `Client.apply` refuses the
+    result.
     """
+    incomplete: list[CallerError] = []
+
+    def on_note(note: Note) -> None:
+        if isinstance(note.text, Incomplete):
+            incomplete.append(Incomplete(note).error())
+        warnings.warn(str(note), stacklevel=2)
+
     reader = SubscriptionReader(
-        inputs, ReadOptions(**options), on_bad=on_bad, dialect=dialect, include_disabled=include_disabled
+        inputs,
+        ReadOptions(**options),
+        on_bad=on_bad,
+        on_note=on_note,
+        dialect=dialect,
+        include_disabled=include_disabled,
     )
-    return (item for _, _, item in reader.items(owner))
+    return FileItems((item for _, _, item in reader.items(owner)), incomplete)

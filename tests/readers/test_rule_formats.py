@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import re
+import shutil
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -12,6 +13,7 @@ import pytest
 
 from pubsub_cluster.readers import BadLine, Note, SubscriptionReader, read_events
 from pubsub_cluster.readers.rules import file_kinds
+from tests.readers.reading import zipped
 
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 
@@ -306,7 +308,7 @@ def test_lambda_deliveries_are_decoded() -> None:
     ("name", "content", "is_skipped"),
     [
         ("README.md", b"# Rules\n\nUsage\n", True),
-        ("deploy.py", b"x = 1\n", True),
+        ("deploy.py", b"import os\nx = 1\n", True),
         (".gitignore", b"build\n", True),
         ("logo.png", b"\x89PNG\r\n", True),
         ("pod.yaml", b"apiVersion: v1\nkind: Pod\n", True),
@@ -337,5 +339,69 @@ def test_damaged_documents_in_a_folder_are_errors(tmp_path: Path) -> None:
     (tmp_path / "empty.json").touch()
     (tmp_path / "none.yaml").write_text("[]")
     (tmp_path / ".gitkeep").touch()
-    items, [commented, empty], _ = read(tmp_path)
-    assert not items and "not valid JSON" in commented and "empty.json: the file is empty" in empty
+    items, [commented], notes = read(tmp_path)
+    assert not items and "not valid JSON" in commented and "empty.json: the file is empty" in str(notes)
+
+
+def test_an_exponent_that_yaml_1_1_takes_as_text_is_noted() -> None:
+    items, _, [first, second] = read("4e4: [12e3, '1e2', 1.5e+3, !!float 2e1, 1.5e3]", dialect="eventbridge")
+    assert pattern_of(items[1]) == {"4e4": [12000.0, "1e2", 1500.0, 20.0, 1500.0]}
+    assert "line 1: 12e3 was read as the number 12000.0" in first and "1.5e3" in second
+
+
+def cloud_assembly() -> dict[str, bytes]:
+    """Return the files of an application with a nested stack, two stages and a function."""
+    rule = {"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"a": [1]}}}
+    nested, asset = "ShopInner1A2B.nested.template.json", f"asset.{'0a' * 32}"
+
+    def stack(name: str) -> dict[str, Any]:
+        return {
+            name: {
+                "type": "aws:cloudformation:stack",
+                "properties": {"templateFile": f"{name}.template.json"},
+            }
+        }
+
+    artifacts = stack("Shop") | {
+        "A": {"type": "cdk:asset-manifest", "properties": {"file": "Shop.assets.json"}}
+    }
+    files: dict[str, Any] = {
+        "cdk.out": {"version": "36.0.0"},
+        "manifest.json": {"version": "36.0.0", "artifacts": artifacts},
+        "tree.json": {"version": "tree-0.1", "tree": {"id": "App"}},
+        "Shop.assets.json": {"version": "36.0.0", "files": {"1": {"source": {"path": nested}}}},
+        "Shop.metadata.json": {"/Shop/Orders": [{"type": "aws:cdk:logicalId", "data": "Orders"}]},
+        "Shop.template.json": {"Resources": {"Orders": rule}},
+        nested: {"Resources": {"Inner": rule}},
+        f"{asset}/data/event.json": {"expr": "in_asset = 1"},
+    }
+    for stage in ("Test", "Prod"):
+        folder = f"assembly-{stage}"
+        artifacts[folder] = {"type": "cdk:cloud-assembly", "properties": {"directoryName": folder}}
+        files[f"{folder}/cdk.out"] = files["cdk.out"]
+        files[f"{folder}/manifest.json"] = {"version": "36.0.0", "artifacts": stack(stage)}
+        files[f"{folder}/{stage}.template.json"] = files["Shop.template.json"]
+    encoded = {f"cdk.out/{name}": json.dumps(each, indent=1).encode() for name, each in files.items()}
+    return encoded | {
+        f"cdk.out/{asset}.zip": zipped({"index.txt": b"not a rule!", "a.xls": b"\xd0\xcf\x11\xe0"})
+    }
+
+
+def test_only_the_current_templates_of_a_cloud_assembly_are_read(tmp_path: Path) -> None:
+    (packed := tmp_path / "build.zip").write_bytes(zipped(cloud_assembly()))
+    shutil.unpack_archive(packed, tmp_path / "app")
+    folder = tmp_path / "app" / "cdk.out"
+    for stale in ("Old.template.json", "Old1.nested.template.json"):
+        (folder / stale).write_text((folder / "Shop.template.json").read_text().replace("Orders", "Old"))
+    for given in (packed, folder, folder.parent):
+        items, errors, _ = read(given)
+        assert (set(items), errors) == ({"Orders", "Inner", "Test/Orders", "Prod/Orders"}, [])
+    (folder / "assembly-Prod" / "Prod.template.json").unlink()
+    assert "Prod.template.json is missing" in str(read(folder).notes)
+    (folder / "manifest.json").write_text('{"version": "36')
+    assert "manifest.json cannot be read" in str(read(folder).errors)
+
+
+@pytest.mark.parametrize("name", ["manifest.json", "tree.json", "shop.assets.json", "shop.metadata.json"])
+def test_a_rule_file_may_be_named_like_one_of_the_cdk(name: str) -> None:
+    assert read({"version": ["1"]}, name, "eventbridge").items

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.api.plans import Definition, Plan, refusal
 from pubsub_cluster.base.errors import CallerError, LimitError, PreconditionError, PubSubError, UnknownIdError
 from pubsub_cluster.base.tenants import check_label
@@ -68,6 +69,8 @@ class SetCalls(PreviewCalls, QueueCalls):
             ``error`` of the refused rules.
         """
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
+        if isinstance(rules, FileItems) and rules.incomplete:
+            raise rules.incomplete[0]
         return await self._apply(definition, queues, dry_run, allow_empty, adopt)
 
     async def _apply(

@@ -54,15 +54,21 @@ def read_parquet(source: Source) -> Iterator[Block]:
         yield from _blocks(source, batches)
 
 
-def read_arrow(source: Source) -> Iterator[Block]:
-    """Read an Arrow file or stream, one record batch at a time."""
+def read_arrow(source: Source, validates: bool = False) -> Iterator[Block]:
+    """Read an Arrow file or stream, one record batch at a time. pyarrow trusts it, unless `validates`."""
+
+    def checked(batch: Any) -> Any:
+        if validates:
+            batch.validate(full=True)
+        return batch
+
     with _arrow("Arrow") as arrow:
         if not source.head.startswith(_ARROW_FILE):
-            yield from _blocks(source, arrow.ipc.open_stream(io.BufferedReader(source.stream)))
+            yield from _blocks(source, map(checked, arrow.ipc.open_stream(io.BufferedReader(source.stream))))
             return
         with source.stream.random_access() as file:
             opened = arrow.ipc.open_file(file)
-            yield from _blocks(source, map(opened.get_batch, range(opened.num_record_batches)))
+            yield from _blocks(source, map(checked, map(opened.get_batch, range(opened.num_record_batches))))
 
 
 @contextlib.contextmanager

@@ -5,10 +5,11 @@ from __future__ import annotations
 import zipfile
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import TypeAlias
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Block
 from pubsub_cluster.readers.csv_dialect import SAMPLE_ROWS, CsvDialect, Row, dialect_of_rows
 from pubsub_cluster.readers.formats.csv_cells import SAMPLE_CELLS
@@ -54,7 +55,8 @@ def read_workbook(source: Source, choose: Choice | None = None) -> Iterator[Bloc
         others = [each.name for each in candidates if each is not sheet]
         if others and sheet.name != source.options.sheet:
             shown = ", ".join(map(repr, others[:SHEETS_SHOWN_MAX]))
-            source.note(f"only the sheet {sheet.name!r} was read, not {shown}. --sheet names another.")
+            text = f"only the sheet {sheet.name!r} was read, not {shown}. Choose one with --sheet."
+            source.note(Incomplete(text))
         yield from sheet.blocks()
 
 
@@ -97,6 +99,12 @@ class Sheet:
         padded = [Row(line, line + 1, _trimmed(cells) + [""] * (width - len(cells))) for line, cells in rows]
         # Numbers that are stored as text are written as in their author's locale, like those between `;`.
         return dialect_of_rows(padded, ";", has_header_first=header_line is not None)
+
+    def titles(self) -> list[str]:
+        """Return the cells above the header."""
+        header_line = self.dialect.header_line if self.dialect else 0
+        above = takewhile(lambda row: row[0] < header_line, self._rows(is_sample=True))
+        return [cell for _, cells in above for cell in cells]
 
     def blocks(self) -> Iterator[Block]:
         """Yield its rows as events, numbered as in the sheet."""

@@ -5,16 +5,17 @@ A file may be skipped only if it is known to hold no rules: `apply` removes the 
 
 from __future__ import annotations
 
+import csv
+import enum
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from pathlib import PurePosixPath
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError, EventError
-from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, collection_of
+from pubsub_cluster.language.dialects.exports import RULE_LIST, Collection, Incomplete, collection_of
 from pubsub_cluster.language.record import ITEM_KEYS
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
@@ -22,7 +23,10 @@ from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.formats.csv_rows import dialect_of
 from pubsub_cluster.readers.formats.registry import CSV, JSON, NDJSON, XLSX, Format, refuse_markup
 from pubsub_cluster.readers.formats.workbook import Sheet, read_workbook, sheet_named
+from pubsub_cluster.readers.rules.gaps import header_gap, watch_last_row, watch_pages
+from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, DoubtfulFileError, NoRulesError
 from pubsub_cluster.readers.source import LINE_SIZE_BYTES_MAX, Source, encode_record
+from pubsub_cluster.readers.streams import Stream
 
 YAML_SUFFIXES = (".yaml", ".yml")
 DOCUMENT_SUFFIXES = (".json", *YAML_SUFFIXES)
@@ -42,32 +46,35 @@ _RULE_SUFFIXES = (
     ".parquet",
 )
 _HARMLESS = ("an image", "PDF", "HTML", "XML", "binary data")
-_OTHER_NAMES = {
-    "documentation": r".*\.(md|markdown|mdx|rst|adoc)|readme(\.txt)?"
-    r"|(?-i:LICEN[CS]E|COPYING|NOTICE|CHANGELOG|AUTHORS|CODEOWNERS|OWNERS)(\.txt)?",
-    "source code": r".*\.(py|[cm]?js|tsx?|sh|bash|ps1|bat|go|java|rb|rs|cs|css|mk)"
-    r"|(make|docker|jenkins|just)file",
-    "a Terraform source file": r".*\.(tf|tfvars|hcl)",
-    "a tool's configuration": r".*\.(toml|ini|cfg|lock|properties)|requirements[\w-]*\.txt"
-    r"|\.(\w+ignore|git(attributes|modules)?|editorconfig|env(\.\w+|rc)?|[\w-]+-version|yamllint|cfnlintrc)"
-    r"|(package(-lock)?|tsconfig|cdk|renovate)\.json"
-    r"|(\.pre-commit-config|\.gitlab-ci|mkdocs|dependabot|samconfig|buildspec)\.ya?ml",
-}
-_TERRAFORM_RULE = re.compile(rb"\b(event_pattern|filter_policy|filter_criteria)\b")
+_PACKED_NAME = re.compile(r".*\.(xls[xm]|parquet|arrow|feather|zip|tar|tgz|gz|bz2|xz|zstd?)", re.IGNORECASE)
+_UNRELATED_NAME = re.compile(
+    r".*\.(x?html?|xml|xsd|svg|drawio|iml|png|jpe?g|gif|webp|ico|pdf|pyc|class|so|sw[op]|db|woff2?|ttf)",
+    re.IGNORECASE,
+)
 _WRAPPER = re.compile(rb'\s*\{\s*"(?!and"|or")[^"]*"\s*:\s*\[')
 _YAML_LINE = re.compile(rb"""%YAML|-(\s|$)|([\w$][\w$.-]*|"[^"]*"|'[^']*'):(\s|$)""")
-_REMEDY = "Rules are read from text lines, JSON, YAML, CSV, Excel and Parquet."
 
 
-class NoRulesError(UnsupportedFormatError):
-    """A file is known to hold no subscriptions."""
+class Holds(enum.Enum):
+    """What a file that cannot be read may hold."""
+
+    NOTHING = "no rules, like an image: it is skipped"
+    UNKNOWN = "probably no rules: it is skipped, but `apply` asks before it removes any"
+    LOST = "rules in a damaged container: it is skipped, but `apply` stops"
+    RULES = "rules, like a damaged JSON file: it is an error"
 
 
-def may_hold_rules(name: str, failure: UnsupportedFormatError) -> bool:
-    """Return whether a file that cannot be read may hold rules, like a damaged JSON file."""
+def what_it_holds(name: str, failure: UnsupportedFormatError) -> Holds:
+    """Judge a file of a folder or archive that has an unsupported format."""
     if isinstance(failure, NoRulesError):
-        return False
-    return name.lower().endswith(_RULE_SUFFIXES) or str(failure) not in _HARMLESS
+        return Holds.NOTHING
+    if isinstance(failure, DoubtfulFileError):
+        return Holds.UNKNOWN
+    if name.lower().endswith(_RULE_SUFFIXES) or str(failure) not in _HARMLESS:
+        return Holds.RULES
+    if _PACKED_NAME.fullmatch(name):
+        return Holds.LOST
+    return Holds.NOTHING if _UNRELATED_NAME.fullmatch(name) else Holds.UNKNOWN
 
 
 def is_sigma_text(head: bytes) -> bool:
@@ -86,14 +93,15 @@ def rule_format(source: Source, dialect: str | None) -> Format:
     if source.head.strip() in (b"{", b"---"):
         source.wait_for_lines(4)  # a pipe may deliver a document line by line
     head = source.head.lstrip()
-    if head:
-        _refuse_by_name(source)
-    elif not source.is_named and source.suffix in DOCUMENT_SUFFIXES:
-        raise EventError(
-            "the file is empty, as after a failed export", remedy="Delete it, or write [] in it."
-        )
+    if not head and source.suffix in DOCUMENT_SUFFIXES:
+        source.note(Incomplete("the file is empty, as after a failed export. Delete it, or write [] in it."))
+    has_signature = _PACKED_NAME.fullmatch(source.name) or source.suffix in (".csv", ".tsv")
+    if has_signature and re.fullmatch(rb"[\w.\x80-\xff]+", head):  # PK, PAR1 and id are valid expressions
+        source.note(Incomplete("the file has only a few bytes, so it seems to be cut off. Replace it."))
     if source.options.records is None and RULE_LIST.match(head) and _is_too_long_for_a_record(source):
         source.options = replace(source.options, records="Rules")
+    if source.options.records == "Rules":
+        source.stream = Stream(watch_pages(source, source.stream.chunks()))
     if source.options.records is None and (
         dialect or not _WRAPPER.match(head) or re.match(rb'\{\s*"[A-Z]', head)
     ):
@@ -122,7 +130,15 @@ def rule_format(source: Source, dialect: str | None) -> Format:
         return LINES
     is_yaml = _YAML_LINE.match(first) and not _is_expression(first) and source.suffix not in (".csv", ".tsv")
     if _is_table(source, may_refuse=not is_yaml):
-        _refuse_repeats(dialect_of(source).columns)
+        table = dialect_of(source)
+        _refuse_repeats(table.columns)
+        lines = source.head.decode(errors="replace").split("\n", table.data_line - 1)[: table.data_line - 1]
+        if gap := header_gap(lines):
+            source.note(gap)
+        above = lines[: table.header_line - 1]
+        _note_rules_above(source, (cell for line in above for cell in _cells(line, table.separator)))
+        chunks = source.stream.chunks()
+        source.stream = Stream(watch_last_row(source, chunks, table.separator, len(table.columns)))
         return CSV
     if is_yaml:
         return _yaml(head)
@@ -148,7 +164,26 @@ def _rule_sheet(source: Source, is_for_events: bool, sheets: list[Sheet]) -> tup
         raise EventError("no sheet has a column named expr", seen=seen, remedy=remedy)
     chosen = min(found, key=lambda each: (each.name != name, not each.is_visible))
     _refuse_repeats(headers[chosen])
+    _note_rules_above(source, chosen.titles())
     return chosen, found
+
+
+def _cells(line: str, separator: str) -> list[str]:
+    try:
+        return next(csv.reader([line], delimiter=separator), [])
+    except csv.Error:
+        return [line]
+
+
+def _note_rules_above(source: Source, titles: Iterable[str]) -> None:
+    """What is above a table's header is skipped as its title, but may be another table of rules."""
+    if source.options.header_line is not None:
+        return
+    for cell in map(str.strip, titles):
+        if cell.lower() == "expr" or _is_expression(cell.encode()):
+            remedy = "Move them below it, or confirm the header with --header-line."
+            source.note(Incomplete(f"the lines above the header seem to hold rules: {cell[:80]!r}. {remedy}"))
+            return
 
 
 def _refuse_repeats(header: Sequence[str]) -> None:
@@ -156,15 +191,6 @@ def _refuse_repeats(header: Sequence[str]) -> None:
     keys = [key for name in header if (key := re.sub("[ -]", "_", name.lower())) in ITEM_KEYS]
     if repeated := sorted({key for key in set(keys) if keys.count(key) > 1}):
         raise EventError("the header repeats a column name", seen=repeated, remedy="Rename one of them.")
-
-
-def _refuse_by_name(source: Source) -> None:
-    """Go by the name where the content misleads: ``x = 1`` in a script is a valid expression."""
-    for what, names in _OTHER_NAMES.items():
-        if re.fullmatch(names, source.name, re.IGNORECASE):
-            if PurePosixPath(source.name).suffix == ".tf" and _TERRAFORM_RULE.search(source.head):
-                raise UnsupportedFormatError(what, "Give the output of `terraform show -json` instead.")
-            raise NoRulesError(what, f"{_REMEDY} If it holds rules, rename it.")
 
 
 def _is_too_long_for_a_record(source: Source) -> bool:
@@ -229,7 +255,7 @@ def _yaml_records(source: Source) -> Iterator[tuple[int, bytes]]:
     from pubsub_cluster.readers.rules.yaml_text import yaml_records
 
     path = [part for part in (source.options.records or "").split(".") if part]
-    for count, (line, document, tag) in enumerate(yaml_records(source.stream)):
+    for count, (line, document, tag) in enumerate(yaml_records(source.stream, source.note)):
         if count == 0:
             _refuse_by_content(document)
         try:
@@ -264,16 +290,16 @@ def _yaml_item(record: Any) -> bytes:
 def _refuse_by_content(document: Any) -> None:
     match document:
         case {"apiVersion": str(), "kind": str()}:
-            raise NoRulesError("a Kubernetes manifest", _REMEDY)
+            raise NoRulesError("a Kubernetes manifest", FORMATS_REMEDY)
         case {"on": _, "jobs": dict()}:
-            raise NoRulesError("a GitHub workflow", _REMEDY)
+            raise NoRulesError("a GitHub workflow", FORMATS_REMEDY)
         case {"openapi": str() | float()} | {"swagger": str() | float()}:
-            raise NoRulesError("an OpenAPI document", _REMEDY)
+            raise NoRulesError("an OpenAPI document", FORMATS_REMEDY)
         case {"services": dict(services)} if any(
             isinstance(each, dict) and isinstance(each.get("image", each.get("build")), str)
             for each in services.values()
         ):
-            raise NoRulesError("a Compose file", _REMEDY)
+            raise NoRulesError("a Compose file", FORMATS_REMEDY)
         case {"service": str(), "provider": dict()}:
             remedy = "Give the template that `serverless package` writes."
             raise UnsupportedFormatError("a Serverless Framework configuration", remedy)

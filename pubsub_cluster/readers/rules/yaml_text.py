@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import yaml
@@ -32,16 +32,17 @@ _WORDS = {
 }
 _INTEGER = re.compile(r"-?(0|[1-9][0-9]{0,99})")
 _DECIMAL = re.compile(r"-?((0|[1-9][0-9]{0,99})(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?")
+_TEXT_IN_YAML_1_1 = re.compile(r"[^.]*[eE].*|.*[eE][0-9]+")  # it needs a point and a signed exponent
 
 
-def yaml_records(stream: Stream) -> Iterator[tuple[int, Any, str | None]]:
+def yaml_records(stream: Stream, on_note: Callable[[str], None]) -> Iterator[tuple[int, Any, str | None]]:
     """Yield each record after its line, and the first local tag in it, such as ``!Ref``.
 
     Tags are converted to CloudFormation's long form. Raises `EventError`.
     """
     loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
     try:
-        yield from _Builder(yaml.parse(io.BufferedReader(stream), loader)).records()
+        yield from _Builder(yaml.parse(io.BufferedReader(stream), loader), on_note).records()
     except yaml.MarkedYAMLError as error:
         line = f" at line {error.problem_mark.line + 1}" if error.problem_mark else ""
         raise EventError(
@@ -53,8 +54,8 @@ def yaml_records(stream: Stream) -> Iterator[tuple[int, Any, str | None]]:
 
 
 class _Builder:
-    def __init__(self, events: Iterator[Any]) -> None:
-        self._events = events
+    def __init__(self, events: Iterator[Any], on_note: Callable[[str], None]) -> None:
+        self._events, self._on_note = events, on_note
         self._anchors: dict[str, tuple[Any, int, str | None]] = {}  # value, size and tag
         self._size = self._size_max = 0
         self._tag: str | None = None
@@ -88,6 +89,11 @@ class _Builder:
         if isinstance(event, yaml.ScalarEvent):
             self._grow(event, _VALUE_SIZE + len(event.value))
             value = _scalar(event)
+            if type(value) is float and event.tag is None and _TEXT_IN_YAML_1_1.fullmatch(event.value):
+                self._on_note(
+                    f"line {event.start_mark.line + 1}: {event.value} was read as the number {value!r}, but "
+                    f"YAML 1.1 and PyYAML take it as text. Quote it, or write !!float {event.value}."
+                )
         elif isinstance(event, yaml.SequenceStartEvent):
             self._grow(event, _VALUE_SIZE)
             value = [self._value(child, depth + 1) for child in self._children()]
@@ -107,7 +113,9 @@ class _Builder:
         for key in self._children():
             if not isinstance(key, yaml.ScalarEvent):
                 raise _error(key, "a key is not text", remedy="Quote a value that starts with { or [.")
-            self._value(key, depth)
+            self._grow(key, _VALUE_SIZE + len(key.value))
+            if key.anchor is not None or key.tag is not None:
+                self._value(key, depth)
             value = self._value(next(self._events), depth)
             if key.value == "<<" and not key.style:
                 for other in value if isinstance(value, list) else [value]:

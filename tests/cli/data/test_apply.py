@@ -12,7 +12,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Cluster
+from pubsub_cluster import CallerError, Cluster, read_subscriptions
 from pubsub_cluster.cli.main import cli
 from tests.support.clusters import wait_until
 
@@ -39,8 +39,8 @@ def client(cluster, where):
 
 @pytest.fixture
 def run(where):
-    def run(*arguments, exit_code=0):
-        done = CliRunner().invoke(cli, [*map(str, arguments), *where])
+    def run(*arguments, exit_code=0, answer=None):
+        done = CliRunner().invoke(cli, [*map(str, arguments), *where], input=answer)
         assert done.exit_code == exit_code, done.output
         assert "\x1b" not in done.output
         return done
@@ -113,7 +113,44 @@ def test_an_incomplete_export_removes_nothing(run, client, tmp_path, text, cause
     (tmp_path / "other.txt").write_text("n = 2")
     for paths in ([tmp_path], tmp_path.iterdir()):
         assert cause in run("apply", *paths, "--name", "s", exit_code=1).stderr
+    assert cause in run("apply", tmp_path, "--name", "s", "--allow-empty", exit_code=1).stderr
+    with pytest.warns(UserWarning), pytest.raises(CallerError, match=cause):
+        client.apply("s", read_subscriptions(tmp_path))
     assert matching(client, n=1) == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("name", "before", "after"),
+    [
+        ("b.txt", "n = 1", ""),
+        ("b.ini", "n >= 1", "n >="),
+        ("b.csv", "id,expr\nb,n = 1\n", "id,expr\n"),
+        ("b.json", '{"expr": "n = 1"}', "[]"),
+    ],
+)
+def test_a_file_loses_all_its_rules_only_with_confirmation(run, client, tmp_path, name, before, after):
+    apply = ("apply", tmp_path, "--name", "s")
+    (tmp_path / "a.txt").write_text("n = 2")
+    (tmp_path / name).write_text(before)
+    run(*apply)
+    (tmp_path / name).write_text(after)
+    assert f"{name} has no rules" in run(*apply, "--dry-run").stderr
+    assert "--allow-empty" in run(*apply, exit_code=1).stderr and client.sets() == {"s": 2}
+    assert "1 removed" in run(*apply, "--allow-empty").stdout
+    (tmp_path / "c.json").write_text('{"expr": "n = 3"}')
+    assert "1 added" in run(*apply).stdout
+    (tmp_path / "c.json").unlink()
+    assert "1 removed" in run(*apply).stdout  # its id shows that it was in another file
+
+
+def test_a_terminal_is_asked_about_a_file_without_rules(run, client, tmp_path, monkeypatch):
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    (tmp_path / "a.txt").touch()
+    (tmp_path / "b.txt").write_text("n = 2")
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    for answer, exit_code, left in (("n", 1, ["a"]), ("y", 0, [])):
+        done = run("apply", tmp_path, "--name", "s", exit_code=exit_code, answer=answer)
+        assert "Go on?" in done.stderr and matching(client, n=1) == left
 
 
 def test_warnings_have_their_lines_and_ids_stay_text(run, tmp_path):

@@ -1,0 +1,34 @@
+"""What `read_subscriptions` returns: the subscriptions, and whether their files were read whole."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable
+from typing import Any
+
+from pubsub_cluster.base.errors import CallerError
+
+
+class FileItems(Generator[dict[str, Any], None, None]):
+    """A generator of subscriptions.
+
+    Attributes
+    ----------
+    incomplete : list of CallerError
+        The reasons why rules may be missing, as far as the files have been read. `Client.apply` raises the
+        first.
+    """
+
+    def __init__(self, items: Iterable[dict[str, Any]], incomplete: list[CallerError]) -> None:
+        self._items = items if isinstance(items, Generator) else (item for item in items)
+        self.incomplete = incomplete
+
+    def __iter__(self) -> Generator[dict[str, Any], None, None]:
+        return self._items
+
+    def send(self, value: None) -> dict[str, Any]:
+        """Return the next subscription."""
+        return self._items.send(value)
+
+    def throw(self, *arguments: Any) -> dict[str, Any]:
+        """Raise an exception in the generator."""
+        return self._items.throw(*arguments)

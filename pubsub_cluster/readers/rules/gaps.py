@@ -1,0 +1,65 @@
+"""Signs that a file has, or had, more rules than can be read. Each gives an `Incomplete` note."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from pubsub_cluster.language.dialects.exports import Incomplete
+from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS
+from pubsub_cluster.readers.source import Source
+
+_EDGE_BYTES = 1 << 16
+_NEXT_TOKEN = rb'"NextToken"\s*:\s*"[^"]+"\s*'
+# Text after a carriage return, another of Unicode's line ends, or a zero byte, in UTF-8.
+_RUNS_ON = re.compile(rb"(?:\r|\v|\f|\xc2\x85|\xe2\x80[\xa8\xa9])[ \t]*+\S|\0").search
+
+
+def comment_gap(line: bytes, number: int) -> Incomplete | None:
+    """Return a note if a comment seems to run on into further lines."""
+    if _RUNS_ON(line) and line.lstrip().startswith(COMMENT_STARTS):
+        return Incomplete(
+            f"the comment on line {number} has zero bytes or another kind of line end, and rules after them "
+            "were not read. Save the file with one kind of line end."
+        )
+    return None
+
+
+def header_gap(lines: Sequence[str]) -> Incomplete | None:
+    """Return a note if the lines up to a table's header seem to run on into its rows."""
+    if any(_RUNS_ON(line.encode()) for line in lines):
+        return Incomplete(
+            "the header has zero bytes or another kind of line end, and rules after them were not read. "
+            "Save the file with one kind of line end."
+        )
+    return None
+
+
+def watch_pages(source: Source, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Pass on an exported list that is read rule by rule, and note if it is only one page."""
+    tail = b""
+    for chunk in chunks:
+        tail = (tail + chunk)[-_EDGE_BYTES:]
+        yield chunk
+    if re.match(rb"\s*\{\s*" + _NEXT_TOKEN, source.head) or re.search(_NEXT_TOKEN + rb"\}\s*\Z", tail):
+        remedy = "Export it without a page limit."
+        source.note(Incomplete(f"the list has a NextToken, so more rules exist. {remedy}"))
+
+
+def watch_last_row(source: Source, chunks: Iterator[bytes], separator: str, width: int) -> Iterator[bytes]:
+    """Pass on a table, and note if it ends in the middle of a row."""
+    tail = b""
+    for chunk in chunks:
+        tail = (tail + chunk[-_EDGE_BYTES:])[-_EDGE_BYTES:]
+        yield chunk
+    _, has_start, last = tail.rpartition(b"\n")
+    # After an odd number of quotes, the row began on an earlier line.
+    if has_start and last.strip() and last.count(b'"') % 2 == 0:
+        cell_count = re.sub(rb'"[^"]*"', b"", last).count(separator.encode()) + 1
+        if cell_count < width:
+            source.note(
+                Incomplete(
+                    f"the last row has {cell_count} of {width} fields and no line end, so the file seems to "
+                    "be cut off. If it is whole, add a line end."
+                )
+            )
