@@ -91,6 +91,7 @@ def check(
     """
     from pubsub_cluster.language.lint.findings import COST_CODE
     from pubsub_cluster.preview.run import preview_all
+    from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
     from pubsub_cluster.readers import Reader
 
     if len(subject) > 1 and not all(map(_is_file, subject)):
@@ -126,6 +127,9 @@ def check(
     previews = preview_all([each for _, each in candidates], payloads, schema, limits, examples, time_limit_s)
     for (origin, _), preview in zip(candidates, previews, strict=True):
         _print(origin, preview, as_json)
+    judged = [
+        each for (origin, _), each in zip(candidates, previews, strict=True) if not is_disabled_rule(origin)
+    ]
     warned_count = sum(bool(each.warnings) for each in previews)
     if (total := len(previews) + invalid_count) > 1:
         note(
@@ -136,7 +140,7 @@ def check(
         invalid_count
         or reader.bad_count
         or (events and previews[0].refused_count)
-        or (strict and any(one.code != COST_CODE for each in previews for one in each.warnings))
+        or (strict and any(one.code != COST_CODE for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
 

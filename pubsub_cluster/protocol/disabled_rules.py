@@ -1,13 +1,20 @@
-"""A disabled rule of an AWS export matches nothing, so an unsupported pattern in it must not fail a load."""
+"""A disabled rule of an AWS export matches nothing, so it must not make a load or a check fail."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.syntax.json_form import expression_from_any
+
+
+def is_disabled_rule(item: Mapping[str, Any]) -> bool:
+    """Return whether an item is an EventBridge rule whose state is ``DISABLED``."""
+    if item.get("enabled") is not False:
+        return False
+    return isinstance(metadata := item.get("metadata"), dict) and metadata.get("State") == "DISABLED"
 
 
 def unless_disabled_and_invalid(

@@ -39,6 +39,7 @@ from pubsub_cluster.readers.rules.file_kinds import (
 from pubsub_cluster.readers.rules.gaps import comment_gap
 from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, NoRulesError, refuse_other_file
 from pubsub_cluster.readers.rules.parameters import Parameters
+from pubsub_cluster.readers.rules.standby import without_disabled_copies
 from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
 from pubsub_cluster.readers.source import Source, encode_record
 
@@ -118,7 +119,7 @@ class SubscriptionReader(Reader):
         With an `id_prefix`, an item without an id gets a stable one. The prefix is followed by `content_id`
         or, for the only rule of a JSON or YAML file, by the file's path within its input, without the suffix.
         """
-        entries = self._entries(owner, as_it_is)
+        entries = without_disabled_copies(self._entries(owner, as_it_is), self._on_note)
         return entries if id_prefix is None else self._with_ids(entries, id_prefix)
 
     def bad(self, bad: BadLine) -> None:

@@ -110,6 +110,26 @@ def test_a_disabled_rule_fails_no_command(export):
     run("explain", "live", "--rules", export, "--envelope", "none", "--event", '{"n": 1}')
 
 
+@pytest.mark.heavy
+@pytest.mark.parametrize("enabled_at", [0, 1, 2, None])
+def test_a_disabled_copy_does_not_take_the_place_of_a_rule(enabled_at, tmp_path):
+    for region in range(3):
+        rules = [("shared", region == enabled_at, VALID), (f"own-{region}", True, VALID)]
+        (tmp_path / f"{region}.json").write_text(SOURCES["listing"](rules))
+    items, notes = read(tmp_path, include_disabled=True)
+    assert len(items) == 4 and states(items)["shared"] is (enabled_at is not None)
+    assert [item["id"] for item in items if item["id"] != "shared"] == ["own-0", "own-1", "own-2"]
+    assert notes.count("another rule has its id") == 2
+    run("load", tmp_path, "--dry-run")
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("is_on", [False, True])
+def test_a_warning_about_a_disabled_rule_fails_no_strict_check(is_on, tmp_path):
+    (path := tmp_path / "rules.json").write_text(SOURCES["listing"]([("old", is_on, {"gone": [1]})]))
+    assert "`gone`" in run("check", path, "--events", '{"n": 1}', "--strict", code=int(is_on)).stderr
+
+
 @pytest.mark.parametrize("source", SOURCES)
 def test_an_enabled_rule_with_an_unsupported_pattern_is_still_refused(source, tmp_path):
     (path := tmp_path / "rules.json").write_text(SOURCES[source]([("odd", True, UNSUPPORTED)]))

@@ -24,3 +24,20 @@ def test_a_build_reports_each_kind_with_its_first_id(spark: Any, tmp_path: Path)
     rows = spark.sql("values ('a', 'k = 1'), ('c', 'city = Paris'), ('b', 'city = Berlin') as t(id, expr)")
     with pytest.warns(SubscriptionWarning, match=r"'b': .*Berlin.*\(2 in all\) \[bare_word\]"):
         assert build(rows, tmp_path / "layout").subscriptions == 3
+
+
+def test_the_column_enabled_pauses_only_if_it_has_only_truth_values(spark: Any, tmp_path: Path) -> None:
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+    from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
+
+    dated, switched, notes = str(tmp_path / "a.parquet"), str(tmp_path / "b.parquet"), list[Any]()
+    for path, cells in ((dated, ["no", None, "2024-03-01"]), (switched, [" Off", "", "Y"])):
+        pq.write_table(pa.table({"id": ["a", "b", "c"], "expr": ["n = 1"] * 3, "enabled": cells}), path)
+    prepare_subscriptions(spark, [dated], Schema(), str(tmp_path / "out"), on_warning=notes.append)
+    assert pq.read_table(tmp_path / "out" / "subscriptions")["enabled"].to_pylist() == [True] * 3
+    rows = read_subscriptions(spark, [dated, switched], on_note=notes.append).collect()
+    assert [row.enabled for row in rows] == [None, None, None, False, None, True]
+    assert ["pauses no rule" in str(note) for note in notes] == [True, True]

@@ -26,12 +26,13 @@ from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
+from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.records import columns_of
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
-from pubsub_cluster.readers.blocks import OnNote
+from pubsub_cluster.readers.blocks import Note, OnNote
 from pubsub_cluster.readers.formats.json_text import is_documents
 from pubsub_cluster.readers.rules.parameters import Parameters
 
@@ -80,7 +81,7 @@ def read_subscriptions(
             if DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
-                rows = with_dialect(_table(spark, path), dialect)
+                rows = with_dialect(_table(spark, path, on_note), dialect)
             else:
                 rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
@@ -96,10 +97,7 @@ def read_subscriptions(
     if found is None:
         raise CallerError("no subscription file was given", remedy="Pass at least one path.")
     for note in values.unused_notes():
-        if on_note is None:
-            warnings.warn(str(note), stacklevel=2)
-        else:
-            on_note(note)
+        _report(note, on_note)
     if owner is None:
         return found
     known = F.col("owner") if "owner" in found.columns else F.lit(None)
@@ -121,8 +119,16 @@ def is_line_file(path: str) -> bool:
     return path.endswith(LINE_ENDINGS)
 
 
-def _table(spark: SparkSession, path: str) -> DataFrame:
-    return spark.read.parquet(path).withColumn("file", F.col("_metadata.file_path"))
+def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:
+    table = spark.read.parquet(path).withColumn("file", F.col("_metadata.file_path"))
+    return with_boolean_enabled(table, lambda text: _report(Note(path, text), on_note), SPARK_BOOLEANS)
+
+
+def _report(note: Note, on_note: OnNote | None) -> None:
+    if on_note is None:
+        warnings.warn(str(note), stacklevel=3)
+    else:
+        on_note(note)
 
 
 def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:

@@ -28,6 +28,7 @@ from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
+from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
@@ -402,6 +403,7 @@ def prepare_subscriptions(
         frames, good = read_frames(spark, good)
         if not documents:
             good.check_readable()
+        frames = [with_boolean_enabled(frame, on_warning) for frame in frames]
         validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
         # Persisted because the result is written to two outputs.
         outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()
