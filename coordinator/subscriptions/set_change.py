@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Sequence
-from functools import partial
-from itertools import islice, takewhile
-from operator import add, attrgetter
+from contextlib import suppress
+from functools import partial, reduce
+from operator import add, xor
 from typing import Any
 
 import msgspec
@@ -32,13 +32,12 @@ from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.storage.change_log import encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import Row
-from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, SetEntries
+from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, Run, SetEntries
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.sets import REPORTED_MAX, ApplyFields, ApplyPart, set_tag
-from pubsub_cluster.registry.staging import Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES, SUBSCRIBE, Change
 from pubsub_cluster.shm.files.details import Members
@@ -49,7 +48,6 @@ BATCH_RULES = 256
 REHEARSED_ITEMS_MIN, STORED_ITEMS = 16_384, 256
 """Rules and their constants: from how many a request is rehearsed, and how many are stored in one step."""
 
-_prepared_of = attrgetter("prepared")
 _decode_part = msgspec.json.Decoder(ApplyPart).decode
 
 
@@ -77,13 +75,12 @@ class SetChange:
         self._decoded: deque[tuple[int, ChangeItem]] = deque()
         self._decoded_removals: deque[str] = deque()
         self._entries = SetEntries(scoped, fields)
-        self._removals: list[Entry] = []
-        self._waiting: deque[Entry] = deque()  # to be staged
+        self._removals: deque[Run | Entry] = deque()
+        self._waiting: deque[Run | Entry] = deque()  # to be staged
         self._capacity = NO_COUNTS  # that the prepared rules need
-        self._rehearsed: deque[Entry] | None = None  # to stage again after the rehearsal
-        self._unstored: deque[Entry] = deque()  # rehearsed; their predicates are next
+        self._rehearsed: deque[Run | Entry] | None = None  # to stage again after the rehearsal
+        self._unstored: deque[Run | Entry] = deque()  # rehearsed; their predicates are next
         self._may_rehearse = not fields.dry_run
-        self._unbatched = 0  # leading entries that are staged one by one, since their batch was not taken
         self._log_rows: list[Row] = []
         self._logged = 0  # changes in these rows
         self._discarded_forms: list[Form | None] | None = None
@@ -115,7 +112,7 @@ class SetChange:
             self._store_predicates()
             return
         if self._decoded_removals:
-            self._removals.append(self._prepare(self._decoded_removals.popleft(), None))
+            self._prepare(Entry(self._decoded_removals.popleft(), None), self._removals)
             return
         if not self._decoded:
             try:
@@ -138,21 +135,27 @@ class SetChange:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})
-            self._waiting.append(self._prepare(item.id, Rule(digest, body, compiled)))
+            self._prepare(Entry(item.id, Rule(digest, body, compiled)), self._waiting)
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
 
-    def _prepare(self, name: str, rule: Rule | None) -> Entry:
-        entry = self._entries.prepare(name, rule)
-        if entry.prepared is not None and rule is not None:
-            self._capacity = CatalogueCounts._make(map(add, self._capacity, entry.prepared.capacity))
-        return entry
+    def _prepare(self, entry: Entry, steps: deque[Run | Entry]) -> None:
+        """Add an entry to the last run or to a new one, or else by itself."""
+        last = steps[-1] if steps else None
+        run = last if isinstance(last, Run) and len(last.entries) < BATCH_RULES else Run()
+        if not self._entries.prepare(entry, run):
+            steps.append(entry)
+        elif run is not last:
+            steps.append(run)
 
     def begin_staging(self) -> None:
         """Order the entries, and decide whether the second pass is a rehearsal."""
         self._waiting.extendleft(reversed(self._removals))  # first, to make room within limits and quotas
         self._removals.clear()
+        if self._may_rehearse:
+            needed = [one.prepared.capacity for one in self._waiting if isinstance(one, Run)]
+            self._capacity = CatalogueCounts._make(map(sum, zip(NO_COUNTS, *needed, strict=True)))
         if self._may_rehearse and self._capacity.rows + self._capacity.constants >= REHEARSED_ITEMS_MIN:
             self._rehearsed = self._waiting.copy()
         self._may_rehearse = False
@@ -162,35 +165,31 @@ class SetChange:
         if self._rehearsed is None or self._error_count:
             return False
         self._unstored, self._rehearsed = self._rehearsed, None
-        self._size_change = self._checksum_change = self._unbatched = 0
+        self._size_change = self._checksum_change = 0
         self._discarded_forms = None
         return True
 
     def _store_predicates(self) -> None:
         """Store those of the next prepared rules, if the catalogue keeps room to stage the whole set."""
-        entries: list[Entry] = []
-        item_count = 0
-        while self._unstored and item_count < STORED_ITEMS:
-            entries.append(entry := self._unstored.popleft())
-            item_count += 1 + (entry.prepared.capacity.constants if entry.prepared else 0)
-        prepared = list(filter(None, map(_prepared_of, entries)))
-        needed = map(sum, zip(self._capacity, *[one.capacity for one in prepared], strict=True))
-        try:
-            forms = [one.form for one in prepared if one.form is not None]
-            stored = iter(self._registry.store_predicates(forms, CatalogueCounts._make(needed)))
-        except (LimitError, SegmentError):
-            self._waiting += entries
-            return
-        for name, rule, one, replaced in entries:
-            if one is not None and one.form is not None:
-                one = Prepared(one.change, next(stored), one.capacity, one.revision)
-            self._waiting.append(Entry(name, rule, one, replaced))
+        if isinstance(run := self._unstored[0], Run):
+            forms, capacity, first = run.prepared.forms, run.prepared.capacity, run.stored_count
+            run.stored_count += 1 + STORED_ITEMS * len(forms) // (len(forms) + capacity.constants)
+            given = list(filter(None, forms[first : run.stored_count]))
+            with suppress(LimitError, SegmentError):
+                needed = CatalogueCounts._make(map(add, self._capacity, capacity))
+                if given:  # a run has only rules or only removals
+                    forms[first : run.stored_count] = self._registry.store_predicates(given, needed)
+            if run.stored_count < len(forms):
+                return
+        self._waiting.append(self._unstored.popleft())
 
     def stage_next(self) -> None:
-        """Stage a batch of prepared entries, or one other entry."""
+        """Stage a run, or one other entry."""
         try:
-            if self._unbatched or not self._stage_batch():
-                self._stage_one()
+            if isinstance(step := self._waiting.popleft(), Run):
+                self._stage_run(step)
+            else:
+                self._stage_one(step)
         finally:
             self._registry.staging.guard = None
         if len(self.changes) - self._logged >= GROUP_CHANGES and self._is_real:
@@ -200,24 +199,20 @@ class SetChange:
     def _is_real(self) -> bool:
         return not self._fields.dry_run and self._rehearsed is None
 
-    def _stage_batch(self) -> bool:
-        """Stage the next entries as far as they are prepared; return whether any was staged."""
-        batch = list(takewhile(bool, map(_prepared_of, islice(self._waiting, BATCH_RULES))))
+    def _stage_run(self, run: Run) -> None:
+        """Stage as much of a run as can be staged in bulk; its other entries follow one by one."""
         staging, quotas = self._registry.staging, self._scoped.quotas
         # Of what `ScopedChanges.admit` checks, the owner has passed already.
         staging.guard = partial(quotas.charge, self._tenant) if quotas.applies_to(self._tenant) else None
-        changes = staging.stage_prepared(batch) if batch else []
-        self._unbatched = len(batch) - len(changes)
-        for change in changes:
-            self._add(change, self._waiting.popleft().replaced)
-        return bool(changes)
+        changes = staging.stage_prepared(run.prepared)
+        self._add(changes, run.replaced[: len(changes)])
+        self._waiting.extendleft(reversed(run.entries[len(changes) :]))
 
-    def _stage_one(self) -> None:
-        self._unbatched = max(0, self._unbatched - 1)
-        self._registry.staging.guard, entry = self._scoped.admit, self._waiting.popleft()
+    def _stage_one(self, entry: Entry) -> None:
+        self._registry.staging.guard = self._scoped.admit
         try:
             for change, replaced in self._entries.stage(entry):
-                self._add(change, replaced)
+                self._add([change], [replaced])
         except PubSubError as error:
             self._refuse(entry.name, error)
 
@@ -231,14 +226,12 @@ class SetChange:
         rows, self._log_rows = self._log_rows, []
         return rows
 
-    def _add(self, change: Change, replaced: Member) -> None:
-        self.changes.append(change)
-        if replaced:
-            self._size_change -= 1
-            self._checksum_change ^= replaced[1]
-        if change.member:
-            self._size_change += 1
-            self._checksum_change ^= change.member[1]
+    def _add(self, changes: list[Change], replaced: list[Member]) -> None:
+        self.changes += changes
+        joined = [one.member[1] for one in changes if one.member]
+        left = [member[1] for member in replaced if member]
+        self._size_change += len(joined) - len(left)
+        self._checksum_change = reduce(xor, joined + left, self._checksum_change)
 
     def _refuse(self, name: Any, error: PubSubError) -> None:
         self._error_count += 1

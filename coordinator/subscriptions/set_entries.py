@@ -7,6 +7,7 @@ be prepared, or whose subscription has changed since, is staged by itself, and o
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import DuplicateIdError, PubSubError
@@ -14,7 +15,8 @@ from pubsub_cluster.base.tenants import qualified, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.language.record import DEFAULT_OWNER, DEFAULTS
 from pubsub_cluster.protocol.sets import ApplyFields
-from pubsub_cluster.registry.staging import Compiled, LiveSubscription, Prepared
+from pubsub_cluster.registry.prepared import Prepared
+from pubsub_cluster.registry.staging import Compiled, LiveSubscription
 from pubsub_cluster.shm.files.change_groups import Change
 
 Member: TypeAlias = tuple[str, int] | None
@@ -29,22 +31,30 @@ class Rule(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """What a request wants for one id.
-
-    Attributes
-    ----------
-    name : str
-    rule : Rule or None
-        None removes the id from the set.
-    prepared : Prepared or None
-    replaced : tuple of str and int, or None
-        The set and digest of the subscription that the prepared change replaces or removes.
-    """
+    """What a request wants for one id: a rule, or with None its removal from the set."""
 
     name: str
     rule: Rule | None
-    prepared: Prepared | None = None
-    replaced: Member = None
+
+
+@dataclass(slots=True)
+class Run:
+    """Consecutive entries that are all prepared, each as one change.
+
+    Attributes
+    ----------
+    entries : list of Entry
+    prepared : Prepared
+    replaced : list
+        For each change, the set and digest of the subscription that it replaces or removes, or None.
+    stored_count : int
+        The leading forms whose predicates are in the catalogue.
+    """
+
+    entries: list[Entry] = field(default_factory=list)
+    prepared: Prepared = field(default_factory=Prepared)
+    replaced: list[Member] = field(default_factory=list)
+    stored_count: int = 0
 
 
 class SetEntries:
@@ -54,26 +64,29 @@ class SetEntries:
         self._who, self._staging, self._fields = scoped.who, scoped.registry.staging, fields
         self._tenant = scoped.who.scope.tenant
 
-    def prepare(self, name: str, rule: Rule | None) -> Entry:
-        """Return an entry, prepared if it makes exactly one valid change of the catalogue as it is now."""
-        staging = self._staging
+    def prepare(self, entry: Entry, run: Run) -> bool:
+        """Add an entry to a run if it makes exactly one valid change of the catalogue as it is now."""
+        staging, rule = self._staging, entry.rule
         try:
-            stored = qualified(self._tenant, name)
+            stored = qualified(self._tenant, entry.name)
             live = staging.find(stored)
             if self._is_done(rule, live):
-                return Entry(name, rule)
+                return False
             if rule is None:
-                prepared = staging.prepare(staging.removal(stored), None)
+                change, form = staging.removal(stored), None
             elif live is None:
-                prepared = staging.prepare(*staging.new_subscription(*self._new(stored, rule)))
+                change, form = staging.new_subscription(*self._new(stored, rule))
             elif self._keeps_owner(rule, live):
-                prepared = staging.prepare(*staging.changed_subscription(*self._update(stored, rule)))
+                change, form = staging.changed_subscription(*self._update(stored, rule))
             else:
-                return Entry(name, rule)
-            self._who.check_owner(prepared.change.owner)
+                return False
+            self._who.check_owner(change.owner)
+            staging.prepare(change, form, run.prepared)
         except PubSubError:
-            return Entry(name, rule)
-        return Entry(name, rule, prepared, live and live.member)
+            return False
+        run.entries.append(entry)
+        run.replaced.append(live and live.member)
+        return True
 
     def stage(self, entry: Entry) -> Iterator[tuple[Change, Member]]:
         """Stage one entry; yield each change with the member that it replaces. Raises `PubSubError`."""

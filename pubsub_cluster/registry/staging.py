@@ -55,6 +55,7 @@ from pubsub_cluster.language.subscription import (
 )
 from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.catalogue.draft import forms_capacity
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
@@ -66,7 +67,6 @@ QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 # Many owners often have the same rule. The vocabulary does not cache rules with a check, so their forms are
 # cached here. Rules with `$seq` or `$str` are not, because a short one can expand to a huge form.
 KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
-NEW, UNSETTLED = 0, -1  # revisions that no subscription has
 
 Answer: TypeAlias = dict[str, Any]
 
@@ -184,26 +184,6 @@ class Compiled(NamedTuple):
 
 _live_fields = attrgetter(*LiveSubscription._fields)
 _new_compiled = partial(tuple.__new__, Compiled)
-
-
-class Prepared(NamedTuple):
-    """A valid change, whose version and new handle are not final.
-
-    Attributes
-    ----------
-    change : Change
-    form : Form or None
-        As it is stored; None for a removal.
-    capacity : CatalogueCounts
-        The space that it needs.
-    revision : int
-        Of the subscription that it replaces or removes, or `NEW`. The change holds only for this revision.
-    """
-
-    change: Change
-    form: Form | None
-    capacity: CatalogueCounts
-    revision: int
 
 
 class _Plain(NamedTuple):
@@ -534,34 +514,35 @@ class Staging:
         form, expression = compiled or self.compile(body)
         return _change_of(self.next_version, SUBSCRIBE, handle, name, expression, record, member), form
 
-    def prepare(self, change: Change, form: Form | None) -> Prepared:
-        """Do the part of staging a valid change that only a change of the same id can affect."""
+    def prepare(self, change: Change, form: Form | None, prepared: Prepared) -> None:
+        """Add a valid change to `prepared`. Only another change of the same id can make it invalid."""
         name, revision = change.subscription_id, NEW
         if name in self._overlay:  # a rollback may give its version to another change
             revision = UNSETTLED
         elif change.operation != SUBSCRIBE:
             revision = self._revision_of(self._find_row(name))
         if form is None:
-            return Prepared(change, None, NO_COUNTS, revision)
+            prepared.append(change, None, revision, NO_COUNTS)
+            return
         stored = owned_form(form, change.owner)
         stored = stored if change.enabled else PAUSED
-        return Prepared(change, stored, capacity_bound(change, stored), revision)
+        prepared.append(change, stored, revision, capacity_bound(change, stored))
 
-    def stage_prepared(self, prepared: Sequence[Prepared]) -> list[Change]:
+    def stage_prepared(self, prepared: Prepared) -> list[Change]:
         """Stage changes in bulk; return the first ones as they were staged, which may be none.
 
         The next one then has to be staged by itself, for example because its id has been taken since.
         """
-        drafts, forms, capacities, revisions = zip(*prepared, strict=True)
+        drafts, reserved = prepared.changes, prepared.capacity
         ids, are_new = list(map(_id_of, drafts)), [one.operation == SUBSCRIBE for one in drafts]
         if (
             self._count_live() + self._staged_live + sum(are_new) > self.limits.subscriptions_max
             or len(set(ids)) < len(ids)
             or not self._overlay.keys().isdisjoint(ids)
-            or [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != [*revisions]
         ):
             return []
-        reserved = _new_counts(map(sum, zip(*capacities, strict=True)))
+        if [NEW if row < 0 else self._revision_of(row) for row in self._find_rows(ids)] != prepared.revisions:
+            return []
         try:
             self._reserve(reserved)
         except (LimitError, SegmentError):
@@ -575,7 +556,7 @@ class Staging:
         self._reservations.append((self.next_version + len(changes) - 1, reserved))
         self.next_handle += sum(are_new[: len(changes)])
         self._staged_live += sum([ADDED[change.operation] for change in changes])
-        self._stage_all(changes, forms[: len(changes)])
+        self._stage_all(changes, prepared.forms[: len(changes)])
         return changes
 
     def update(

@@ -32,7 +32,6 @@ from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
 from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
-from pubsub_cluster.coordinator.subscriptions.set_entries import Entry
 from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueCompactor
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import Op
@@ -300,7 +299,7 @@ def test_prepared_entries_give_the_result_of_entries_staged_one_by_one(loop: Loo
             op, name = random.choice([Op.UPDATE, Op.UPDATE, Op.UNSUBSCRIBE]), random.choice(list(rules))
             item = name if op is Op.UNSUBSCRIBE else {"id": name, "expr": f"z = {number}"}
             plain = reference.set_change(rules)
-            plain._entries.prepare = Entry
+            plain._entries.prepare = lambda entry, run: False
             requests = {
                 "set": partial(reference.queue.submit_set, b"set", ("set",), plain),
                 "other": partial(reference.change, op, item),
