@@ -24,7 +24,7 @@ from pubsub_cluster.coordinator.access.account_file import (
     read_server_key,
     write_accounts,
 )
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.access import QUOTAS, Role
 
 ACTIONS = ("add", "list", "rotate", "revoke", "quota")

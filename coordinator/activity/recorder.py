@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
 from pubsub_cluster.coordinator.activity.tail import Tail, TailFilter
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import query_words
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of

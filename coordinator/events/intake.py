@@ -10,7 +10,7 @@ from pubsub_cluster.base.tenants import Scope, qualified
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.events.fingerprint import fingerprint
 from pubsub_cluster.coordinator.events.publish_queue import Publication
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import Answer, PublishRequest
 from pubsub_cluster.registry.clock import Clock, check_timestamp
 

@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.notifications.listeners import stream_of
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import MISSED_MAX, Message, Op
 

@@ -36,7 +36,7 @@ from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
 from pubsub_cluster.protocol.queues import (
     ERROR_LENGTH_MAX,

@@ -14,7 +14,7 @@ import msgspec
 from pubsub_cluster.base.errors import CallerError, ProtocolError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
 from pubsub_cluster.protocol.multicast import Entries, Record
 from pubsub_cluster.protocol.pushes import DurablePush, Push, columns_of, decode_durable_push, decode_push

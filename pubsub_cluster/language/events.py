@@ -17,9 +17,10 @@ from pubsub_cluster.base.errors import DomainError, EventError, LimitError, PubS
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.documents import repair_key, repair_text
 from pubsub_cluster.language.event_tree import DocumentValues, tree_of_document
+from pubsub_cluster.language.names import check_name, utf8_size_bytes
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.timestamps import iso_text
-from pubsub_cluster.language.values import Value, check_name, is_wide, utf8_size_bytes
+from pubsub_cluster.language.values import Value, is_wide
 
 FlatEvent: TypeAlias = dict[str, tuple[Value, ...]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from pubsub_cluster.base.errors import TextSyntaxError
-from pubsub_cluster.language.values import utf8_size_bytes
+from pubsub_cluster.language.names import utf8_size_bytes
 
 _SNIPPET_SIZE: Final = 72
 

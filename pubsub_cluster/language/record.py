@@ -26,8 +26,8 @@ from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.timestamps import parse_timestamp, validity_us
-from pubsub_cluster.language.values import check_name
 
 DEFAULT_OWNER = "default"
 State: TypeAlias = Literal["active", "paused", "pending", "expired"]

@@ -18,9 +18,9 @@ from pubsub_cluster.base.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form, owned_form
-from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.held import HeldChanges

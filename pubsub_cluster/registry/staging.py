@@ -36,6 +36,7 @@ from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.record import (
     CHANGEABLE_KEYS,
@@ -53,7 +54,6 @@ from pubsub_cluster.language.subscription import (
     decoded,
     owned_form,
 )
-from pubsub_cluster.language.values import check_name
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed

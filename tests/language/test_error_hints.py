@@ -5,9 +5,9 @@ from enum import StrEnum
 import pytest
 
 from pubsub_cluster.base.errors import ExpressionError, TextSyntaxError
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.wellformed import checked_constant
-from pubsub_cluster.language.values import check_name
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import EventError, ExpressionError, LimitError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.values import (
-    check_name,
     fold,
     number_key,
     number_keys_float64,

@@ -20,12 +20,12 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
 from pubsub_cluster.language.expression import ARITHMETIC_OPERATORS, Expression, has_computed
+from pubsub_cluster.language.names import utf8_size_bytes
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import NUMBER, number_of, unquoted
-from pubsub_cluster.language.values import utf8_size_bytes
 
 SKELETONS_MAX = 1_024
 SIGHTINGS = 3

@@ -18,7 +18,7 @@ from pubsub_cluster.language.dialects.pattern_fields import OPERATORS, Field, ab
 from pubsub_cluster.language.dialects.pattern_json import InvalidPart, Place, decode_pattern
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import ELEMENT, Atom, Expression, Quantified
-from pubsub_cluster.language.values import utf8_size_bytes
+from pubsub_cluster.language.names import utf8_size_bytes
 
 Combination: TypeAlias = dict[str, Field]
 _Fields: TypeAlias = list[tuple[str, Field]]

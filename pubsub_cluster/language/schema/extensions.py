@@ -19,6 +19,7 @@ import orjson
 
 from pubsub_cluster.base.errors import CallerError, LimitError, SchemaConflictError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.schema.attribute import Attribute, Domain, read_attribute, read_domain
 from pubsub_cluster.language.schema.declarations import check_keys, flag, nearest
 from pubsub_cluster.language.schema.event_types import (
@@ -29,7 +30,6 @@ from pubsub_cluster.language.schema.event_types import (
     read_event_type,
 )
 from pubsub_cluster.language.schema.model import Schema
-from pubsub_cluster.language.values import check_name
 
 SCHEMA_SIZE_BYTES_MAX: Final = 1 << 20
 """Maximum JSON size of an extended schema, which is sent in every ``hello`` reply."""

@@ -42,8 +42,8 @@ from pubsub_cluster.language.expression import (
     Within,
     paths_of,
 )
+from pubsub_cluster.language.names import check_name, utf8_size_bytes
 from pubsub_cluster.language.strings.stems import LANGUAGES
-from pubsub_cluster.language.values import check_name, utf8_size_bytes
 
 WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
 WITH_LIST: Final = frozenset({Operator.IN, Operator.NOT_IN})

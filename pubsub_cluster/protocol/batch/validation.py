@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
-from pubsub_cluster.language.values import check_name
+from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.batch.datetimes import TIME_KINDS
 from pubsub_cluster.protocol.batch.payload import Buffer
 
