@@ -24,7 +24,7 @@ import orjson
 
 from pubsub_cluster.base.errors import ExpressionError, WindowError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
-from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.timestamps import parse_timestamp, validity_us
@@ -64,6 +64,7 @@ CHANGEABLE_KEYS = WIRE_KEYS.difference(NAME_KEYS)
 DEFAULTS = {name: getattr(Record(), name) for name in OPTIONAL_KEYS if name in CHANGEABLE_KEYS}
 """What a replacement gives to the fields that it omits."""
 
+_UNCONVERTED_KEYS = frozenset({"expr", *NAME_KEYS})
 _DERIVED_FROM = {"state": "enabled", "valid_from_time": "valid_from", "valid_until_time": "valid_until"}
 _REPORTED_KEYS = frozenset({"ok", "handle", "revision", "set", *_DERIVED_FROM})
 
@@ -78,14 +79,18 @@ def standard_item(item: Mapping[str, Any], dialect: str | None = None) -> dict[s
     CallerError
         A time, a name or the dialect is invalid.
     """
-    body = standard_update(item, dialect)
+    if dialect is None and _UNCONVERTED_KEYS.issuperset(item):  # most items of a bulk load
+        body = dict(item)
+    else:
+        body = standard_update(item, dialect)
+        if body.get("enabled", True) is None:
+            body["enabled"] = True
     for key in NAME_KEYS:
-        if (name := body.get(key)) is not None:
+        name = body.get(key, "")
+        if type(name) is not str or MARK in name:
             body[key] = qualified(DEFAULT_TENANT, name_text(name))  # refuses a reserved name
-    if body.get("owner", "") is None:
-        del body["owner"]
-    if body.get("enabled", True) is None:
-        body["enabled"] = True
+            if name is None and key == "owner":
+                del body[key]
     return body
 
 
@@ -94,16 +99,16 @@ def standard_update(item: Mapping[str, Any], dialect: str | None = None) -> dict
 
     A number is not converted to an id here: it may be a handle, and would name another subscription.
     """
-    body = without_reported(dict(item))
-    dialect = body.pop("dialect", dialect)
-    if "expr" in body:
+    body = dict(item) if ITEM_KEYS.issuperset(item) else without_reported(dict(item))
+    if (dialect := body.pop("dialect", dialect)) is not None:
+        if "expr" not in body:
+            raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
         body["expr"] = in_dialect(body["expr"], dialect)
-    elif dialect is not None:
-        raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
     for key in WINDOW_KEYS:
         if (bound := body.get(key)) is not None and type(bound) is not int:
             body[key] = _bound_us(key, bound)
-    if (metadata := body.get("metadata")) is not None and isinstance(metadata, Mapping):
+    metadata = body.get("metadata")
+    if metadata is not None and type(metadata) is not dict and isinstance(metadata, Mapping):
         body["metadata"] = dict(metadata)
     return body
 
@@ -162,7 +167,7 @@ def record_of(item: Any, limits: Limits) -> Record:
     ------
     ExpressionError, WindowError, LimitError
     """
-    body = members_of(item)
+    body = item if type(item) is dict and WIRE_KEYS.issuperset(item) else members_of(item)
     record = Record()
     if "owner" in body:
         record.owner = check_name(body["owner"], what="owner", limits=limits)

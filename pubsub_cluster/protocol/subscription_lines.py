@@ -73,10 +73,10 @@ def read_item(
             elif on_skip is not None:
                 on_skip(f"skipped the queue {name}: only `apply` creates queues.")
             return None
-    set_name = item.pop("set", None)
-    item = standard_item(item, dialect)
-    if set_name is not None:
-        item["set"] = set_name
+    if "set" in item:
+        item = standard_item(item, dialect) | {"set": item["set"]}
+    elif len(item) > 1 or dialect is not None:  # a bare expression has nothing to convert
+        item = standard_item(item, dialect)
     if owner is not None:
         item.setdefault("owner", owner)
     return item

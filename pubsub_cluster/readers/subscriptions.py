@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import itertools
-import re
 import warnings
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
@@ -32,6 +31,7 @@ from pubsub_cluster.readers.rules.file_kinds import (
     DOCUMENT_SUFFIXES,
     LINES,
     Holds,
+    column_key,
     rule_format,
     rule_workbook,
     what_it_holds,
@@ -156,7 +156,8 @@ class SubscriptionReader(Reader):
                 number += shift
                 try:
                     record = _row_item(line, self._dialect, is_switch) if is_table else line
-                    record = with_iso_bounds(record, self._dates)
+                    if self._dates.formats:
+                        record = with_iso_bounds(record, self._dates)
                     item = read_item(
                         record,
                         owner,
@@ -173,7 +174,7 @@ class SubscriptionReader(Reader):
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
-                    if self._include_disabled or not self._skip_disabled(block, item, record):
+                    if "enabled" not in item or not self._skip_disabled(block, item, record):
                         yield block, number, item
                 elif documents:
                     step = int(
@@ -200,13 +201,13 @@ class SubscriptionReader(Reader):
                 item["id"] = f"{stage}{item['id']}"
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))
-            elif item is not None and (self._include_disabled or not self._skip_disabled(block, item)):
+            elif item is not None and not self._skip_disabled(block, item):
                 yield block, number, item
         return count
 
     def _skip_disabled(self, block: Block, item: dict[str, Any], record: bytes | None = None) -> bool:
-        """Return whether an item is a disabled AWS rule, and note it. One of a collection has no `record`."""
-        if item.get("enabled") is not False:
+        """Return whether to skip a disabled AWS rule, and note it. One of a collection has no `record`."""
+        if self._include_disabled or item.get("enabled") is not False:
             return False
         if record is not None and ("expr" in (given := parse_line(record) or {}) or not is_export(given)):
             return False  # paused in our own format
@@ -293,7 +294,7 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
     item: dict[str, Any] = {}
     extra = {}
     for name, cell in (parse_line(line) or {}).items():
-        key, value = re.sub("[ -]", "_", name.lower()), cell.strip() if isinstance(cell, str) else cell
+        key, value = column_key(name), cell.strip() if isinstance(cell, str) else cell
         if key not in ITEM_KEYS or (key == "enabled" and not is_switch):
             extra[name] = value
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):

@@ -119,16 +119,18 @@ def is_key(predicate: Predicate) -> bool:
 def unindexed_by(form: NormalForm) -> Unindexed | None:
     """Return why a subscription is tested on every event; None if it is not, or is a plain catch-all."""
     predicates = form.predicates
-    keys = {2 * at for at, one in enumerate(predicates) if is_key(one)}
     if form.clauses is not None:
-        clauses = list(filter(keys.isdisjoint, form.clauses))
-        offers = [_of_clause(predicates, clause) for clause in clauses]
-    elif _of_program(form.program, lambda literal: (_KEY if literal in keys else _NOTHING, None))[0] == _KEY:
+        offers = [_of_clause(predicates, one) for one in form.clauses if not _has_key(predicates, one)]
+    elif (
+        _of_program(
+            form.program, lambda literal: (_KEY if _has_key(predicates, [literal]) else _NOTHING, None)
+        )[0]
+        == _KEY
+    ):
         return None
     else:
         offers = [_of_program(form.program, lambda literal: _of_literal(predicates, literal))]
-    causes = [cause for rank, cause in offers if rank != _KEY]
-    if not causes:
+    if not offers or not (causes := [cause for rank, cause in offers if rank != _KEY]):
         return None
     for predicate in predicates:
         if predicate.text_operator == SHAPE:
@@ -137,6 +139,14 @@ def unindexed_by(form: NormalForm) -> Unindexed | None:
                 return None
             causes.append(cause)
     return next(filter(None, causes), None)
+
+
+def _has_key(predicates: Sequence[Predicate], clause: Sequence[int]) -> bool:
+    # The first literal is usually a key, and a generator for `any` would cost more than testing it.
+    for literal in clause:  # noqa: SIM110
+        if not literal & 1 and is_key(predicates[literal >> 1]):
+            return True
+    return False
 
 
 @lru_cache(SHAPES_MAX)

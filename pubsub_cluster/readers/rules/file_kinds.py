@@ -64,6 +64,11 @@ class Holds(enum.Enum):
     RULES = "rules, like a damaged JSON file: it is an error"
 
 
+def column_key(name: str) -> str:
+    """Return the member of an item that a column's name may stand for: ``Valid from`` is ``valid_from``."""
+    return name.lower().replace(" ", "_").replace("-", "_")
+
+
 def what_it_holds(name: str, failure: UnsupportedFormatError) -> Holds:
     """Judge a file of a folder or archive that has an unsupported format."""
     if isinstance(failure, NoRulesError):
@@ -188,7 +193,7 @@ def _note_rules_above(source: Source, titles: Iterable[str]) -> None:
 
 def _refuse_repeats(header: Sequence[str]) -> None:
     """A second column of expressions must not pass for metadata."""
-    keys = [key for name in header if (key := re.sub("[ -]", "_", name.lower())) in ITEM_KEYS]
+    keys = [key for name in header if (key := column_key(name)) in ITEM_KEYS]
     if repeated := sorted({key for key in set(keys) if keys.count(key) > 1}):
         raise EventError("the header repeats a column name", seen=repeated, remedy="Rename one of them.")
 

@@ -13,11 +13,12 @@ _EDGE_BYTES = 1 << 16
 _NEXT_TOKEN = rb'"NextToken"\s*:\s*"[^"]+"\s*'
 # Text after a carriage return, another of Unicode's line ends, or a zero byte, in UTF-8.
 _RUNS_ON = re.compile(rb"(?:\r|\v|\f|\xc2\x85|\xe2\x80[\xa8\xa9])[ \t]*+\S|\0").search
+_has_suspect_byte = re.compile(rb"[\r\v\f\x85\xa8\xa9\0]").search  # several times as fast
 
 
 def comment_gap(line: bytes, number: int) -> Incomplete | None:
     """Return a note if a comment seems to run on into further lines."""
-    if _RUNS_ON(line) and line.lstrip().startswith(COMMENT_STARTS):
+    if _has_suspect_byte(line) and _RUNS_ON(line) and line.lstrip().startswith(COMMENT_STARTS):
         return Incomplete(
             f"the comment on line {number} has zero bytes or another kind of line end, and rules after them "
             "were not read. Save the file with one kind of line end."

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from pubsub_cluster.base.errors import EventError, WindowError
 from pubsub_cluster.language.date_formats import date_advice
+from pubsub_cluster.language.record import WINDOW_KEYS
 from pubsub_cluster.readers.blocks import parse_line
 from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.source import encode_record
-
-_BOUNDS = ("valid_from", "valid_until")
 
 
 def with_iso_bounds(line: bytes, dates: DateReader) -> bytes:
@@ -19,7 +18,7 @@ def with_iso_bounds(line: bytes, dates: DateReader) -> bytes:
         item = parse_line(line) or {}
     except EventError:
         return line
-    texts = {name: item[name] for name in _BOUNDS if isinstance(item.get(name), str)}
+    texts = {name: item[name] for name in WINDOW_KEYS if isinstance(item.get(name), str)}
     found = {name: date for name, text in texts.items() if (date := dates.iso(text))}
     return encode_record(item | found) if found and "expr" in item else line
 
