@@ -111,7 +111,7 @@ def tar_entries(file: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarI
             yield archive, entry
         # Reading on also makes a decompressor compare its checksum, which comes last.
         metered.bytes_max = math.inf
-        read = partial(archive.fileobj.read, tarfile.RECORDSIZE)  # type: ignore[union-attr]
+        read = partial(archive.fileobj.read, tarfile.RECORDSIZE)
         for i, rest in enumerate(iter(read, b"")):
             # The mark is two blocks of zeros, and the first has been read. Padding may be anything.
             if b"ustar" in rest or (i == 0 and any(rest[: tarfile.BLOCKSIZE])):

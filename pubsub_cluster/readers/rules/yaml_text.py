@@ -90,6 +90,7 @@ class _Builder:
             self._grow(event, _VALUE_SIZE + len(event.value))
             value = _scalar(event)
             if type(value) is float and event.tag is None and _TEXT_IN_YAML_1_1.fullmatch(event.value):
+                assert event.start_mark is not None
                 self._on_note(
                     f"line {event.start_mark.line + 1}: {event.value} was read as the number {value!r}, but "
                     f"YAML 1.1 and PyYAML take it as text. Quote it, or write !!float {event.value}."
