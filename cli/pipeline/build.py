@@ -52,6 +52,7 @@ MEBIBYTE = 1 << 20
     type=click.IntRange(1),
     help="Approximate maximum part size in MiB [default: a quarter of an executor's memory].",
 )
+@click.option("--strict", is_flag=True, help="Build nothing if any subscription is invalid.")
 @dialect_option
 @parameter_option
 @cores_option
@@ -65,6 +66,7 @@ def build(
     statistics_dir: str | None,
     parts: int | None,
     part_mb: int | None,
+    strict: bool,
     dialect: str | None,
     parameters: dict[str, str] | None,
     cores: int | None,
@@ -78,7 +80,8 @@ def build(
     `handle` column.
 
     Invalid subscriptions are written with their errors to Parquet files in the output folder, and the exit
-    code is then 1. On a Spark cluster, give the output as a URI unless every host mounts it.
+    code is then 1. If none is valid, nothing is built and the active generation stays. On a Spark cluster,
+    give the output as a URI unless every host mounts it.
 
     \b
     Example:
@@ -94,6 +97,7 @@ def build(
     warnings: list[str] = []
     with Stages() as stages:
         spark = stages.run("starting Spark", lambda: spark_session(cores))
+        from pubsub_cluster.pipeline.build.job import REFUSED_CODE
         from pubsub_cluster.pipeline.build.job import build as build_layouts
         from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
         from pubsub_cluster.pipeline.io.paths import absolute
@@ -107,11 +111,13 @@ def build(
             statistics=None if statistics_dir is None else f"{statistics_dir}/{STATISTICS_FILE}",
             parts=parts,
             part_bytes=None if part_mb is None else part_mb * MEBIBYTE,
+            strict=strict,
             tell=stages.say,
             on_warning=warnings.append,
         )
     for summary in warnings:
-        note(f"Warning: {summary}")
+        if not summary.endswith(f"[{REFUSED_CODE}]"):  # reported below, by code
+            note(f"Warning: {summary}")
     seconds = stages.seconds
     refused = made.facts["refused"]
     if as_json:

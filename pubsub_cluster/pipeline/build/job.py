@@ -13,6 +13,7 @@ them. Handles therefore do not depend on partitioning. Each part covers a range 
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -21,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pyarrow.parquet as pq
 from py4j.protocol import Py4JError
 from pyspark.errors import PySparkException
 from pyspark.sql import DataFrame, SparkSession, Window
@@ -38,7 +40,7 @@ from pubsub_cluster.pipeline.build.parts import (
     PlacedFragment,
     place,
 )
-from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, with_dialect
+from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
@@ -54,10 +56,14 @@ from pubsub_cluster.shm.files.packed_file import put_in_place
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.statistics.frequencies_file import read_frequencies, to_bytes
 
-REFUSED_DIR = "refused"
+REFUSED_DIR = REFUSED_CODE = "refused"
 EVENT_ID = "event_id"
 LAYOUT_GROWTH = 2.5
 """Approximate size of a part with its layout, relative to its fragments."""
+TASK_BYTES, ROW_BYTES = 2 << 20, 100
+"""Input of a task, and what a row adds to its expression. A smaller task spends most of its time starting."""
+TASKS_PER_PART_MIN = 10
+"""A part consists of whole fragments, and is several times as large as its input."""
 PART_SHARE_OF_MEMORY = 0.25
 """Fraction of executor memory per part: a task holds the part, its layout and its fragments at once."""
 
@@ -74,20 +80,22 @@ def build(
     parts: int | None = None,
     part_bytes: int | None = None,
     max_bytes: int | None = None,
+    strict: bool = False,
     tell: Callable[[str], None] = lambda _: None,
     on_warning: Callable[[str], None] = lambda summary: warn(summary, SubscriptionWarning),
 ) -> LayoutGeneration:
     """Build and activate the next generation of a layout folder.
 
     Invalid rows are written with their error and code to Parquet files in the generation's ``refused``
-    folder; ``facts["refused"]`` counts them by code.
+    folder; ``facts["refused"]`` counts them by code. If no row is valid, the build fails and the active
+    generation stays. A table without rows gives an empty generation.
 
     Parameters
     ----------
     subscriptions : DataFrame
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
-        ``valid_until`` (microseconds), ``metadata`` (JSON), ``enabled``, ``handle``, and ``file``, where a
-        row is from.
+        ``valid_until`` (timestamps, dates, text or microseconds), ``metadata`` (JSON, a struct or a map),
+        ``enabled``, ``dialect``, ``handle``, and ``file``, where a row is from.
     root : path or URI
         The layout folder; created if missing. A plain path must be mounted on every host.
     schema : Schema
@@ -104,10 +112,13 @@ def build(
         Approximate maximum size of a part with its layout; a quarter of an executor's memory by default.
     max_bytes : int, optional
         Size limit for the tables and clause clusters of each part.
+    strict : bool
+        Fail, and keep the active generation, if any row is invalid.
     tell : callable
         Called with the name of each stage.
     on_warning : callable
-        Called once for each kind of likely mistake. The default issues a `SubscriptionWarning`.
+        Called once for each kind of likely mistake, and once if rows were refused. The default issues a
+        `SubscriptionWarning`.
 
     Returns
     -------
@@ -117,7 +128,8 @@ def build(
     Raises
     ------
     CallerError
-        A column is missing, or a file of the subscriptions or events cannot be read.
+        A column is missing, a file of the subscriptions or events cannot be read, or rows are invalid as
+        described above. In that case ``fields["refused"]`` counts them by code.
     StoreError
         The folder cannot be written, or what a task wrote cannot be read again.
     """
@@ -135,11 +147,9 @@ def build(
             [] if events is None else workspace.map_partitions(events.drop(EVENT_ID), tasks.sample_events)
         )
         tell("reading subscriptions")
-        slices = max(parts or 1, int(spark.conf.get("spark.sql.shuffle.partitions") or "1"))
-        # Sort by every column so that the winner among duplicate ids is deterministic.
-        by_id = rows.repartitionByRange(slices, "id").sortWithinPartitions(*COLUMNS)
         work = partial(tasks.write_fragments, schema=schema.to_json(), limits=limits, has_handles=has_handles)
-        written = workspace.map_partitions(by_id, work)
+        with _sorted_by_id(rows, parts, part_bytes) as by_id:
+            written = workspace.map_partitions(by_id, work)
         refused = [one for one in written if one["kind"] == REFUSED_DIR]
         fragments = [
             WrittenFile(*map(one.__getitem__, WrittenFile._fields))
@@ -148,15 +158,20 @@ def build(
         ]
         placed = place(fragments, parts or _part_count(spark, fragments, part_bytes))
         version = sum(fragment.rows for fragment in fragments)
+        if refused:
+            workspace.collect(refused)
+        refused_counts = _keep_refused(folder, refused)
+        if refused and (strict or not version):
+            raise _not_activated(folder, refused_counts, version)
         tell("building layouts")
         samples = [one["file"] for one in sampled]
         inputs = tasks.LayoutInputs(version, schema.to_json(), samples, frequencies, constants, max_bytes)
         reported = workspace.run_tasks(_tasks(placed, inputs))
         tell("publishing")
-        workspace.collect([*reported, *refused])
+        workspace.collect(reported)
         handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
-        facts["refused"] = _keep_refused(folder, refused)
+        facts["refused"] = refused_counts
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, schema, (), facts, origin=origin)
         made = _finish_generation(begun, reported, len(placed))
@@ -164,7 +179,42 @@ def build(
     generations.publish(target.parent, made)
     for summary in _warning_summaries(fragments):
         on_warning(summary)
+    if refused:
+        on_warning(
+            f"{sum(refused_counts.values()):,} of the rows were refused and match nothing. They are in "
+            f"{made.location}/{REFUSED_DIR}, each with its error. [{REFUSED_CODE}]"
+        )
     return made
+
+
+@contextmanager
+def _sorted_by_id(rows: DataFrame, parts: int | None, part_bytes: int | None) -> Iterator[DataFrame]:
+    """Yield the rows in as many ranges of ids as their size calls for, and at least one for each part."""
+    rows.persist()  # they are measured, sampled for the ranges and sorted, and may be costly to compute
+    try:
+        [(count, size_bytes)] = rows.agg(F.count(F.lit(1)), F.sum(F.octet_length("expr"))).collect()
+        task_bytes = min(TASK_BYTES, (part_bytes or math.inf) / TASKS_PER_PART_MIN)
+        needed = math.ceil((count * ROW_BYTES + (size_bytes or 0)) / task_bytes)
+        setting = rows.sparkSession.conf.get("spark.sql.shuffle.partitions") or ""
+        slices = max(parts or 1, min(needed, int(setting)) if setting.isdigit() else needed)
+        # Sort by every column so that the winner among duplicate ids is deterministic.
+        yield rows.repartitionByRange(slices, "id").sortWithinPartitions(*COLUMNS)
+    finally:
+        rows.unpersist()
+
+
+def _not_activated(folder: Path, refused: dict[str, int], valid_count: int) -> CallerError:
+    """Return the error of a build with invalid rows. It names the first, since their files are removed."""
+    with pq.ParquetFile(min((folder / REFUSED_DIR).iterdir())) as file:
+        [first] = next(file.iter_batches(1, columns=["id", "expr", "error"])).to_pylist()
+    count = sum(refused.values())
+    return CallerError(
+        f"nothing was built, because {count:,} of {count + valid_count:,} subscriptions are refused; "
+        f"the first: {first['error'].rstrip('.')}",
+        seen=first["id"] or first["expr"],
+        remedy="The active generation is unchanged. `pipeline prepare subscriptions` lists every error.",
+        refused=refused,
+    )
 
 
 def _warning_summaries(fragments: Sequence[WrittenFile]) -> Iterator[str]:
@@ -246,7 +296,8 @@ def _rows(subscriptions: DataFrame) -> DataFrame:
             limit=["id", "expr"],
             remedy="Prepare them: pubsub-cluster pipeline prepare",
         )
-    subscriptions = with_dialect(subscriptions)
+    subscriptions = standard_table(subscriptions)
+    known = set(subscriptions.columns)
     if "enabled" in known:  # a plain cast could turn a misspelt "false" into null, which means true
         enabled = F.expr("try_cast(enabled AS boolean)")
         is_invalid = enabled.isNull() & F.col("enabled").isNotNull()

@@ -28,7 +28,7 @@ from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.io.records import columns_of
+from pubsub_cluster.pipeline.io.records import columns_of, with_integer_bounds, with_json_metadata
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
@@ -81,7 +81,7 @@ def read_subscriptions(
             if DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
-                rows = with_dialect(_table(spark, path, on_note), dialect)
+                rows = standard_table(_table(spark, path, on_note), dialect)
             else:
                 rows = _lines(spark, path, dialect)
             _ = rows.schema  # force analysis, which Spark Connect defers
@@ -129,6 +129,13 @@ def _report(note: Note, on_note: OnNote | None) -> None:
         warnings.warn(str(note), stacklevel=3)
     else:
         on_note(note)
+
+
+def standard_table(table: DataFrame, dialect: str | None = None) -> DataFrame:
+    """Select the known columns of a table of subscriptions, in the forms that `COLUMNS` can hold."""
+    table = with_dialect(table, dialect)
+    known = table.select([name for name in COLUMNS if name in table.columns])
+    return with_integer_bounds(with_json_metadata(known))
 
 
 def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:

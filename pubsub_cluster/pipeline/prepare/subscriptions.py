@@ -33,7 +33,7 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
-from pubsub_cluster.pipeline.io.records import columns_of
+from pubsub_cluster.pipeline.io.records import column_values, columns_of, with_json_metadata
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
@@ -161,7 +161,7 @@ class SubscriptionPreparer:
 
     def lines(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Prepare lines: columns ``line`` (bytes) and `PLACES`; blank lines are left out."""
-        rows = (_given(batch, name) for name in ("line", FILE, ROW))
+        rows = (column_values(batch, name) for name in ("line", FILE, ROW))
         return self._table(
             (file, number, line, partial(read_item, with_iso_bounds(line or b"", self._dates), self._owner))
             for line, file, number in zip(*rows, strict=True)
@@ -170,11 +170,13 @@ class SubscriptionPreparer:
     def rows(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Prepare rows with ``expr``, optional subscription columns and `PLACES`."""
         names = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in batch.schema.names]
-        columns = [_given(batch, name) for name in names]
+        columns = [column_values(batch, name) for name in names]
         rows = [dict(zip(names, values, strict=True)) for values in zip(*columns, strict=True)]
         return self._table(
             (file, number, row["expr"], partial(self._item, row))
-            for row, file, number in zip(rows, _given(batch, FILE), _given(batch, ROW), strict=True)
+            for row, file, number in zip(
+                rows, column_values(batch, FILE), column_values(batch, ROW), strict=True
+            )
         )
 
     def document(
@@ -284,7 +286,9 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     if "expr" not in table.columns:
         raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
     known = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in table.columns]
-    return table.select(*known, FILE, ROW)
+    rows = table.select(*known, FILE, ROW)
+    has_map = "map<" in dict(rows.dtypes).get("metadata", "")  # Arrow would give it as a list of pairs
+    return with_json_metadata(rows) if has_map else rows
 
 
 def _prepared_documents(
@@ -443,15 +447,6 @@ def prepare_subscriptions(
         counts["read"] - counts["rejected"], counts["rejected"], {row["code"]: row["count"] for row in codes},
         listing.bad,
     )  # fmt: skip
-
-
-def _given(batch: pa.RecordBatch, name: str) -> list[Any]:
-    """Return a column as Python values, with timestamps as microseconds."""
-    column = batch.column(name)
-    if pa.types.is_timestamp(column.type):
-        column = column.cast(pa.timestamp("us", column.type.tz), safe=False).cast(pa.int64())
-    values: list[Any] = column.to_pylist()
-    return values
 
 
 def _metadata(text: str) -> Any:

@@ -1,0 +1,91 @@
+"""`build` reads the column types of ordinary rule tables, and a failed build changes nothing."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import CallerError, SubscriptionWarning
+from pubsub_cluster.cli.pipeline.command import pipeline
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.shm.files.layout_folder import open_folder
+from tests.pipeline.test_build_spark import changes_in, subscriptions
+from tests.support.subscription_items import YEAR_2099_US
+
+BOUNDS = {
+    "timestamp": "timestamp'2099-01-01 01:00:00+01:00'",
+    "local timestamp": "timestamp_ntz'2099-01-01 00:00:00'",
+    "date": "date'2099-01-01'",
+    "text": "'2099-01-01T00:00:00Z'",
+    "double": f"double({YEAR_2099_US})",
+    "long": f"{YEAR_2099_US}L",
+}
+METADATA = ("named_struct('a', 1)", "map('a', 1)", """'{"a": 1}'""")
+
+
+@pytest.fixture
+def far_from_utc(spark):
+    before = spark.conf.get("spark.sql.session.timeZone")
+    spark.conf.set("spark.sql.session.timeZone", "Asia/Tokyo")
+    yield
+    spark.conf.set("spark.sql.session.timeZone", before)
+
+
+def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from_utc):
+    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
+    from pubsub_cluster.pipeline.io.positions import FILE, ROW
+    from pubsub_cluster.pipeline.io.records import with_json_metadata
+    from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
+
+    expected = {name: (None, YEAR_2099_US, {"a": 1}) for name in BOUNDS}
+    for number, (name, bound) in enumerate(BOUNDS.items()):
+        absent = {"double": "double('NaN')", "text": "''"}.get(name, f"if(false, {bound}, null)")
+        table = spark.sql(
+            f"SELECT '{name}' id, 'x = 1' expr, {absent} valid_from, {bound} valid_until, "
+            f"{METADATA[number % 3]} metadata, 'f' `{FILE}`, 1L `{ROW}`"
+        )
+        table.drop(FILE, ROW).write.parquet(str(tmp_path / name))
+        [batch] = with_json_metadata(table).toArrow().to_batches()
+        [row] = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch).to_pylist()
+        assert (row["valid_from"], row["valid_until"], json.loads(row["metadata"])) == expected[name]
+    made = build(read_subscriptions(spark, [str(tmp_path / name) for name in BOUNDS]), tmp_path / "layout")
+    assert expected == {
+        one.subscription_id: (one.valid_from, one.valid_until, json.loads(one.metadata))
+        for one in changes_in(made)
+    }
+
+
+def test_refusals_never_replace_the_active_generation_by_an_empty_one(spark, tmp_path):
+    from pubsub_cluster.pipeline.build.job import build
+
+    layout = tmp_path / "layout"
+    rules = spark.createDataFrame(
+        [("a", "x = 1", "2099-01-01"), ("b", "x = 1", "soon")], "id string, expr string, valid_until string"
+    )
+    with pytest.warns(SubscriptionWarning, match="1 of the rows were refused"):
+        active = build(rules, layout)
+    assert [(one.subscription_id, one.valid_until) for one in changes_in(active)] == [("a", YEAR_2099_US)]
+    files = sorted(layout.rglob("*"))
+    with pytest.raises(CallerError, match=r"1 of 1 .* valid_until is not a timestamp") as raised:
+        build(rules.where("id = 'b'"), layout)
+    assert (raised.value.seen, sum(raised.value.fields["refused"].values())) == ("b", 1)
+    (tmp_path / "rules.txt").write_text("x = 1\nx =\n")
+    arguments = ["build", str(tmp_path / "rules.txt"), "--output", str(layout), "--strict"]
+    assert "1 of 2 subscriptions are refused" in str(CliRunner().invoke(pipeline, arguments).exception)
+    assert (open_folder(layout), sorted(layout.rglob("*"))) == (active, files)
+    assert build(rules.limit(0), layout, strict=True).subscriptions == 0
+
+
+def test_the_number_of_tasks_follows_the_size_of_the_rules(spark, tmp_path):
+    from pubsub_cluster.pipeline.build.job import build
+
+    rules, before = subscriptions(spark, list(range(300))), spark.conf.get("spark.sql.shuffle.partitions")
+    spark.conf.set("spark.sql.shuffle.partitions", "200")
+    try:
+        small = build(rules, tmp_path / "small")
+        split = build(rules, tmp_path / "split", part_bytes=100_000)
+    finally:
+        spark.conf.set("spark.sql.shuffle.partitions", before)
+    assert (len(small.changes), len(split.changes)) == (1, 4)
+    assert changes_in(small) == changes_in(split)
