@@ -35,6 +35,7 @@ from pubsub_cluster.embedded.inputs import (
     change_items,
     chunks_of,
     document_of,
+    known_id,
     match_in_batches,
     timestamp_of,
     written_form,
@@ -44,7 +45,7 @@ from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import CHANGEABLE_KEYS, name_text, standard_item, standard_update
+from pubsub_cluster.language.record import CHANGEABLE_KEYS, standard_item, standard_update
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.preview.report import Preview
@@ -167,7 +168,7 @@ class Engine:
     ) -> Subscribed:
         """Replace those fields of a subscription that are given; see `Client.update`."""
         item = {
-            "id": name_text(id) if isinstance(id, str) else id,
+            "id": known_id(id),
             "expr": KEEP if expression is KEEP else written_form(expression, dialect),
             "metadata": metadata,
             "enabled": enabled,
@@ -185,14 +186,14 @@ class Engine:
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
         with self._locks.state:
-            self._table.change(Registry.stage_unsubscribe, id)
+            self._table.change(Registry.stage_unsubscribe, known_id(id))
 
     def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
         """Remove many subscriptions; return an error or None for each id."""
         results: list[PubSubError | None] = []
         for chunk in chunks_of(ids):
             with self._locks.state:
-                answers = self._table.change_many(Op.UNSUBSCRIBE, chunk)
+                answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(known_id, chunk)))
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
 
@@ -357,10 +358,10 @@ class Engine:
         format, document = document_of(event)
         payload = payload_from_documents(format, [document])
         with self._locks.state:
-            _, row, _ = self._table.registry.live(id)
+            _, row, _ = self._table.registry.live(known_id(id))
             tree = explain_event(table.expressions([row])[0], payload, table.schema, table.limits)
             in_window = table.is_in_window(row, self._clock.at(None) if at is None else at)
-            return Explanation(id, in_window, tree, table.is_enabled(row))
+            return Explanation(known_id(id), in_window, tree, table.is_enabled(row))
 
     @property
     def generation(self) -> int:
@@ -413,7 +414,7 @@ class Engine:
 
     def _has(self, id: object) -> bool:
         try:
-            self._table.registry.live(id)
+            self._table.registry.live(known_id(id))
         except CallerError:
             return False
         return True
@@ -440,7 +441,7 @@ class Engine:
         UnknownIdError
         """
         with self._locks.state:
-            name, row, live = self._table.registry.live(id)
+            name, row, live = self._table.registry.live(known_id(id))
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
         metadata = None if live.metadata is None else orjson.loads(live.metadata)
         return {"id": name, **live.described(), "metadata": metadata, **written}

@@ -306,4 +306,5 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     others += ("handlers/queues",) * 3  # also the last command, which is recognised after a restart
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
+    expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

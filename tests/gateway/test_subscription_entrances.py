@@ -105,7 +105,9 @@ def test_python_values_are_converted_alike(target):
         for call in (subscribe_with_keywords, lambda target, item: target.subscribe_many([item])):
             call(target, {"expr": "x = 1", **fields})
             assert stored_in(target) == {str(id): expected}
-            target.unsubscribe(str(id))
+            known = str(id) if isinstance(id, np.integer) else id
+            assert target.describe(known)["id"] == target.update(known, enabled=False).id == str(id)
+            target.unsubscribe(known)
 
 
 def test_async_client(served, tenant, client):

@@ -27,6 +27,7 @@ _VALID = {
     "empty metadata": ({"metadata": {}},) * 2,
     "nested metadata": ({"metadata": {"a": [None, 2**63 - 1, "é"]}},) * 2,
     **{f"lone {name}": ({name: value}, {}) for name, value in _REPORTED.items()},
+    "handle of another type": ({"handle": "x"}, {}),
     "description": ({**_REPORTED, "enabled": True, "valid_until_time": "2020-01-01T00:00:00Z"}, {}),
     "JSON form": ({"expr": _NATIVE},) * 2,
     "dialect": ({"expr": "b = 2", "dialect": "sql"}, {"expr": _SELECTOR}),

@@ -1934,16 +1934,21 @@ export interface components {
              */
             handle?: number | null;
             /** Id */
-            id?: string | null;
+            id?: string | number | null;
             /** Metadata */
             metadata?: {
                 [key: string]: unknown;
             } | null;
             /**
+             * Ok
+             * @description Ignored, so that the result of a GET can be sent back.
+             */
+            ok?: boolean | null;
+            /**
              * Owner
              * @description Who is notified.
              */
-            owner?: string | null;
+            owner?: string | number | null;
             /**
              * Revision
              * @description Ignored, so that the result of a GET can be sent back.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field, model_validator
+from pydantic import BaseModel, ConfigDict, Field, SkipValidation, model_validator
 
 from pubsub_cluster.language.dialects import DIALECTS
 from pubsub_cluster.language.record import State
@@ -43,13 +43,13 @@ class SubscriptionItem(RequestBody):
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it.")
-    ok: Annotated[bool | None, _IGNORED] = None
-    handle: Annotated[int | None, _IGNORED] = None
-    revision: Annotated[int | None, _IGNORED] = None
-    set: Annotated[str | None, _IGNORED] = None
-    state: Annotated[str | None, _IGNORED] = None
-    valid_from_time: Annotated[str | None, _IGNORED] = None
-    valid_until_time: Annotated[str | None, _IGNORED] = None
+    ok: Annotated[bool | None, SkipValidation, _IGNORED] = None
+    handle: Annotated[int | None, SkipValidation, _IGNORED] = None
+    revision: Annotated[int | None, SkipValidation, _IGNORED] = None
+    set: Annotated[str | None, SkipValidation, _IGNORED] = None
+    state: Annotated[str | None, SkipValidation, _IGNORED] = None
+    valid_from_time: Annotated[str | None, SkipValidation, _IGNORED] = None
+    valid_until_time: Annotated[str | None, SkipValidation, _IGNORED] = None
 
 
 class SubscriptionPatch(RequestBody):
