@@ -82,7 +82,8 @@ def standard_item(item: Mapping[str, Any], dialect: str | None = None) -> dict[s
     if dialect is None and _UNCONVERTED_KEYS.issuperset(item):  # most items of a bulk load
         body = dict(item)
     else:
-        body = standard_update(item, dialect)
+        known = item if ITEM_KEYS.issuperset(item) else without_reported(dict(item))
+        body = standard_update(known, dialect)
         if body.get("enabled", True) is None:
             body["enabled"] = True
     for key in NAME_KEYS:
@@ -98,8 +99,10 @@ def standard_update(item: Mapping[str, Any], dialect: str | None = None) -> dict
     """Do the part of `standard_item` that also applies to the fields of an update.
 
     A number is not converted to an id here: it may be a handle, and would name another subscription.
+    Read-only members are dropped only from a whole description. Otherwise ``"state": "active"`` is an attempt
+    to resume, and ``revision`` a misspelt ``if_revision``, so they are left to be refused.
     """
-    body = dict(item) if ITEM_KEYS.issuperset(item) else without_reported(dict(item))
+    body = without_reported(dict(item)) if _is_description(item) else dict(item)
     if (dialect := body.pop("dialect", dialect)) is not None:
         if "expr" not in body:
             raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
@@ -132,6 +135,10 @@ def _bound_us(key: str, bound: Any) -> Any:
     return int(bound) if _is_integer(bound) else validity_us(key, bound)
 
 
+def _is_description(item: Mapping[str, Any]) -> bool:
+    return "set" in item and "enabled" in item
+
+
 def without_reported(item: dict[str, Any]) -> dict[str, Any]:
     """Return an item without the read-only members of a description, so that one can be sent back.
 
@@ -141,7 +148,7 @@ def without_reported(item: dict[str, Any]) -> dict[str, Any]:
     if _REPORTED_KEYS.isdisjoint(item):
         return item
     ignored = set(_REPORTED_KEYS)
-    if "set" not in item or "enabled" not in item:
+    if not _is_description(item):
         for key, source in _DERIVED_FROM.items():
             if source not in item and item.get(key) not in (None, "active"):
                 ignored.remove(key)
@@ -154,10 +161,11 @@ def members_of(item: Any, keys: frozenset[str] = WIRE_KEYS) -> dict[str, Any]:
         raise ExpressionError(
             "a subscription must be a JSON object", seen=type(item).__name__, limit=sorted(keys)
         )
-    if not keys.issuperset(item) and not keys.issuperset(item := without_reported(item)):
-        unknown = item.keys() - keys
+    body = without_reported(item) if _is_description(item) else item
+    if not keys.issuperset(body):
+        unknown = body.keys() - keys
         raise ExpressionError("unknown key in a subscription", seen=sorted(unknown), limit=sorted(keys))
-    return item
+    return body
 
 
 def record_of(item: Any, limits: Limits) -> Record:
@@ -167,7 +175,9 @@ def record_of(item: Any, limits: Limits) -> Record:
     ------
     ExpressionError, WindowError, LimitError
     """
-    body = item if type(item) is dict and WIRE_KEYS.issuperset(item) else members_of(item)
+    body = item
+    if type(item) is not dict or not WIRE_KEYS.issuperset(item):
+        body = members_of(without_reported(item) if isinstance(item, dict) else item)
     record = Record()
     if "owner" in body:
         record.owner = check_name(body["owner"], what="owner", limits=limits)
