@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -169,25 +168,18 @@ def apply(
 def _confirm_removals(client: Client, name: str, files: RuleFiles, is_dry_run: bool) -> None:
     """Ask before rules are removed that may have been in a file that is still there.
 
-    The cluster does not know the file of a rule. Only an id that was made from a file's name tells.
+    The cluster does not know the file of a rule, and an id does not tell either: ``shop/orders`` may come
+    from ``orders.json``, or from any export of the event bus ``shop``.
     """
-    from pubsub_cluster.protocol.subscription_lines import DIGEST_BYTES
-
     kept = {str(rule["id"]) for rule in files.rules}
-    own_ids = {f"{name}/{place.folder}{PurePosixPath(place.name).stem}" for place in files.without_rules}
-    from_file_name = re.compile(rf"{re.escape(name)}/(?![0-9a-f]{{{2 * DIGEST_BYTES}}}$)")
-    removed = [
-        id
-        for id in client.set_members(name)
-        if id not in kept and (id in own_ids or not from_file_name.match(id))
-    ]
+    removed = [id for id in client.set_members(name) if id not in kept]
     if not removed:
         return
     first, *others = (place.path for place in files.without_rules)
     subject = f"{first} and {counted(len(others), 'other file')} have" if others else f"{first} has"
     many = counted(len(removed), "subscription")
     condition = f"{subject} no rules, and {many} of {name} would be removed, such as {removed[0]}"
-    remedy = "If that is intended, delete the file or confirm it with --allow-empty."
+    remedy = "If that is intended, leave the file out of the paths or confirm it with --allow-empty."
     if is_dry_run:
         note(printable(f"{condition}. {remedy}"))
     elif sys.stdin.isatty():

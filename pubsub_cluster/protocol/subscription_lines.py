@@ -15,10 +15,11 @@ import orjson
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of
-from pubsub_cluster.language.dialects.exports import collection_of, exported_item, is_export
+from pubsub_cluster.language.dialects.exports import Collection, collection_of, exported_item, is_export
 from pubsub_cluster.language.record import ITEM_KEYS, standard_item, without_reported
 from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
+from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
 
 COMMENT_STARTS = (b"#", b"--", b"//")
 DIGEST_BYTES = 12
@@ -146,6 +147,8 @@ def _any_item(
             raise ExpressionError(
                 f"this is {kind}, not one rule", remedy="Save it as a JSON file of its own."
             )
+        if on_skip is not None and kind is not Collection.TERRAFORM and (gap := repeated_key_gap(line)):
+            on_skip(gap)
         on_collection(item)
         return None
     if "expr" not in item and is_export(item):

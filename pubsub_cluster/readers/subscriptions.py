@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete, is_export
 from pubsub_cluster.language.record import ITEM_KEYS
+from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
 from pubsub_cluster.protocol.subscription_lines import content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
@@ -152,6 +153,10 @@ class SubscriptionReader(Reader):
         for block, is_switch in with_enabled_role(self.blocks(), _TABLES, self._on_note):
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
             shift = shifts.get(block.path, 0)
+            if block.format == "json":  # where a forgotten "}, {" joins two rules
+                for line in block.lines:
+                    if line.count(b'"expr"') > 1 and (gap := repeated_key_gap(line)):
+                        on_skip(gap)
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:

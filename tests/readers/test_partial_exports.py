@@ -1,4 +1,4 @@
-"""Exports that leave rules out, and plans that keep an old value."""
+"""Exports that leave rules out or hide them, and plans that keep an old value."""
 
 from __future__ import annotations
 
@@ -57,6 +57,42 @@ def test_an_export_that_leaves_rules_out_cannot_be_applied(document: Any, messag
     over_http = [each for each in _items(text, None, []) if isinstance(each, Exception)]
     for errors in (of_files, over_http):
         assert [str(message) in str(each) for each in errors] == ([True] if message else [])
+
+
+RULE = '{"Name": "a", "EventPattern": {"n": [1]}}'
+RESOURCE = '{"Type": "AWS::Events::Rule", "Properties": {"EventPattern": {"n": [1], "n": [2]}}}'
+FUNCTION = '{"Type": "AWS::Serverless::Function", "Properties": {"Events": {"E": {}, "E": {}}}}'
+
+
+@pytest.mark.parametrize(
+    ("text", "key"),
+    [
+        (f'{{"Rules": [{RULE}], "Rules": []}}', "Rules"),
+        (f'{{"Rules": [{RULE[:-1]}, {RULE[1:]}]}}', "EventPattern"),
+        (f'{{"Resources": {{"A": {RESOURCE}}}, "Resources": {{"B": {RESOURCE}}}}}', "Resources"),
+        (f'{{"Resources": {{"A": {RESOURCE}, "A": {RESOURCE}}}}}', "A"),
+        (f'{{"Resources": {{"A": {FUNCTION}}}}}', "E"),
+        ('[{"id": "a", "expr": "n = 1", "id": "b", "expr": "n = 2"}]', "expr"),
+        (f'{{"Resources": {{"A": {RESOURCE}, "B": {RESOURCE}}}}}', None),
+        ('[{"expr": "n = 1", "metadata": {"expr": 1}}]', None),
+    ],
+)
+def test_a_repeated_key_that_hides_rules_is_noted(text: str, key: str | None) -> None:
+    notes: list[Note] = []
+    list(SubscriptionReader(io.BytesIO(text.encode()), on_note=notes.append).items())
+    gaps = [each.text for each in notes if isinstance(each.text, Incomplete)]
+    assert [f"{key!r} occurs twice" in each for each in gaps] == ([True] if key else [])
+
+
+@pytest.mark.parametrize("state", ["DISABLED", "ENABLED"])
+def test_only_an_enabled_rule_needs_its_values(state: str) -> None:
+    properties = {"State": state, "EventPattern": {"account": [{"Ref": "AWS::AccountId"}]}}
+    text = json.dumps({"Resources": {"A": {"Type": "AWS::Events::Rule", "Properties": properties}}}).encode()
+    notes: list[Any] = []
+    bad: list[Any] = []
+    assert not list(SubscriptionReader(io.BytesIO(text), on_note=notes.append, on_bad=bad.append).items())
+    assert len(bad) == (state == "ENABLED")
+    assert any("skipped the disabled rule A" in each.text for each in notes) == (state == "DISABLED")
 
 
 @pytest.mark.parametrize("is_enabled", [True, False])

@@ -191,7 +191,8 @@ def test_template_rules_are_resolved() -> None:
     ],
 )
 def test_unresolved_values_are_named_with_their_place(value: str, message: str) -> None:
-    items, [error], _ = read(TEMPLATE.replace("[kept]", f"[{value}]"))
+    enabled = TEMPLATE.replace("DISABLED, ENABLED", "ENABLED, ENABLED")
+    items, [error], _ = read(enabled.replace("[kept]", f"[{value}]"))
     assert "Resources.Orders.Properties.EventPattern.Ref[0]: cannot resolve" in error and message in error
     assert len(items) == 5
 

@@ -113,9 +113,16 @@ class _Template:
             properties = properties | {"FilterCriteria": criteria}
         record = self._evaluator.described(properties)
         decisive = ("EventPattern", "FilterPolicy", "FilterPolicyScope", "FilterCriteria")
-        for key in (*decisive, "State", "Enabled", "DesiredState"):
+        for key in ("State", "Enabled", "DesiredState", *decisive):
             self._place = f"{place}.{'Pattern' if event_name and key == 'EventPattern' else key}"
-            record[key] = self._evaluator.value(properties.get(key))
+            try:
+                record[key] = self._evaluator.value(properties.get(key))
+            except Unresolved as error:
+                if kind != _RULE or key not in decisive or not _is_disabled(record):
+                    raise
+                advice = f" To store it paused, give {_option(error.name)}." if error.name else ""
+                self._on_note(f"skipped the disabled rule {name}: cannot resolve {error.what}.{advice}")
+                return None
         self._place = place
         if kind == _RULE:
             own, bus = (
@@ -154,6 +161,10 @@ class _Template:
             return ExpressionError(f"{self._place}{error.place}: cannot resolve {error.what}", remedy=remedy)
         error.condition = f"{self._place}: {error.condition}"
         return error
+
+
+def _is_disabled(rule: dict[str, Any]) -> bool:
+    return rule["Enabled"] is False if rule["State"] is None else bool(rule["State"] == "DISABLED")
 
 
 def _option(name: str) -> str:

@@ -126,6 +126,7 @@ def test_an_incomplete_export_removes_nothing(run, client, tmp_path, text, cause
         ("b.ini", "n >= 1", "n >="),
         ("b.csv", "id,expr\nb,n = 1\n", "id,expr\n"),
         ("b.json", '{"expr": "n = 1"}', "[]"),
+        ("b.json", '{"Name": "r", "EventBusName": "s", "EventPattern": {"n": [1]}}', '{"Rules": []}'),
     ],
 )
 def test_a_file_loses_all_its_rules_only_with_confirmation(run, client, tmp_path, name, before, after):
@@ -140,7 +141,8 @@ def test_a_file_loses_all_its_rules_only_with_confirmation(run, client, tmp_path
     (tmp_path / "c.json").write_text('{"expr": "n = 3"}')
     assert "1 added" in run(*apply).stdout
     (tmp_path / "c.json").unlink()
-    assert "1 removed" in run(*apply).stdout  # its id shows that it was in another file
+    (tmp_path / name).unlink()
+    assert "1 removed" in run(*apply).stdout
 
 
 def test_a_terminal_is_asked_about_a_file_without_rules(run, client, tmp_path, monkeypatch):
