@@ -150,7 +150,7 @@ def without_reported(item: dict[str, Any]) -> dict[str, Any]:
     ignored = set(_REPORTED_KEYS)
     if not _is_description(item):
         for key, source in _DERIVED_FROM.items():
-            if source not in item and item.get(key) not in (None, "active"):
+            if item.get(source) is None and item.get(key) not in (None, "active"):
                 ignored.remove(key)
     return {key: value for key, value in item.items() if key not in ignored}
 

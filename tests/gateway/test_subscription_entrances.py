@@ -110,6 +110,13 @@ def test_python_values_are_converted_alike(target):
             target.unsubscribe(known)
 
 
+@pytest.mark.parametrize("null", [{}, {"enabled": None, "valid_until": None}])
+def test_a_read_only_member_cannot_pause_or_end_a_subscription(target, null):
+    members = [{"state": "paused"}, {"valid_until_time": "2020-01-01T00:00:00Z"}]
+    results = target.subscribe_many({"expr": "x = 1"} | null | member for member in members)
+    assert [isinstance(one, PubSubError) for one in results] == [True, True]
+
+
 def test_async_client(served, tenant, client):
     async def subscribe():
         async with AsyncClient(served.data_dir, tenant=tenant, timeout_s=60) as other:
