@@ -304,8 +304,9 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
             extra[name] = value
         elif key == "metadata" and isinstance(value, str) and value.startswith("{"):
             item[key] = parse_line(value.encode())
-        elif key == "enabled" and value not in ("", None):
-            item[key] = truth_value(value)
+        elif key == "enabled" and value is not None:
+            if (is_enabled := truth_value(value)) is not None:
+                item[key] = is_enabled
         elif value != "":
             item[key] = value
     if "expr" not in item:

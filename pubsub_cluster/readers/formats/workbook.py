@@ -80,11 +80,19 @@ def _event_sheet(source: Source, sheets: list[Sheet]) -> tuple[Sheet, list[Sheet
 
 
 class Sheet:
-    """A worksheet."""
+    """A worksheet.
+
+    Attributes
+    ----------
+    decisive_columns : set of int
+        The positions of the columns in which an error such as ``#REF!`` must not pass for an empty cell.
+    """
 
     def __init__(self, source: Source, book: WorkbookXml, part: SheetPart) -> None:
         self.name, self.is_visible = part.name, part.is_visible
+        self.decisive_columns: set[int] = set()
         self._source, self._book, self._part = source, book, part
+        self._has_gap = False  # an error in such a column was reported
         self._has_results = False  # a formula with a result other than 0 was seen
 
     @cached_property
@@ -180,10 +188,23 @@ class Sheet:
                 value = "#VALUE!"
             except ValueError as error:
                 raise damaged(f"cell {_reference(cell, line)}: {error}") from None
-        if value != "#N/A" and not is_sample:
-            text = f"errors like {value} in cell {_reference(cell, line)} were read as missing values."
-            self._source.note(text, topic="cell error")
+        if not is_sample:
+            self._note_error(value, cell, line)
         return ""
+
+    def _note_error(self, value: str, cell: StoredCell, line: int) -> None:
+        text = f"errors like {value} in cell {_reference(cell, line)} were read as missing values"
+        if not self._is_decisive(cell, line):
+            self._source.note(f"{text}.", topic="cell error")
+        elif not self._has_gap:
+            self._has_gap = True
+            self._source.note(Incomplete(f"{text}, which drops or changes a rule. Correct or clear them."))
+
+    def _is_decisive(self, cell: StoredCell, line: int) -> bool:
+        if not self.decisive_columns or self.dialect is None or line < self.dialect.header_line:
+            return False
+        # An error in the header may have replaced the name of such a column.
+        return line < self.dialect.data_line or cell.column_idx in self.decisive_columns
 
     def _has_result(self, cell: StoredCell, line: int, is_sample: bool) -> bool:
         """XlsxWriter, and so pandas, stores 0 for each formula unless the program gives it the result."""

@@ -9,8 +9,15 @@ from contextlib import suppress
 from typing import Any
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Block, Note, OnNote, parse_line
+from pubsub_cluster.readers.formats.csv_cells import MISSING
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
+
+CELL_BOOLEANS = BOOLEANS | {"1.0": True, "0.0": False}
+"""pandas writes a column of ones and zeros in this way if it has an empty cell."""
+EMPTY_CELLS = frozenset(map(str.lower, MISSING)) - {"#n/a"}
+"""In lower case. A spreadsheet's error may have replaced a false value, so it is not among them."""
 
 _has_column = re.compile(rb'"enabled"\s*:', re.IGNORECASE).search
 _CELL_SHOWN_MAX = 40
@@ -18,12 +25,12 @@ _CELL_SHOWN_MAX = 40
 
 def truth_value(cell: Any) -> bool | None:
     """Return what a cell such as ``yes`` or ``0`` means; None if it is no truth value."""
-    return BOOLEANS.get(str(cell).strip().lower())
+    return CELL_BOOLEANS.get(str(cell).strip().lower())
 
 
 def is_other_value(cell: Any) -> bool:
     """Return whether a cell is neither empty nor a truth value."""
-    return cell is not None and truth_value(cell) is None and bool(str(cell).strip())
+    return cell is not None and truth_value(cell) is None and str(cell).strip().lower() not in EMPTY_CELLS
 
 
 def no_switch_reason(cell: Any) -> str:
@@ -42,31 +49,36 @@ def with_enabled_role(
     The last row can decide that, so the blocks of a table that has the column are held until it is known.
     `tables` are the names of the formats that have columns.
     """
-    held: list[Block] = []
-    metadata_paths: set[str] = set()
-    for block in blocks:
-        if held and block.path != held[0].path:
-            yield from zip(held, itertools.repeat(True))
-            held = []
-        if block.format not in tables or block.path in metadata_paths:
-            yield block, False
-        elif other := next(_other_values(block), None):
-            number, cell = other
-            metadata_paths.add(block.path)
-            on_note(Note(block.path, f"row {number}: {no_switch_reason(cell)} It is kept as metadata."))
-            yield from zip([*held, block], itertools.repeat(False))
-            held = []
-        elif held or any(map(_has_column, block.lines)):
-            held.append(block)
-        else:
-            yield block, True
-    yield from zip(held, itertools.repeat(True))
+    for path, of_file in itertools.groupby(blocks, lambda block: block.path):
+        held: list[Block] = []
+        other: tuple[int, Any] | None = None
+        has_false = False
+        for block in of_file:
+            if block.format not in tables:
+                yield block, False
+                continue
+            for number, cell in _cells(block):
+                has_false |= truth_value(cell) is False
+                if other is None and is_other_value(cell):
+                    other = number, cell
+            if other is not None:
+                yield from zip([*held, block], itertools.repeat(False))
+                held = []
+            elif held or any(map(_has_column, block.lines)):
+                held.append(block)
+            else:
+                yield block, True
+        yield from zip(held, itertools.repeat(True))
+        if other is not None:
+            text = f"row {other[0]}: {no_switch_reason(other[1])} It is kept as metadata."
+            # With a false value, the column is probably a switch with a typo, and its rules would resume.
+            on_note(Note(path, Incomplete(text) if has_false else text))
 
 
-def _other_values(block: Block) -> Iterator[tuple[int, Any]]:
+def _cells(block: Block) -> Iterator[tuple[int, Any]]:
     for number, line in zip(block.numbers, block.lines, strict=True):
         if _has_column(line):
             with suppress(EventError):  # reported when the row is read
                 for name, cell in (parse_line(line) or {}).items():
-                    if name.lower() == "enabled" and is_other_value(cell):
+                    if name.lower() == "enabled":
                         yield number, cell

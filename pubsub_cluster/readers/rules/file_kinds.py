@@ -170,6 +170,7 @@ def _rule_sheet(source: Source, is_for_events: bool, sheets: list[Sheet]) -> tup
     chosen = min(found, key=lambda each: (each.name != name, not each.is_visible))
     _refuse_repeats(headers[chosen])
     _note_rules_above(source, chosen.titles())
+    chosen.decisive_columns = {i for i, name in enumerate(headers[chosen]) if column_key(name) in ITEM_KEYS}
     return chosen, found
 
 
