@@ -36,6 +36,8 @@ class RuleFiles:
     bad : list of BadLine
     without_rules : list of Place
         The files that declare nothing, although they may once have.
+    doubts : dict of str to str
+        See `SubscriptionReader.doubts`.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class RuleFiles:
         self.rules = [rule for _, _, rule in self._entries]
         used = self._queue_paths | {block.path for block, _, _ in self._entries}
         self.without_rules = [place for path, place in reader.rule_files.items() if path not in used]
+        self.doubts = reader.doubts
 
     def _note(self, found: Note) -> None:
         from pubsub_cluster.readers import BadLine
@@ -175,11 +178,15 @@ def _confirm_removals(client: Client, name: str, files: RuleFiles, is_dry_run: b
     removed = [id for id in client.set_members(name) if id not in kept]
     if not removed:
         return
-    first, *others = (place.path for place in files.without_rules)
+    paths = (place.path for place in files.without_rules)
+    first, *others = sorted(paths, key=lambda path: path not in files.doubts)
     subject = f"{first} and {counted(len(others), 'other file')} have" if others else f"{first} has"
     many = counted(len(removed), "subscription")
     condition = f"{subject} no rules, and {many} of {name} would be removed, such as {removed[0]}"
     remedy = "If that is intended, leave the file out of the paths or confirm it with --allow-empty."
+    if first in files.doubts:
+        condition = f"{condition}. {first} was skipped as {files.doubts[first]}"
+        remedy = "If it holds rules, correct it. Otherwise, leave it out of the paths or pass --allow-empty."
     if is_dry_run:
         note(printable(f"{condition}. {remedy}"))
     elif sys.stdin.isatty():

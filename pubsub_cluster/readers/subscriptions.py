@@ -38,7 +38,13 @@ from pubsub_cluster.readers.rules.file_kinds import (
     what_it_holds,
 )
 from pubsub_cluster.readers.rules.gaps import comment_gap
-from pubsub_cluster.readers.rules.other_files import FORMATS_REMEDY, NoRulesError, refuse_other_file
+from pubsub_cluster.readers.rules.other_files import (
+    FORMATS_REMEDY,
+    DoubtfulFileError,
+    NoRulesError,
+    Tried,
+    refuse_other_file,
+)
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.standby import without_disabled_copies
 from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
@@ -81,6 +87,8 @@ class SubscriptionReader(Reader):
     ----------
     rule_files : dict of str to Place
         By path, the files so far that may be meant to hold rules, whether or not any were found.
+    doubts : dict of str to str
+        By path, what each skipped file is that may be a rule file with an error.
     """
 
     def __init__(
@@ -102,7 +110,9 @@ class SubscriptionReader(Reader):
         self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
         self._include_disabled = include_disabled
         self._faulty_paths: set[str] = set()
+        self._inventory = cdk.Inventory()
         self.rule_files: dict[str, Place] = {}
+        self.doubts: dict[str, str] = {}
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
         self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
@@ -191,7 +201,8 @@ class SubscriptionReader(Reader):
                 elif line and (gap := comment_gap(line, number)):
                     on_skip(gap)
             self.last_numbers[block.path] = block.numbers[-1] + shift
-        for note in self._own_parameters.unused_notes():
+        gaps = self._inventory.gaps() if self.options.member is None else ()
+        for note in (*gaps, *self._own_parameters.unused_notes()):
             self._on_note(note)
 
     def _collection(
@@ -200,6 +211,8 @@ class SubscriptionReader(Reader):
         """Yield the rules of a document, and return the number of its records."""
         on_note, count = partial(self._note, block.path), 0
         stage = cdk.stage_prefix(block.folder, block.file)
+        if place := self.rule_files.get(block.path):
+            self._inventory.expect_nested(place, document)
         for item, number in zip(items_of(document, owner, on_note, self._parameters), numbers, strict=False):
             count += 1
             if stage and isinstance(item, dict) and item.get("id") is not None:
@@ -238,17 +251,19 @@ class SubscriptionReader(Reader):
 
     def _text_format(self, source: Source) -> Format:
         if cdk.is_own_file(source):
+            self._inventory.expect_listed(source)
             raise NoRulesError("a file of the AWS CDK", f"{FORMATS_REMEDY} Give the folder, or a template.")
         refuse_other_file(source, self._dialect, partial(_trial, self.options))
         return rule_format(source, self._dialect)
 
     def _children(self, folder: Path, children: list[Path]) -> list[Path]:
-        return cdk.current_children(folder, children, self._on_note)
+        return cdk.current_children(folder, children, self._on_note, self._inventory)
 
     def _is_wanted(self, place: Place) -> bool:
         if not super()._is_wanted(place) or (not place.is_named and cdk.is_asset(place.folder + place.name)):
             return False
         self.rule_files[place.path] = place
+        self._inventory.add(place)
         return True
 
     def _file_blocks(self, stored: Place, file: IO[bytes], tables: bool) -> Iterator[Block]:
@@ -266,6 +281,8 @@ class SubscriptionReader(Reader):
                 failure = failure.error
             elif holds is Holds.NOTHING:
                 self.rule_files.pop(place.path, None)
+            elif isinstance(failure, DoubtfulFileError):
+                self.doubts[place.path] = str(failure)
             elif holds is Holds.LOST and not place.is_named:
                 self.skipped_count += 1
                 text = f"skipped: this is {failure}, and not what its name says. Replace or remove it."
@@ -274,19 +291,19 @@ class SubscriptionReader(Reader):
         super()._on_failure(place, failure)
 
 
-def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[dict[str, Any] | None]:
+def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[Tried]:
     """Yield what `text` gives as a rule file without a name; see `other_files.Trial`."""
-    others: list[dict[str, Any] | None] = []
+    others: list[Tried] = []
     reader = SubscriptionReader(
         io.BytesIO(text),
         replace(options, encoding="utf-8"),
-        on_bad=lambda _: others.append(None),
+        on_bad=lambda bad: others.append((bad.line, None)),
         on_note=lambda _: None,
         dialect=dialect,
-        on_queue=lambda block, number, name, settings: others.append({"queue": name}),
+        on_queue=lambda block, number, name, settings: others.append((number, {"queue": name})),
     )
-    for _, _, item in reader.items():
-        yield from (*others, item)
+    for _, number, item in reader.items():
+        yield from (*others, (number, item))
         others.clear()
     yield from others
 

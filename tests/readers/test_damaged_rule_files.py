@@ -12,6 +12,7 @@ import io
 import json
 import lzma
 import random
+import shutil
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -28,6 +29,7 @@ from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.readers import ReadOptions
 from pubsub_cluster.readers.rules import file_kinds
 from tests.readers.reading import tarred, zipped
+from tests.readers.test_rule_formats import cloud_assembly
 from tests.readers.test_workbooks import flat, rewritten, saved, strict
 
 TRIES = 6
@@ -246,3 +248,59 @@ NOT_WHOLE = {
 def test_rare_gaps_are_noticed(tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_kinds, "LINE_SIZE_BYTES_MAX", 100)  # a longer export is read rule by rule
     assert applied(tmp_path, name, NOT_WHOLE[name]).is_stopped
+
+
+MANIFEST = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: x}\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "line"),
+    [
+        ("r.yaml", f"{MANIFEST}---\nid: b\nexpr: a > 1\n", 1),
+        ("r.yaml", f"{MANIFEST}---\n{MANIFEST}---\n- expr: a > 1\n", 1),
+        ("rules.md", "price > 100\nqty > 5\n```\n", 3),
+        ("rules.md", "```text\nprice > 100\nqty > 5\n```\n", 1),
+        ("README.md", "price > 100\nqty > 5\nn >> 1\n", 3),
+        ("README.md", "```\nprice > 100\nqty > 5\n", 1),
+        ("rules.py", "price >> 100\nqty > 5\n", 1),
+        ("alerts.ini", '# alerts\na = 1\nb = 2\nc = "3\n', 4),
+        ("pods.yaml", f"{MANIFEST}---\n{MANIFEST}---\n", None),
+        ("README.md", "# Rules\n\n```\nprice > 100\nqty > 5\n```\n", None),
+        ("README.md", "Write them like this, please:\n\n    price > 100\n    qty > 5\n", None),
+        ("usage.md", "# Usage\n\nWrite a rule, like this:\n\n```\nprice > 100\n```\n", None),
+        ("pyproject.toml", '[project]\nname = "a"  # short\nversion = "1"\ndependencies = ["b>1"]\n', None),
+        ("deploy.py", "import os\nx = 1\nprint(x)\n", None),
+    ],
+)
+def test_a_skipped_file_is_in_doubt_if_it_has_rules(
+    tmp_path: Path, name: str, text: str, line: int | None
+) -> None:
+    (tmp_path / name).write_text(text)
+    (tmp_path / "sound.txt").write_text("sound > 1\n")
+    files = RuleFiles((str(tmp_path),), "s", ReadOptions(), None)
+    assert len(files.rules) == 1 and not files.bad and bool(files.without_rules) == (line is not None)
+    assert [doubt.rpartition(" in line ")[2] for doubt in files.doubts.values()] == [str(line)] * bool(line)
+
+
+@pytest.mark.parametrize("has_marker", [True, False])
+@pytest.mark.parametrize(
+    "lost", [None, "Shop.template.json", ".nested.template.json", "Prod.template.json", "assembly-Test/"]
+)
+def test_a_missing_template_of_the_cdk_is_noticed(tmp_path: Path, lost: str | None, has_marker: bool) -> None:
+    members = cloud_assembly()
+    stack, manifest = (json.loads(members[f"cdk.out/{name}.json"]) for name in ("Shop.template", "manifest"))
+    metadata = {"aws:asset:path": "ShopInner1A2B.nested.template.json"}
+    stack["Resources"]["Inner"] = {"Type": "AWS::CloudFormation::Stack", "Metadata": metadata}
+    del manifest["artifacts"]["A"]  # the list of assets would also tell
+    members["cdk.out/Shop.template.json"] = json.dumps(stack).encode()
+    members["cdk.out/manifest.json"] = json.dumps(manifest).encode()
+    kept = {
+        name: data
+        for name, data in members.items()
+        if not (lost and lost in name) and (has_marker or not name.endswith("/cdk.out"))
+    }
+    (packed := tmp_path / "build.zip").write_bytes(zipped(kept))
+    shutil.unpack_archive(packed, tmp_path / "app")
+    for given in (packed, tmp_path / "app"):
+        errors = [str(bad.error) for bad in RuleFiles((str(given),), "s", ReadOptions(), None).bad]
+        assert [f"{(lost or '').rstrip('/')} is missing" in each for each in errors] == [True] * bool(lost)

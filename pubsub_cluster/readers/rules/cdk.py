@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import msgspec
@@ -12,6 +12,7 @@ import msgspec
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.readers.blocks import Note
+from pubsub_cluster.readers.containers import Place
 from pubsub_cluster.readers.source import Source
 
 MANIFEST = "manifest.json"
@@ -50,7 +51,50 @@ def stage_prefix(folder: str, name: str) -> str:
     return f"{found[1]}/" if found else ""
 
 
-def current_children(folder: Path, children: list[Path], on_note: Callable[[Note], None]) -> list[Path]:
+class Inventory:
+    """Compares the templates that manifests and stacks refer to with the files that were found."""
+
+    def __init__(self) -> None:
+        self._found: set[PurePosixPath] = set()
+        self._expected: dict[PurePosixPath, str] = {}  # with the name of the file that refers to it
+
+    def add(self, place: Place) -> None:
+        """Record that a file is there, and so is its folder, which may be a stage."""
+        if place.name == MANIFEST or place.name.endswith(TEMPLATE_ENDING):
+            folder = PurePosixPath(place.path).parent
+            self._found |= {folder, folder / place.name}
+
+    def expect(self, path: PurePosixPath, referrer: str = MANIFEST) -> None:
+        """Record that a template or stage must be there."""
+        self._expected.setdefault(path, referrer)
+
+    def expect_listed(self, source: Source) -> None:
+        """Expect the stacks and stages of a manifest. Raises `EventError`."""
+        if source.name == MANIFEST and not source.is_named:
+            for artifact in _members(MANIFEST, lambda: b"".join(source.stream.chunks()), "artifacts"):
+                if name := _output_name(artifact):
+                    self.expect(PurePosixPath(source.path).parent / name)
+
+    def expect_nested(self, place: Place, template: dict[str, Any]) -> None:
+        """Expect the nested stacks of a template, unless the user chose it by its name."""
+        resources = template.get("Resources")
+        for resource in resources.values() if isinstance(resources, dict) and not place.is_named else ():
+            match resource:
+                case {"Type": "AWS::CloudFormation::Stack", "Metadata": {"aws:asset:path": str(path)}}:
+                    if path.endswith(TEMPLATE_ENDING) and not is_asset(path):
+                        self.expect(PurePosixPath(place.path).parent / Path(path).name, place.name)
+
+    def gaps(self) -> Iterator[Note]:
+        """Yield a note on each missing file, once all inputs have been read."""
+        for path, referrer in sorted(self._expected.items()):
+            if path not in self._found:
+                text = f"{path.name} is missing, although {referrer} lists it. Run `cdk synth` again."
+                yield Note(str(path.parent), Incomplete(text))
+
+
+def current_children(
+    folder: Path, children: list[Path], on_note: Callable[[Note], None], inventory: Inventory
+) -> list[Path]:
     """Return what to read of a folder: of an assembly, no assets and nothing that its manifest does not list.
 
     The CDK leaves the templates of stacks that the application no longer has. Raises `EventError`.
@@ -59,9 +103,8 @@ def current_children(folder: Path, children: list[Path], on_note: Callable[[Note
     if not names >= {MANIFEST, "cdk.out"} or not (folder / "cdk.out").is_file():
         return children
     listed, lists_nested = _listed(folder)
-    for name in sorted(listed - names):
-        text = f"{name} is missing, although {MANIFEST} lists it. Run `cdk synth` again."
-        on_note(Note(str(folder), Incomplete(text)))
+    for name in listed - names:
+        inventory.expect(PurePosixPath(folder / name))
     kept = []
     for child in children:
         name = child.name
@@ -78,23 +121,30 @@ def current_children(folder: Path, children: list[Path], on_note: Callable[[Note
 def _listed(folder: Path) -> tuple[set[str], bool]:
     """Return the templates and stages of an assembly, and whether nested stacks would be among them."""
     names, has_assets = set[str](), False
-    for artifact in _members(folder / MANIFEST, "artifacts"):
+    for artifact in _members(MANIFEST, (folder / MANIFEST).read_bytes, "artifacts"):
+        if output := _output_name(artifact):
+            names.add(output)
         match artifact:
-            case {"properties": {"templateFile": str(name)} | {"directoryName": str(name)}}:
-                names.add(name)
             case {"type": "cdk:asset-manifest", "properties": {"file": str(name)}}:
                 has_assets = True
-                for asset in _members(folder / Path(name).name, "files"):
+                for asset in _members(name, (folder / Path(name).name).read_bytes, "files"):
                     match asset:
                         case {"source": {"path": str(path)}} if path.endswith(f".nested{TEMPLATE_ENDING}"):
                             names.add(path)
     return {Path(name).name for name in names}, has_assets
 
 
-def _members(path: Path, key: str) -> list[Any]:
+def _output_name(artifact: Any) -> str | None:
+    match artifact:
+        case {"properties": {"templateFile": str(name)} | {"directoryName": str(name)}}:
+            return Path(name).name
+    return None
+
+
+def _members(name: str, read: Callable[[], bytes], key: str) -> list[Any]:
     try:
-        return list(msgspec.json.decode(path.read_bytes()).get(key, {}).values())
+        return list(msgspec.json.decode(read()).get(key, {}).values())
     except (OSError, ValueError, msgspec.DecodeError, AttributeError, RecursionError) as error:
         raise EventError(
-            f"the CDK's file {path.name} cannot be read", seen=str(error), remedy="Run `cdk synth` again."
+            f"the CDK's file {name} cannot be read", seen=str(error), remedy="Run `cdk synth` again."
         ) from None

@@ -9,6 +9,7 @@ import csv
 import enum
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -261,9 +262,10 @@ def _yaml_records(source: Source) -> Iterator[tuple[int, bytes]]:
     from pubsub_cluster.readers.rules.yaml_text import yaml_records
 
     path = [part for part in (source.options.records or "").split(".") if part]
-    for count, (line, document, tag) in enumerate(yaml_records(source.stream, source.note)):
+    records = yaml_records(source.stream, source.note)
+    for count, (line, document, tag) in enumerate(records):
         if count == 0:
-            _refuse_by_content(document)
+            _refuse_other_yaml(document, line, records)
         try:
             if tag and not (isinstance(document, dict) and collection_of(document) is Collection.TEMPLATE):
                 remedy = "Only templates have tags. Quote text that starts with !."
@@ -293,8 +295,25 @@ def _yaml_item(record: Any) -> bytes:
     return encode_record(record)
 
 
+def _refuse_other_yaml(first: Any, line: int, later: Iterator[tuple[int, Any, Any]]) -> None:
+    """Raise if the first document is another tool's. The file holds no rules only if the later ones agree."""
+    try:
+        _refuse_by_content(first)
+    except NoRulesError as failure:
+        with suppress(EventError):  # such as the placeholders of a Helm chart
+            for _, document, _ in later:
+                with suppress(NoRulesError):
+                    _refuse_by_content(document)
+                    if document is not None:
+                        what = f"{failure}, or a rule file with an error in line {line}"
+                        raise DoubtfulFileError(what, "Keep rules in a file of their own.") from None
+        raise
+
+
 def _refuse_by_content(document: Any) -> None:
     match document:
+        case {"expr": _}:
+            pass
         case {"apiVersion": str(), "kind": str()}:
             raise NoRulesError("a Kubernetes manifest", FORMATS_REMEDY)
         case {"on": _, "jobs": dict()}:

@@ -22,8 +22,10 @@ from pubsub_cluster.readers.source import Source
 TRIAL_RECORDS_MAX = 100
 FORMATS_REMEDY = "Rules are read from text lines, JSON, YAML, CSV, Excel and Parquet."
 
-Trial: TypeAlias = Callable[[bytes, str | None], Iterator[dict[str, Any] | None]]
-"""Reads text in a dialect, and yields each rule or queue; None for each record that is refused."""
+Tried: TypeAlias = tuple[int, dict[str, Any] | None]
+"""The number of a record, and its rule or queue; None if it is refused."""
+Trial: TypeAlias = Callable[[bytes, str | None], Iterator[Tried]]
+"""Reads text in a dialect."""
 
 _DOCUMENTATION, _CONFIGURATION = "documentation", "a tool's configuration"
 _KNOWN_NAMES = {
@@ -50,7 +52,9 @@ _NAMES = [
     for what, names in table.items()
 ]
 # A code fence, or a section such as [tool.ruff].
-_MARKUP = re.compile(rb"(?m)^(```|~~~|\[\[?[A-Za-z_][\w.:* -]*\]\]?[ \t\r]*$)")
+_MARKUP = re.compile(rb"(?m)^(```.*|~~~.*|\[\[?[A-Za-z_][\w.:* -]*\]\]?[ \t\r]*$)")
+# A block between two fences, or an indented line.
+_EXAMPLE = re.compile(rb"(?m)^(```|~~~)(?s:.*?)\n\1.*|^(    |\t).*")
 _RULE_LIKE = re.compile(rb'(?m)^\(?[\w.]+ *([=<>]|!=| (IN|LIKE|BETWEEN|CONTAINS) )|^\{"|^(- +|  )expr:|\0')
 _RULE_DOCUMENT = re.compile(
     rb'(?s)[\s\[]*\{.*?"(expr|EventPattern|FilterPolicy|Resources|format_version)" *:'
@@ -84,25 +88,38 @@ def refuse_other_file(source: Source, dialect: str | None, trial: Trial) -> None
     if source.suffix == ".tf" and _TERRAFORM_RULE.search(head):
         raise UnsupportedFormatError(what, "Give the output of `terraform show -json` instead.")
     remedy = f"{FORMATS_REMEDY} If it holds rules, give it an ending such as .txt to see their errors."
-    has_markup = _MARKUP.search(head) is not None
-    if has_markup and (is_known or what == _DOCUMENTATION):
-        raise NoRulesError(what, remedy)
-    if is_known and not source.is_named:
-        # Many a tool's JSON would pass for a bare pattern.
-        records = _records(source, None if dialect in ("eventbridge", "sns") else dialect, trial)
-        seen = set()
-        for record in records:
-            seen.add(record)
-            if record is _Record.REFUSED:
-                break
-        if _Record.REFUSED in seen or _Record.RULE not in seen:
-            raise NoRulesError(what, remedy)
-        return
-    counts = Counter(_records(source, dialect, trial))
+    if is_known and not source.is_named and dialect in ("eventbridge", "sns"):
+        dialect = None  # many a tool's JSON would pass for a bare pattern
+    if len(head) >= SAMPLE_SIZE_BYTES:
+        head = head.rpartition(b"\n")[0] or head
+
+    def tried(text: bytes) -> list[tuple[int, _Record]]:
+        records = islice(trial(text, dialect), TRIAL_RECORDS_MAX)
+        return [(number, _judged(source, item)) for number, item in records]
+
+    def has_own_rules() -> bool:
+        """Return whether the file has rules that are neither examples nor settings that resemble rules."""
+        is_text = what == _DOCUMENTATION
+        is_all_fenced = not is_known and head.lstrip().startswith((b"```", b"~~~"))
+        text = _EXAMPLE.sub(b"", head) if is_text and not is_all_fenced else head
+        own = Counter(record for _, record in tried(_MARKUP.sub(b"", text)))
+        if not is_known and not is_text:
+            return own[_Record.RULE] > 0
+        # Among much prose or code, a line may be a valid expression by chance.
+        return own[_Record.RULE] >= max(own[_Record.REFUSED] + (0 if is_text else own[_Record.SETTING]), 1)
+
+    if markup := _MARKUP.search(head):
+        line = head.count(b"\n", 0, markup.start()) + 1
+        raise _doubt(what, line, remedy) if has_own_rules() else NoRulesError(what, remedy)
+    records = tried(head)
+    counts = Counter(record for _, record in records)
     rule_count, refused_count = counts[_Record.RULE], counts[_Record.REFUSED]
     valid_count = rule_count + counts[_Record.SETTING]
-    if has_markup:
-        raise (DoubtfulFileError if rule_count else NoRulesError)(what, remedy)
+    line = next((number for number, record in records if record is _Record.REFUSED), 0)
+    if is_known and not source.is_named:
+        if rule_count and not refused_count:
+            return
+        raise _doubt(what, line, remedy) if rule_count and has_own_rules() else NoRulesError(what, remedy)
     if not refused_count and (valid_count or (source.is_named and not is_known)):
         if not rule_count and not source.is_named:
             source.note("its lines were read as rules. If they are settings, move it out of the folder.")
@@ -112,31 +129,32 @@ def refuse_other_file(source: Source, dialect: str | None, trial: Trial) -> None
         return
     if _RULE_DOCUMENT.match(head) or (source.is_named and valid_count and not is_known):
         return
-    if refused_count and not _RULE_LIKE.search(head):
+    if refused_count and not _RULE_LIKE.search(head) and not (rule_count and has_own_rules()):
         raise NoRulesError(what, remedy)
-    raise DoubtfulFileError(what, remedy)
+    raise _doubt(what, line, remedy) if refused_count else DoubtfulFileError(what, remedy)
 
 
-def _records(source: Source, dialect: str | None, trial: Trial) -> Iterator[_Record]:
-    head = source.head
-    if len(head) >= SAMPLE_SIZE_BYTES:
-        head = head.rpartition(b"\n")[0] or head
+def _doubt(what: str, line: int, remedy: str) -> DoubtfulFileError:
+    # The line is not quoted, because a configuration may hold passwords.
+    place = f" in line {line}" if line else ""
+    return DoubtfulFileError(f"{what}, or a rule file with an error{place}", remedy)
+
+
+def _judged(source: Source, item: dict[str, Any] | None) -> _Record:
+    if item is None:
+        return _Record.REFUSED
+    if item.keys() != {"expr"}:  # a queue, or a rule with an id or the like
+        return _Record.RULE
+    if not _is_valid(expression := item["expr"]):
+        return _Record.REFUSED
+    if not isinstance(text := expression, str) and not isinstance(text := text.get("filter"), str):
+        return _Record.RULE
+    if re.fullmatch(r"\[?[\w .:-]*\]?", text):
+        return _Record.WORD
     is_requirements = source.name.lower().startswith("requirements")
-    for item in islice(trial(head, dialect), TRIAL_RECORDS_MAX):
-        if item is None:
-            yield _Record.REFUSED
-        elif item.keys() != {"expr"}:  # a queue, or a rule with an id or the like
-            yield _Record.RULE
-        elif not _is_valid(expression := item["expr"]):
-            yield _Record.REFUSED
-        elif not isinstance(text := expression, str) and not isinstance(text := text.get("filter"), str):
-            yield _Record.RULE
-        elif re.fullmatch(r"\[?[\w .:-]*\]?", text):
-            yield _Record.WORD
-        elif _SETTING.fullmatch(text) or (is_requirements and re.fullmatch(r"[\w.-]+ *[<>=!]+ *\d\S*", text)):
-            yield _Record.SETTING
-        else:
-            yield _Record.RULE
+    if _SETTING.fullmatch(text) or (is_requirements and re.fullmatch(r"[\w.-]+ *[<>=!]+ *\d\S*", text)):
+        return _Record.SETTING
+    return _Record.RULE
 
 
 def _is_valid(expression: Any) -> bool:
