@@ -38,8 +38,8 @@ def table(cells: list[str]) -> bytes:
 
 
 def test_enabled_takes_floats_and_missing_values(tmp_path: Path) -> None:
-    files = files_of(tmp_path / "r.csv", table(["1.0", "0.0", "", "NULL", "N/A", "nan"]))
-    assert [rule.get("enabled") for rule in files.rules] == [True, False, None, None, None, None]
+    files = files_of(tmp_path / "r.csv", table(["1.0", "0.0", '"0,0"', "", "NULL", "N/A", "nan"]))
+    assert [rule.get("enabled") for rule in files.rules] == [True, False, False, None, None, None, None]
     assert not files.bad and not any("metadata" in rule for rule in files.rules)
 
 

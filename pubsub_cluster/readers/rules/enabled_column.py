@@ -14,7 +14,7 @@ from pubsub_cluster.readers.blocks import Block, Note, OnNote, parse_line
 from pubsub_cluster.readers.formats.csv_cells import MISSING
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
 
-CELL_BOOLEANS = BOOLEANS | {"1.0": True, "0.0": False}
+CELL_BOOLEANS = BOOLEANS | {"1.0": True, "0.0": False, "1,0": True, "0,0": False}
 """pandas writes a column of ones and zeros in this way if it has an empty cell."""
 EMPTY_CELLS = frozenset(map(str.lower, MISSING)) - {"#n/a"}
 """In lower case. A spreadsheet's error may have replaced a false value, so it is not among them."""

@@ -145,6 +145,15 @@ def test_a_file_loses_all_its_rules_only_with_confirmation(run, client, tmp_path
     assert "1 removed" in run(*apply).stdout
 
 
+def test_the_question_names_the_line_that_made_a_file_be_skipped(run, client, tmp_path):
+    client.apply("s", [{"id": "a", "expr": "n = 1"}])
+    (tmp_path / "a.txt").touch()
+    (tmp_path / "alerts.ini").write_text('n = 1\nb = 2\nc = "3\n')
+    (tmp_path / "b.txt").write_text("n = 2")
+    error = run("apply", tmp_path, "--name", "s", exit_code=1).stderr.partition("nothing was applied")[2]
+    assert "error in line 3" in error and "correct it" in error and matching(client, n=1) == ["a"]
+
+
 def test_a_terminal_is_asked_about_a_file_without_rules(run, client, tmp_path, monkeypatch):
     client.apply("s", [{"id": "a", "expr": "n = 1"}])
     (tmp_path / "a.txt").touch()
