@@ -8,7 +8,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from pyspark.sql import Column, DataFrame, Observation
+import pyarrow.parquet as pq
+from pyspark.sql import Column, DataFrame, Observation, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
@@ -18,8 +19,10 @@ from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, move, names_in, remove
 from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
+from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY, check_shared
 
 REJECTS_REPORTED_MAX = 1_000
+OPEN_FILES_SETTING = "spark.sql.maxConcurrentOutputFileWriters"
 REJECT_TYPE = T.StructType(
     [
         T.StructField("file", T.StringType()),
@@ -63,17 +66,26 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     ------
     CallerError
         The output overlaps an input, or holds anything but an earlier result.
+    StoreError
+        The executors do not see the output, or it does not have the rows that they wrote.
     """
-    spark = result.sparkSession
-    check_output(output, output_kinds.MATCHES, inputs_of(result), spark)
-    seen = Observation()
+    check_output(output, output_kinds.MATCHES, inputs_of(result), result.sparkSession)
+    check_shared(output, result.sparkSession)
+    return replace_result(result, output)
+
+
+def replace_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
+    """Do the work of `write_result`, for a caller that has checked the output."""
+    spark, seen = result.sparkSession, Observation()
     with _replacing(absolute(output), locate_table(output, spark), result) as target:
         writer = with_outcome(result.observe(seen, *_totals())).write.partitionBy("outcome").mode("overwrite")
-        # Override the session's mode so that stale partitions are removed too.
-        writer.option("partitionOverwriteMode", "static").parquet(target)
+        with _without_sort(spark):
+            # Override the session's mode so that stale partitions are removed too.
+            writer.option("partitionOverwriteMode", "static").parquet(target)
         if not seen.get["matches"]:  # readers need a file to take the columns from
             columns = [F.lit(None).cast(field.dataType).alias(field.name) for field in result.schema]
             spark.range(0).select(columns).write.parquet(f"{target}/outcome=match")
+        _check_rows(target, seen.get["matches"] + seen.get["rejects"], output, spark)
     stored = escape_glob(f"{absolute(output)}/outcome=reject")
     return _summary(seen.get, lambda: spark.read.schema(result.schema).parquet(stored))
 
@@ -89,11 +101,46 @@ def with_outcome(result: DataFrame) -> DataFrame:
 
 
 @contextmanager
+def _without_sort(spark: SparkSession) -> Iterator[None]:
+    """Let a task keep a file open for each outcome. By default Spark sorts the rows to need only one."""
+    if spark.conf.get(OPEN_FILES_SETTING) != "0":
+        yield
+        return
+    spark.conf.set(OPEN_FILES_SETTING, "3")  # Spark sorts the remaining rows once it reaches the limit
+    try:
+        yield
+    finally:
+        spark.conf.unset(OPEN_FILES_SETTING)
+
+
+def _check_rows(target: str, expected: int, output: str | Path, spark: SparkSession) -> None:
+    """Raise `StoreError` unless the files in `target` have all rows. Only their footers are read."""
+    if isinstance(folder := locate_table(target, spark), Path):
+        found = sum(pq.read_metadata(file).num_rows for file in folder.glob("outcome=*/part-*.parquet"))
+    else:
+        # Name the partitions, because Spark would skip a staging folder as hidden.
+        found = spark.read.schema("reject string").parquet(f"{escape_glob(target)}/outcome=*").count()
+    if found != expected:
+        raise StoreError(
+            f"the output {output} does not have the rows that the executors wrote",
+            seen=f"{found:,} rows",
+            limit=f"{expected:,} rows",
+            remedy=SHARE_REMEDY,
+        )
+
+
+@contextmanager
 def _replacing(output: str, folder: Location, result: DataFrame) -> Iterator[str]:
     """Yield where to write. Spark deletes a table before it runs the job, so a replacement is staged."""
     earlier = names_in(folder)
     if not earlier:
-        yield output
+        try:
+            yield output
+        except BaseException:
+            with suppress(Exception):  # an incomplete table must not pass for a result
+                for name in names_in(folder):
+                    remove(folder / name)
+            raise
         return
     if isinstance(folder, ConnectPath):  # it cannot move files, so the rows are staged in Spark's cache
         with _computed(result):

@@ -111,7 +111,7 @@ def match_stream(
     CallerError
         `events` is not a stream, an output is refused, or `match_events` rejects the columns.
     StoreError
-        The layout cannot be used.
+        The layout cannot be used, or the executors do not see the output.
     """
     if not events.isStreaming:
         raise CallerError(

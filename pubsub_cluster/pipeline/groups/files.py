@@ -30,6 +30,7 @@ from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.storage.files import locate_table, writing_into
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 
 GROUPS_FILE, MEMBERS_FOLDER = "groups.json", "members"
 
@@ -98,6 +99,7 @@ def write_groups(found: GroupingResult, output: str | Path, facts: dict[str, Any
     """
     spark = found.members.sparkSession
     check_output(output, output_kinds.GROUPS, inputs_of(found.members), spark)
+    check_shared(output, spark)
     body = {**facts, "owners": found.owner_count, "events": found.events.event_count}
     body |= {"refused_events": found.events.refused, **found.groups.to_json()}
     found.members.write.mode("overwrite").parquet(f"{absolute(output)}/{MEMBERS_FOLDER}")

@@ -27,6 +27,7 @@ from pubsub_cluster.pipeline.prepare.tables import (
     rejects_of_files,
 )
 from pubsub_cluster.pipeline.spark.features import require_version
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.readers.options import ReadOptions
 
 EVENTS_FOLDER, REJECTS_FOLDER = "events", "rejects"
@@ -119,6 +120,7 @@ def prepare_events(
     output = absolute(output)
     require_version(4, 0, "preparing events", "match the files as they are")
     check_output(output, output_kinds.EVENTS, listing.places, spark)
+    check_shared(output, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     mode = "overwrite" if overwrite else "error"
 

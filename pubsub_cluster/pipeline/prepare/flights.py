@@ -41,6 +41,7 @@ from pubsub_cluster.pipeline.prepare.tables import (
     validate,
 )
 from pubsub_cluster.pipeline.spark.features import require_version
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 
 MISSING = "NA"
 _KEY = "_key_"
@@ -122,6 +123,7 @@ def prepare_flights(
     output = absolute(output)
     require_version(4, 0, "preparing the flights", "run this step on a newer local Spark")
     check_output(output, output_kinds.EVENTS, [folder], spark)
+    check_shared(output, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
     with tempfile.TemporaryDirectory(prefix="pubsub-cluster-flights-") as scratch:
         on_stage("reading tables")

@@ -38,6 +38,7 @@ from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.dates import DateReader
@@ -386,6 +387,7 @@ def prepare_subscriptions(
         )
     output = absolute(output)
     check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else listing.places, spark)
+    check_shared(output, spark)
     documents = document_files(spark, [*listing.files, *listing.ignored]) if form == "ndjson" else []
     # Subscriptions in a file of another name must not be lost without a reject.
     foreign = sorted(set(listing.ignored) - set(documents))

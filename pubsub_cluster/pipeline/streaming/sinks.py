@@ -12,12 +12,13 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.output_kinds import CHECKPOINT
-from pubsub_cluster.pipeline.outputs import check_output
-from pubsub_cluster.pipeline.results import summarise, with_outcome, write_result
+from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, MATCHES
+from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.results import replace_result, summarise, with_outcome
 from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
+from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.pipeline.streaming.kafka import (
     REJECTS_TOPIC_SUFFIX,
     is_kafka,
@@ -38,7 +39,7 @@ def open_sink(
     output_format: str,
     kafka_options: Mapping[str, str],
 ) -> Sink:
-    """Check an output and return its sink; raises `CallerError`."""
+    """Check an output and return its sink; raises `CallerError` or `StoreError`."""
     formats = ["parquet"] if is_kafka(output) else ["parquet", "delta"]
     if output_format not in formats:
         raise CallerError("the output cannot have this format", seen=output_format, limit=formats)
@@ -47,6 +48,7 @@ def open_sink(
         return _kafka_sink(spark, str(output), inputs, kafka_options)
     check_stream_outputs(output, checkpoint, inputs, spark)
     _check_format(locate_table(output, spark), output_format)
+    check_shared(output, spark)
     if output_format == "delta":
         require_connector(spark, "delta", "the delta-spark package for Spark {version}")
         return partial(_append_to_delta, absolute(output))
@@ -71,10 +73,9 @@ def _check_format(output: Location, output_format: str) -> None:
 
 def _replace_folder(output: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
     claim(locate_table(output, result.sparkSession), checkpoint)
-    seen = Observation()
-    summary = write_result(
-        result.observe(seen, _event_count()).where(~_is_tally()), f"{output}/batch_id={batch_id}"
-    )
+    seen, folder = Observation(), f"{output}/batch_id={batch_id}"
+    check_output(folder, MATCHES, inputs_of(result), result.sparkSession)
+    summary = replace_result(result.observe(seen, _event_count()).where(~_is_tally()), folder)
     return {**summary, **seen.get}
 
 
