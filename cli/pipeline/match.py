@@ -55,6 +55,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )
+@click.option("--strict", is_flag=True, help="Fail at the first rejected event or file, and write nothing.")
 @csv_options
 @cores_option
 @json_option
@@ -74,6 +75,7 @@ def match(
     is_table: bool,
     route: str,
     drop: tuple[str, ...],
+    strict: bool,
     read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
@@ -110,7 +112,7 @@ def match(
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"at_us": parse_timestamp("--at", at)}
+    options |= {"at_us": parse_timestamp("--at", at), "strict": strict}
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))

@@ -71,6 +71,7 @@ POLL_S = 0.2
 @click.option(
     "--drop", multiple=True, metavar="COLUMN", help="A column that is not an attribute; repeatable."
 )
+@click.option("--strict", is_flag=True, help="Fail at the first rejected event or file, before its commit.")
 @csv_options
 @cores_option
 @json_option
@@ -91,6 +92,7 @@ def stream(
     every_s: float,
     once: bool,
     drop: tuple[str, ...],
+    strict: bool,
     read_options: ReadOptions,
     cores: int | None,
     as_json: bool,
@@ -136,7 +138,7 @@ def stream(
                 files_max=files_max,
             )
         options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options}
-        options |= {"output_format": output_format, "kafka_options": kafka_options}
+        options |= {"output_format": output_format, "kafka_options": kafka_options, "strict": strict}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         query = match_stream(arriving, layout_dir, output, checkpoint, **options)
     for text in options["files"].notes if "files" in options else ():

@@ -17,9 +17,11 @@ from pathlib import Path
 from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
 from pyspark.sql import types as T
 from pyspark.sql.pandas.types import to_arrow_type
 
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
@@ -27,7 +29,9 @@ from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, list
 from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
+from pubsub_cluster.pipeline.matching.reporting import Report, reporter
 from pubsub_cluster.pipeline.matching.task import (
+    CLOCK,
     MatchOptions,
     match_batches,
 )
@@ -47,9 +51,11 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:
     """Return the matches of a DataFrame's events. Takes the options of `match_events`.
 
-    Events that violate the schema are omitted; use `match_events` to have them reported.
+    Rejected events, such as those without an id, are reported by a `RefusedEventWarning` when the job runs;
+    under Spark Connect, in the executors' logs. With ``strict=True`` they fail the job.
     """
-    return events.transform(lambda given: matches(match_events(given, layout, **options)))
+    report = None if options.get("strict") else reporter(events.sparkSession)
+    return matches(_match_frame(events, layout, report=report, **options))
 
 
 def match_events(
@@ -62,13 +68,15 @@ def match_events(
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
+    strict: bool = False,
 ) -> DataFrame:
     """Match the events of a DataFrame.
 
     Parameters
     ----------
     events : DataFrame
-        One column per attribute (null for a missing value) and an event id column.
+        One column per attribute (null for a missing value) and an event id column. A streaming DataFrame
+        keeps the generation that is active now, with a warning; `match_stream` follows new ones.
     layout : path, URI or LayoutGeneration
         Output folder of ``pipeline build``.
     event_id : str
@@ -77,11 +85,14 @@ def match_events(
         Name of a string column with one JSON object per event, used instead of attribute columns. Allows
         attributes of mixed types.
     at_us : int, optional
-        Time at which validity windows are evaluated, in microseconds since the epoch; now by default.
+        Time at which validity windows are evaluated, in microseconds since the epoch. By default it is now,
+        or for a streaming DataFrame the time of each micro-batch.
     ids, owners : bool
         Add columns ``id`` and ``owner``.
     room_bytes : int, optional
         Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
+    strict : bool
+        Fail the job at the first rejected event, instead of returning a row for it.
 
     Returns
     -------
@@ -95,9 +106,28 @@ def match_events(
     StoreError
         The layout cannot be used.
     """
+    options: dict[str, Any] = {"at_us": at_us, "ids": ids, "owners": owners, "room_bytes": room_bytes}
+    return _match_frame(events, layout, event_id=event_id, json=json, strict=strict, **options)
+
+
+def _match_frame(
+    events: DataFrame,
+    layout: str | Path | LayoutGeneration,
+    *,
+    event_id: str = ID_COLUMN,
+    json: str | None = None,
+    **options: Any,
+) -> DataFrame:
     generation = open_layout(layout, events.sparkSession)
-    found = frame_input(events, needs_of(generation, event_id), json)
-    return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
+    found = _logged(frame_input(events, needs_of(generation, event_id), json))
+    if events.isStreaming and not isinstance(layout, LayoutGeneration):
+        warn(
+            f"This stream keeps generation {generation.generation} of {layout} and does not follow later "
+            "builds. Use `match_stream` to match each micro-batch against the newest rules.",
+            PubSubWarning,
+            may_raise=False,
+        )
+    return match_input(found, generation, **options)
 
 
 def match_files(
@@ -116,6 +146,7 @@ def match_files(
     drop: Collection[str] = (),
     options: Mapping[str, str] | None = None,
     csv: ReadOptions | None = None,
+    strict: bool = False,
 ) -> DataFrame:
     """Match the events in files or tables.
 
@@ -139,7 +170,7 @@ def match_files(
         For Spark's reader, such as Delta's ``versionAsOf``.
     csv : ReadOptions, optional
         Overrides the detection of a CSV file's dialect.
-    layout, at_us, ids, owners, room_bytes
+    layout, at_us, ids, owners, room_bytes, strict
         As for `match_events`.
 
     Returns
@@ -158,7 +189,9 @@ def match_files(
     needs = needs_of(generation, event_id, drop)
     read = partial(listed_input, session, needs=needs, route=route, tasks=tasks, options=options, csv=csv)
     found = skipping_bad_files(list_input(session, paths, format), read)
-    return match_input(_logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes)
+    return match_input(
+        _logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes, strict=strict
+    )
 
 
 def needs_of(
@@ -178,11 +211,20 @@ def match_input(
     owners: bool = False,
     room_bytes: int | None = None,
     tally: bool = False,
+    strict: bool = False,
+    report: Report | None = None,
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation; see `match_events` and `MatchOptions`."""
     events.check_columns()
     check_structure(events.columns or [], generation)
-    answer = MatchOptions(_now_us(at_us), ids, owners, tally)
+    feeds = events.feeds
+    if at_us is None and feeds[0].frame.isStreaming:
+        # Spark sets this time for each micro-batch and keeps it in the checkpoint, so a replay has the same.
+        clock = F.unix_micros(F.current_timestamp())
+        feeds = [feed._replace(frame=feed.frame.withColumn(CLOCK, clock)) for feed in feeds]
+    elif at_us is None:
+        at_us = time.time_ns() // 1_000
+    answer = MatchOptions(at_us, ids, owners, tally, strict, report)
     work = partial(match_batches, id_type=to_arrow_type(events.id_type), answer=answer)
     result_type = _result_type(events.id_type, answer, generation)
     spark = events.feeds[0].frame.sparkSession
@@ -191,7 +233,7 @@ def match_input(
     results = [
         frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
         for bundle, selection in enumerate(selections)
-        for frame, read in events.feeds
+        for frame, read in feeds
     ]
     return with_inputs(union_of(results), [*events.places, generation.location])
 
@@ -200,10 +242,6 @@ def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None
     """Return the plan that a job would follow; its `Plan.explain` says why."""
     spark = SparkSession.getActiveSession()
     return choose_plan(open_layout(layout, spark), room_bytes, spark)
-
-
-def _now_us(at_us: int | None) -> int:
-    return time.time_ns() // 1_000 if at_us is None else at_us
 
 
 def _logged(events: EventInput) -> EventInput:

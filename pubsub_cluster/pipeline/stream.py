@@ -210,6 +210,7 @@ class _BatchMatcher:
     tasks: int | None = None
     drop: Collection[str] = ()
     csv: ReadOptions | None = None
+    strict: bool = False
 
     def needs(self, generation: LayoutGeneration, id_kind: str | None = None) -> Needs:
         return needs_of(generation, self.event_id, self.drop, id_kind)
@@ -231,7 +232,9 @@ class _BatchMatcher:
     ) -> BatchRecord:
         def write(events: EventInput) -> BatchRecord:
             options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
-            result = match_input(events, generation, at_us=record.at_us, tally=True, **options)
+            result = match_input(
+                events, generation, at_us=record.at_us, tally=True, strict=self.strict, **options
+            )
             result = result.withMetadata("handle", {})  # no one generation holds for the whole table
             if not self.ids:
                 result = result.withColumn("generation", F.lit(generation.generation))

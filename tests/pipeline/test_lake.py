@@ -174,14 +174,14 @@ def test_input_listing_skips_uncommitted_files_and_refuses_unreadable_paths(
             list_input(spark, [str(path)])
 
 
-def test_unused_columns_refuse_an_event_once(spark: SparkSession, tmp_path: Path) -> None:
+def test_only_declared_columns_refuse_an_event_and_only_once(spark: SparkSession, tmp_path: Path) -> None:
     layout = layout_of(tmp_path, BASIC, declare(seats="integer"), parts=2)
     path, room = tmp_path / "a.parquet", explain(layout).layout_bytes * 2 // 3
     put(path, event_id=[1, 2, 3], country=["DE"] * 3, seats=[None, "many", None], x=[0.0, 0.0, float("nan")])
     for route in ROUTES:
         assert matched(spark, path, layout, route=route, room_bytes=room) == (
-            [(1, "de")],
-            [("a.parquet", 1)] * 2,
+            [(1, "de"), (3, "de")],
+            [("a.parquet", 1)],
         )
     frame = spark.range(0, 16, 1, 16).selectExpr("id event_id", "id amount")
     assert match_events(frame, layout, room_bytes=room).rdd.getNumPartitions() == 32

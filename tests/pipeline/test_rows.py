@@ -107,16 +107,14 @@ def test_invalid_utf8_refuses_only_its_event() -> None:
 
 
 def test_pruning_keeps_columns_that_affect_the_result() -> None:
-    columns = [
-        TableColumn(name, "", (name,), name == "ratio") for name in ("id", "use", "a.b", "seats", "ratio")
-    ]
+    columns = [TableColumn(name, "", (name,)) for name in ("id", "use", "a.b", "seats", "ratio")]
     columns += [
-        TableColumn("user", "", ("user.name",), False),
-        TableColumn("labels", "", ("labels.",), False),
+        TableColumn("user", "", ("user.name",)),
+        TableColumn("labels", "", ("labels.",)),
     ]
     schema = Schema((Attribute("seats", "integer"),))
     needs = Needs(["user.name", "user.age", "a", "labels.x.y", "other"], schema, event_id="id")
-    assert [one.name for one in columns if not needs.keeps(one)] == ["id", "use"]
+    assert [one.name for one in columns if not needs.keeps(one)] == ["id", "use", "ratio"]
     assert needs.without_column(columns) == ["other", "user.age"]
     closed = Needs([], Schema(schema.attributes, closed=True), event_id="id", drop=["ratio"])
     assert [one.name for one in columns if not closed.keeps(one)] == ["id", "ratio"]

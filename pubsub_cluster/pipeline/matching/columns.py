@@ -58,9 +58,8 @@ def columns_of(events: DataFrame) -> list[TableColumn]:
         kind = events.schema[name].dataType
         leaves = list(_leaves(name, kind))
         label = "long" if isinstance(kind, T.IntegralType) else kind.typeName()
-        has_floats = any(leaf in ("float", "double") for _, leaf in leaves)
         lost = tuple(events.schema[name].metadata.get(LOST_KEY, ()))
-        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), has_floats, lost))
+        columns.append(TableColumn(name, label, tuple(path for path, _ in leaves), lost))
     return columns
 
 

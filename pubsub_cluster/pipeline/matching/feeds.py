@@ -208,8 +208,9 @@ def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options:
     survey = survey_csv(frames, options)
     if needs.id_kind is None:
         listing.without(survey.bad).check_readable()
-    columns = [TableColumn(one, "string", (one,), False) for one in survey.columns]
-    read = CsvReader(options, NdjsonReader(name, needs.drop), listing.file_numbers() if name is None else {})
+    columns = [TableColumn(one, "string", (one,)) for one in survey.columns]
+    unused = needs.drop | {column.name for column in columns if not needs.keeps(column)}
+    read = CsvReader(options, NdjsonReader(name, unused), listing.file_numbers() if name is None else {})
     feeds = [Feed(whole_files(frame, len(listing.files)), read) for frame in frames]
     return EventInput(feeds, _id_type(columns, needs), needs, columns, notes=tuple(survey.notes))
 

@@ -67,7 +67,7 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
     if not all(map(os.path.isfile, listing.files)):
         return "only Spark has access to this storage"
     types = partition_types(listing.files.values(), needs.schema)
-    columns = dict.fromkeys(TableColumn(name, kind, (name,), False) for name, kind in types.items())
+    columns = dict.fromkeys(TableColumn(name, kind, (name,)) for name, kind in types.items())
     if any(column.kind == "timestamp" and (is_text or needs.keeps(column)) for column in columns):
         return "a partition column is in Spark's time zone"
     sizes = {path: os.path.getsize(path) for path in listing.files}
@@ -117,8 +117,7 @@ def _described(field: pa.Field) -> TableColumn:
     names = {"large_string": "string", "string_view": "string", "null": "void"}
     kind = "long" if pa.types.is_integer(plain) else names.get(str(plain), str(plain))
     leaves = list(_leaves(field.name, field.type))
-    has_floats = any(pa.types.is_floating(leaf) for _, leaf in leaves)
-    return TableColumn(field.name, kind, tuple(path for path, _ in leaves), has_floats)
+    return TableColumn(field.name, kind, tuple(path for path, _ in leaves))
 
 
 def _leaves(path: str, kind: pa.DataType) -> Iterator[tuple[str, pa.DataType]]:

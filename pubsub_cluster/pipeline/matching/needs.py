@@ -1,4 +1,4 @@
-"""Decides which columns of a table can affect an event's matches or its refusal."""
+"""Decides which columns of a table a job reads: those that the subscriptions or the schema concern."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ class TableColumn(NamedTuple):
         ``long`` or ``string`` if it can hold event ids, ``void`` if all null, else the type's own name.
     paths : tuple of str
         The attributes that it can hold. One that ends in a dot stands for anything below it, as in a map.
-    has_floats : bool
     lost : tuple of str
         What `prepare events` has flattened away (`pipeline.matching.flattening`).
     """
@@ -26,7 +25,6 @@ class TableColumn(NamedTuple):
     name: str
     kind: str
     paths: tuple[str, ...]
-    has_floats: bool
     lost: tuple[str, ...] = ()
 
 
@@ -70,7 +68,7 @@ class Needs:
         """Return whether to read a column. It is read whole, since operators may test its structure."""
         if column.name in self.drop:
             return False
-        if self.everything or self.schema.closed or column.has_floats:  # NaN refuses an event
+        if self.everything or self.schema.closed:
             return True
         return column.name in self._above or not self._names.isdisjoint(_prefixes(column.name))
 

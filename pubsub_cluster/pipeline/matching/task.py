@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import functools
+import itertools
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, ParamSpec
+from typing import TYPE_CHECKING, NamedTuple, ParamSpec
 
 import pyarrow as pa
 
+from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.engine import (
@@ -20,6 +22,12 @@ from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch.slicing import pieces_of
 
+if TYPE_CHECKING:
+    from pubsub_cluster.pipeline.matching.reporting import Report
+
+CLOCK = "__psc_clock"
+"""The helper column that carries the time of a micro-batch to the workers."""
+
 RESULT_ROWS = 1 << 14
 NO_ID = "the event has no id"
 
@@ -27,20 +35,27 @@ P = ParamSpec("P")
 
 
 class MatchOptions(NamedTuple):
-    """The evaluation time and the optional result columns.
+    """The evaluation time, the optional result columns, and what happens to rejects.
 
     Attributes
     ----------
-    at_us : int
+    at_us : int or None
+        With None, the input has the time in the column `CLOCK`.
     ids, owners : bool
     tally : bool
         Add rows that count the events: ``handle`` is the count, and all else is null.
+    strict : bool
+        Fail at the first reject.
+    report : callable, optional
+        Is given a task's rejects, if it has any.
     """
 
-    at_us: int
+    at_us: int | None
     ids: bool
     owners: bool
     tally: bool = False
+    strict: bool = False
+    report: Report | None = None
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
@@ -73,11 +88,15 @@ def match_batches(
     reports: bool = True,
 ) -> Iterator[pa.RecordBatch]:
     """Match a task's events against one bundle; with `reports`, the last rows are the rejects."""
-    rejects = Rejects()
+    rejects, at_us = Rejects(), answer.at_us
+    if at_us is None:
+        if (head := next((batch for batch in batches if batch.num_rows), None)) is None:
+            return
+        at_us, batches = head.column(CLOCK)[0].as_py(), itertools.chain([head], batches)
     for events in read(batches, rejects):
         engine = engine_of(selection)
         for first, piece in pieces_of(events.payload, EVENTS_PER_CALL_MAX):
-            found = engine.match(piece, answer.at_us)
+            found = engine.match(piece, at_us)
             ids = _typed(events.ids.slice(first, piece.header["event_count"]), id_type)
             rejects.add_events(events.file, found.refused, ids)
             result = result_batch(engine, found, ids, answer)
@@ -87,11 +106,28 @@ def match_batches(
                     rejects.add(
                         events.file, NO_ID, count, None, f"null, absent or not convertible to {id_type}"
                     )
+            if answer.strict:
+                _raise_first(rejects)
             yield result
             if reports and answer.tally:
                 yield pa.RecordBatch.from_pylist([{"handle": len(ids)}], result.schema)
+    if answer.strict:
+        _raise_first(rejects)
     if reports:
+        if answer.report is not None and (records := rejects.records()):
+            answer.report(records)
         yield from _reject_rows(rejects, id_type, answer)
+
+
+def _raise_first(rejects: Rejects) -> None:
+    if records := rejects.records():
+        raise EventError(
+            f"a strict job has rejected input: {records[0]['reason']}",
+            seen=", ".join(
+                f"{key} {records[0][key]!r}" for key in ("first", "seen", "file") if records[0][key]
+            ),
+            remedy="Correct the input, or run without `strict` (--strict) to match the rest.",
+        )
 
 
 def _typed(ids: pa.Array, id_type: pa.DataType) -> pa.Array:

@@ -128,7 +128,7 @@ class InputValidator(NamedTuple):
         reader = partial(LineReader, self.schema, self.limits, self.renamed, EVENT_ID)
         id_name = next((old for old, new in self.renamed.items() if new == EVENT_ID), EVENT_ID)
         needs = Needs([id_name], self._raw_schema)
-        columns = [column._replace(has_floats=False) for frame in frames for column in columns_of(frame)]
+        columns = [column for frame in frames for column in columns_of(frame)]
         kept = {column.name for column in columns if listing.format == "ndjson" or needs.keeps(column)}
         parts = []
         for frame in frames:
