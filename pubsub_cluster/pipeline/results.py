@@ -14,9 +14,11 @@ from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, move, names_in, remove
 from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
 from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY, check_shared
@@ -70,7 +72,14 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
         The executors do not see the output, or it does not have the rows that they wrote.
     """
     check_output(output, output_kinds.MATCHES, inputs_of(result), result.sparkSession)
-    check_shared(output, result.sparkSession)
+    try:
+        check_shared(output, result.sparkSession)
+    except StoreError:
+        if not is_connect(result.sparkSession) or not Path(output).is_absolute():
+            raise
+        # An absolute path may be meant for the server. The rows are still counted there.
+        text = f"The result is written to {output} on the Spark Connect server, which this host does not see."
+        warn(text, PubSubWarning, may_raise=False)
     return replace_result(result, output)
 
 
@@ -115,7 +124,7 @@ def _without_sort(spark: SparkSession) -> Iterator[None]:
 
 def _check_rows(target: str, expected: int, output: str | Path, spark: SparkSession) -> None:
     """Raise `StoreError` unless the files in `target` have all rows. Only their footers are read."""
-    if isinstance(folder := locate_table(target, spark), Path):
+    if not is_connect(spark) and isinstance(folder := locate_table(target, spark), Path):
         found = sum(pq.read_metadata(file).num_rows for file in folder.glob("outcome=*/part-*.parquet"))
     else:
         # Name the partitions, because Spark would skip a staging folder as hidden.

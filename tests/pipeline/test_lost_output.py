@@ -64,6 +64,24 @@ def test_a_folder_that_executors_do_not_see_is_refused(
         assert not list(Path().iterdir())
 
 
+def test_under_connect_an_absolute_path_may_be_the_servers(spark, tmp_path, monkeypatch) -> None:
+    def unseen(*_):
+        raise StoreError("an executor cannot see the output folder")
+
+    monkeypatch.setattr("pubsub_cluster.pipeline.results.is_connect", lambda _: True)
+    monkeypatch.setattr("pubsub_cluster.pipeline.results.check_shared", unseen)
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(StoreError):
+        write_result(result_of(spark, 2), "out")
+    with pytest.warns(UserWarning, match="on the Spark Connect server"):
+        summary = write_result(result_of(spark, 2), tmp_path / "out")
+    assert (
+        spark.read.parquet(str(tmp_path / "out")).count()
+        == summary["matches"] + summary["rejected_rows"]
+        == 2
+    )
+
+
 @pytest.mark.parametrize("is_uri", [False, True])
 def test_missing_rows_keep_the_earlier_result(spark: SparkSession, tmp_path: Path, is_uri: bool) -> None:
     spark.conf.set("fs.viewfs.mounttable.lost.link./mount", tmp_path.as_uri())
