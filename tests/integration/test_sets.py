@@ -133,7 +133,7 @@ def test_apply_restores_what_was_changed_by_hand(client):
         {"id": "bad", "expr": "n = 1", "enabled": "no"},
         {"id": "bad", "expr": "n = 1", "metadata": {"x": float("nan")}},
         {"id": "bad", "expr": "n = 1", "colour": "red"},
-        {"id": "bad", "expr": "n = 1", "owner": None},
+        {"id": "bad", "expr": "n = 1", "owner": ""},
         {"id": "bad"},
         {"id": "new", "expr": "n = 3"},
         {"id": "outside", "expr": "n = 1"},
@@ -370,7 +370,8 @@ def test_a_description_can_be_sent_back(client):
     assert (
         reply.header["results"][0]["ok"] and [described(client, id)["enabled"] for id in "bc"] == [False] * 2
     )
-    assert isinstance(client.subscribe_many([{"expr": "n = 1", "set": "s"}])[0], ProtocolError)
+    client.subscribe_many([{"id": "d", "expr": "n = 1", "set": "s"}])
+    assert described(client, "d")["set"] is None  # only `apply` puts a subscription into a set
 
 
 def test_a_conditional_change_needs_the_present_revision(client):

@@ -40,7 +40,7 @@ def test_fast_path_stores_the_same_form_as_the_tree() -> None:
         {"and": [ONE], "or": []},
         {"and": [ONE, "n = 1"]},
         {"and": [ONE, {"attr": "n", "op": "~", "value": 1}]},
-        {"and": [{"dialect": "sql", "filter": "n = 1"}]},
+        {"and": [{"dialect": "sql", "filter": "n ="}]},
     ],
 )
 def test_fast_path_errors_equal_those_of_the_tree(expression: Any) -> None:
