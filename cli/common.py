@@ -155,10 +155,15 @@ def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
 
         return command(*args, connect=connect, **options)
 
+    return address_options(with_connect)
+
+
+def address_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of `cluster_options`; the command gets their values."""
     with_options = click.option(
         "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=10.0, show_default=True,
         metavar="SECONDS", help="Maximum time to wait for a reply.",
-    )(with_connect)  # fmt: skip
+    )(command)  # fmt: skip
     with_options = click.option("--endpoint", help="tcp://HOST:PORT or ipc://PATH, instead of --data.")(
         with_options
     )

@@ -21,6 +21,7 @@ from pubsub_cluster.cli.pipeline.common import (
     print_rejects,
     spark_session,
 )
+from pubsub_cluster.cli.pipeline.rule_options import connection_options, rule_name_options
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.storage.files import locate_table
@@ -33,6 +34,7 @@ from pubsub_cluster.pipeline.streaming.kafka import (
 from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs
 
 if TYPE_CHECKING:
+    from pubsub_cluster.pipeline.running_cluster import RunningCluster
     from pubsub_cluster.pipeline.streaming.records import BatchRecord, FinishedBatches
     from pubsub_cluster.readers.options import ReadOptions
 
@@ -41,8 +43,14 @@ POLL_S = 0.2
 
 @click.command()
 @click.argument("events", type=PathOrUri(file_okay=False), metavar="EVENTS")
-@click.option("--layout", "layout_dir", required=True, type=PathOrUri(exists=True),
+@click.option("--layout", "layout_dir", type=PathOrUri(exists=True),
               help="Output folder of `pipeline build`; the newest generation is used.")  # fmt: skip
+@click.option("--rules", "rules_path", type=PathOrUri(),
+              help="Follow a rule folder, a rule file, or a Parquet or Delta table.")  # fmt: skip
+@click.option("--rules-table", metavar="NAME", help="Follow a table of rules in Spark's catalog.")
+@click.option("--cluster", "follows_cluster", is_flag=True, help="Follow the rules of a running cluster.")
+@rule_name_options
+@connection_options
 @click.option("--output", required=True, type=PathOrUri(file_okay=False),
               help="Folder for the matches, or kafka://HOST:PORT/TOPIC.")  # fmt: skip
 @click.option("--output-format", type=click.Choice(["parquet", "delta"]), default="parquet",
@@ -79,7 +87,13 @@ POLL_S = 0.2
 def stream(
     ctx: click.Context,
     events: str,
-    layout_dir: str,
+    layout_dir: str | None,
+    rules_path: str | None,
+    rules_table: str | None,
+    follows_cluster: bool,
+    name: str | None,
+    owner_from_id: bool,
+    cluster: RunningCluster,
     output: str,
     output_format: str,
     kafka_options: dict[str, str],
@@ -104,6 +118,9 @@ def stream(
     layout generation and prints one line. Runs until Ctrl-C. With --once, the exit code is 1 if anything is
     rejected.
 
+    With --rules, --rules-table or --cluster, the rules are built again before a micro-batch if they have
+    changed. If that fails, the last rules stay in use and a note says why.
+
     A folder gets every match exactly once, even if the command is killed and restarted with the same
     checkpoint. A topic gets it at least once, and rejects go to TOPIC.rejects.
 
@@ -116,10 +133,17 @@ def stream(
         parse_topics(address)
     if is_kafka(events) and files_max is not None:
         raise click.UsageError("--files is for folders; use --kafka-option maxOffsetsPerTrigger=N")
-    check_stream_outputs(output, checkpoint, [events, layout_dir])
+    if sum(map(bool, (layout_dir, rules_path, rules_table, follows_cluster))) != 1:
+        raise click.UsageError("Specify exactly one of --layout, --rules, --rules-table and --cluster.")
+    if (name or owner_from_id) and not rules_path:
+        raise click.UsageError("--name and --owner-from-id are for --rules.")
+    if not follows_cluster and (cluster.data_dir or cluster.endpoint or cluster.tenant):
+        raise click.UsageError("--data, --endpoint and --tenant are for --cluster.")
+    check_stream_outputs(output, checkpoint, [events, *filter(None, (layout_dir, rules_path))])
     logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
+        from pubsub_cluster.pipeline.rules import RuleFiles, RuleSource, RuleTable
         from pubsub_cluster.pipeline.stream import arriving_files, match_stream
         from pubsub_cluster.pipeline.streaming.records import FinishedBatches
 
@@ -140,7 +164,10 @@ def stream(
         options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options}
         options |= {"output_format": output_format, "kafka_options": kafka_options, "strict": strict}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
-        query = match_stream(arriving, layout_dir, output, checkpoint, **options)
+        rules: RuleSource = layout_dir or rules_path or (RuleTable(rules_table) if rules_table else cluster)
+        if rules_path and (name or owner_from_id):
+            rules = RuleFiles(rules_path, name, owner_from_id)
+        query = match_stream(arriving, rules, output, checkpoint, **options)
     for text in options["files"].notes if "files" in options else ():
         note(printable(f"Note: {text}"))
     if not once:

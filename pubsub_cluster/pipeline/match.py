@@ -13,7 +13,6 @@ import logging
 import time
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
@@ -37,7 +36,8 @@ from pubsub_cluster.pipeline.matching.task import (
 )
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
-from pubsub_cluster.pipeline.storage.layouts import open_layout, select_parts
+from pubsub_cluster.pipeline.rules import RuleSource, open_rules
+from pubsub_cluster.pipeline.storage.layouts import select_parts
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
@@ -48,7 +48,7 @@ from pubsub_cluster.shm.files.layout_folder import (
 log = logging.getLogger("pubsub_cluster.pipeline")
 
 
-def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:
+def match(events: DataFrame, layout: RuleSource, **options: Any) -> DataFrame:
     """Return the matches of a DataFrame's events. Takes the options of `match_events`.
 
     Rejected events, such as those without an id, are reported by a `RefusedEventWarning` when the job runs;
@@ -60,7 +60,7 @@ def match(events: DataFrame, layout: str | Path, **options: Any) -> DataFrame:
 
 def match_events(
     events: DataFrame,
-    layout: str | Path | LayoutGeneration,
+    layout: RuleSource,
     *,
     event_id: str = ID_COLUMN,
     json: str | None = None,
@@ -112,13 +112,13 @@ def match_events(
 
 def _match_frame(
     events: DataFrame,
-    layout: str | Path | LayoutGeneration,
+    layout: RuleSource,
     *,
     event_id: str = ID_COLUMN,
     json: str | None = None,
     **options: Any,
 ) -> DataFrame:
-    generation = open_layout(layout, events.sparkSession)
+    generation = open_rules(layout, events.sparkSession)
     found = _logged(frame_input(events, needs_of(generation, event_id), json))
     if events.isStreaming and not isinstance(layout, LayoutGeneration):
         warn(
@@ -133,7 +133,7 @@ def _match_frame(
 def match_files(
     session: SparkSession,
     paths: Sequence[str],
-    layout: str | Path | LayoutGeneration,
+    layout: RuleSource,
     *,
     event_id: str | None = ID_COLUMN,
     at_us: int | None = None,
@@ -185,7 +185,7 @@ def match_files(
     StoreError
         The layout cannot be used.
     """
-    generation = open_layout(layout, session)
+    generation = open_rules(layout, session)
     needs = needs_of(generation, event_id, drop)
     read = partial(listed_input, session, needs=needs, route=route, tasks=tasks, options=options, csv=csv)
     found = skipping_bad_files(list_input(session, paths, format), read)
@@ -238,10 +238,10 @@ def match_input(
     return with_inputs(union_of(results), [*events.places, generation.location])
 
 
-def explain(layout: str | Path | LayoutGeneration, room_bytes: int | None = None) -> Plan:
+def explain(layout: RuleSource, room_bytes: int | None = None) -> Plan:
     """Return the plan that a job would follow; its `Plan.explain` says why."""
     spark = SparkSession.getActiveSession()
-    return choose_plan(open_layout(layout, spark), room_bytes, spark)
+    return choose_plan(open_rules(layout, spark), room_bytes, spark)
 
 
 def _logged(events: EventInput) -> EventInput:

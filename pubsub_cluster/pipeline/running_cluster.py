@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from pubsub_cluster import Client
+    from pubsub_cluster.client import Client
 
 
 @dataclass(frozen=True)
@@ -30,6 +30,6 @@ class RunningCluster:
 
     def client(self, **options: Any) -> Client:
         """Return a new client, which the caller closes; `options` are further arguments of `Client`."""
-        from pubsub_cluster import Client
+        from pubsub_cluster.client import Client
 
         return Client(**(vars(self) | options))

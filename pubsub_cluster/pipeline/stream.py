@@ -30,9 +30,10 @@ from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
+from pubsub_cluster.pipeline.rules import RuleSource
+from pubsub_cluster.pipeline.rules.following import Follower, follow, rule_paths
 from pubsub_cluster.pipeline.spark.features import require_connector
-from pubsub_cluster.pipeline.storage.files import Location, locate, locate_table
-from pubsub_cluster.pipeline.storage.layouts import open_layout
+from pubsub_cluster.pipeline.storage.files import Location, locate_table
 from pubsub_cluster.pipeline.streaming.files import (
     FILE_NAMES,
     JSON_COLUMN,
@@ -45,7 +46,6 @@ from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
     REJECTS_RECORDED_MAX,
     BatchRecord,
-    begin_batch,
     write_batch,
 )
 from pubsub_cluster.pipeline.streaming.sinks import Sink, open_sink
@@ -61,7 +61,7 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 
 def match_stream(
     events: DataFrame,
-    layout: str | Path,
+    layout: RuleSource,
     output: str | Path,
     checkpoint: str | Path,
     *,
@@ -79,9 +79,9 @@ def match_stream(
     events : DataFrame
         A streaming DataFrame with columns as for `match_events`. Its source must be replayable, like files or
         Kafka.
-    layout : path or URI
-        Output folder of ``pipeline build``. Each micro-batch uses the generation that is active when it
-        starts.
+    layout : path, URI or another source of rules
+        As for `match_events`. A path, a `RuleFiles`, a `RuleTable` and a `RunningCluster` are followed: each
+        micro-batch uses the rules that they have when it starts, or the last valid ones.
     output : path or URI
         Folder for the table, or ``kafka://HOST:PORT/TOPIC``.
     checkpoint : path or URI
@@ -118,18 +118,24 @@ def match_stream(
             "`events` is not a streaming DataFrame",
             remedy="Read them with spark.readStream, or use `match` for a table.",
         )
-    spark, inputs = events.sparkSession, [*inputs_of(events), layout]
+    spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {})
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
-    matcher = _BatchMatcher(absolute(layout), absolute(checkpoint), sink, watched, **options)
+    rules = follow(layout, checkpoint, spark)
+    matcher = _BatchMatcher(rules, absolute(checkpoint), sink, watched, **options)
     # Fail now, and not in the first micro-batch.
-    needs = matcher.needs(open_layout(layout, spark))
-    if files is None:
+    first = rules.start(spark, locate_table(checkpoint, spark))
+    needs = None if first is None else matcher.needs(first)
+    if files is None and needs is not None:
         frame_input(events, needs, matcher.json).check_columns()
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
-        elif not query_id(locate_table(checkpoint, spark)) and (existing := files.existing(spark)).files:
+        elif (
+            needs is not None
+            and not query_id(locate_table(checkpoint, spark))
+            and (existing := files.existing(spark)).files
+        ):
             sampled_input(spark, existing, needs).check_columns()
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
@@ -197,7 +203,7 @@ def arriving_files(
 class _BatchMatcher:
     """The ``foreachBatch`` function. It holds no session, because Spark Connect sends it to the server."""
 
-    layout: str
+    rules: Follower
     checkpoint: str
     sink: Sink
     files: WatchedFolder | None
@@ -219,8 +225,9 @@ class _BatchMatcher:
         begin_s, spark = time.perf_counter(), batch.sparkSession
         at_us = time.time_ns() // 1_000 if self.at_us is None else self.at_us
         checkpoint = locate_table(self.checkpoint, spark)
-        record, generation = begin_batch(checkpoint, batch_id, locate(self.layout, spark), at_us)
+        record, generation, notes = self.rules.begin(spark, checkpoint, batch_id, at_us)
         record = self._match(batch, generation, record, checkpoint)
+        record = record._replace(notes=(*notes, *record.notes))
         for reject in record.rejects:
             log.warning("micro-batch %d, rejected: %s", batch_id, reject)
         write_batch(

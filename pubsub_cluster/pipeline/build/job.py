@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 from py4j.protocol import Py4JError
 from pyspark.errors import PySparkException
@@ -34,12 +35,13 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.build import generations, tasks
-from pubsub_cluster.pipeline.build.fragments import COLUMNS, WrittenFile
+from pubsub_cluster.pipeline.build.fragments import COLUMNS, REFUSED_SCHEMA, FragmentWriter, WrittenFile
 from pubsub_cluster.pipeline.build.generations import WORK_DIR
 from pubsub_cluster.pipeline.build.parts import (
     PlacedFragment,
     place,
 )
+from pubsub_cluster.pipeline.build.rule_files import Rules
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
@@ -135,7 +137,7 @@ def build(
     """
     spark = subscriptions.sparkSession
     has_handles = "handle" in subscriptions.columns
-    rows = _rows(subscriptions)
+    rows = standard_rows(subscriptions)
     check_output(
         root, output_kinds.LAYOUT, [*inputs_of(subscriptions), *inputs_of(events), statistics], spark
     )
@@ -187,6 +189,39 @@ def build(
     return made
 
 
+def build_on_driver(
+    rules: Rules, root: Location, facts: dict[str, Any] | None = None
+) -> tuple[LayoutGeneration, list[str]]:
+    """Like `build` with ``strict=True``, in this process and as one part; also return the warnings."""
+    has_handles = any("handle" in row for row in rules.rows)
+    rows = sorted(rules.rows, key=lambda row: row.get("id") or "")
+    number, target = generations.begin(root)
+    with _undone_on_error(target), writing_into(target) as folder:
+        work = folder / WORK_DIR
+        work.mkdir()
+        writer = FragmentWriter(work, rules.schema, rules.limits, has_handles)
+        fragments = [*writer.add(pa.RecordBatch.from_pylist(rows, REFUSED_SCHEMA)), *writer.finish()]
+        if fragments and (refused := fragments[-1]).kind == REFUSED_DIR:
+            first = pq.read_table(work / refused.file).slice(0, 1).to_pylist()[0]
+            place_text = f" in {first['file']}" if first["file"] else ""
+            raise CallerError(
+                f"{refused.rows:,} of {len(rows):,} rules cannot be used; the first is "
+                f"{(first['id'] or first['expr'])!r:.200}{place_text}: {first['error'].rstrip('.')}",
+                refused=refused.codes,
+            )
+        inputs = tasks.LayoutInputs(len(rows), rules.schema.to_json(), [], None, None, None)
+        reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
+        next_handle = max(one.next_handle for one in fragments) if has_handles else len(rows) + 1
+        facts = {"version": len(rows), "next_handle": next_handle, "refused": {}, **(facts or {})}
+        origin = None if isinstance(target, Path) else str(target)
+        begun = LayoutGeneration(folder, number, rules.schema, (), facts, origin=origin)
+        made = _finish_generation(begun, reported, 1)
+        remove(work)
+    remove(target / WORK_DIR)
+    generations.publish(root, made)
+    return made, list(_warning_summaries(fragments))
+
+
 @contextmanager
 def _sorted_by_id(rows: DataFrame, parts: int | None, part_bytes: int | None) -> Iterator[DataFrame]:
     """Yield the rows in as many ranges of ids as their size calls for, and at least one for each part."""
@@ -231,7 +266,7 @@ def _warning_summaries(fragments: Sequence[WrittenFile]) -> Iterator[str]:
 @contextmanager
 def _building(spark: SparkSession, target: Location) -> Iterator[tuple[Workspace, Path]]:
     """Yield a workspace and a local folder for the generation's files; leave nothing after a failure."""
-    try:
+    with _undone_on_error(target):
         with writing_into(target) as folder, _task_errors():
             work = folder / WORK_DIR
             work.mkdir()
@@ -241,6 +276,12 @@ def _building(spark: SparkSession, target: Location) -> Iterator[tuple[Workspace
                 yield RemoteWorkspace(spark, work, target / WORK_DIR), folder
             remove(work)
         remove(target / WORK_DIR)
+
+
+@contextmanager
+def _undone_on_error(target: Location) -> Iterator[None]:
+    try:
+        yield
     except BaseException:
         with suppress(Exception):
             remove(target)
@@ -285,7 +326,7 @@ def _finish_generation(begun: LayoutGeneration, reported: list[Report], part_cou
     )
 
 
-def _rows(subscriptions: DataFrame) -> DataFrame:
+def standard_rows(subscriptions: DataFrame) -> DataFrame:
     """Select `COLUMNS`; a duplicated handle is kept only on its first row."""
     known = set(subscriptions.columns)
     missing = sorted({"id", "expr"} - known)

@@ -10,7 +10,7 @@ import hashlib
 import io
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from typing import Any
 
 import msgspec
@@ -25,11 +25,13 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
+from pubsub_cluster.pipeline.build.rule_files import FileContents
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.io.records import columns_of, with_integer_bounds, with_json_metadata
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
+from pubsub_cluster.pipeline.storage.files import Location
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import Note, OnNote
@@ -37,6 +39,7 @@ from pubsub_cluster.readers.formats.json_text import is_documents
 from pubsub_cluster.readers.rules.parameters import Parameters
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
+PARQUET_ENDINGS = (".parquet", ".parq", ".pq")
 COMPRESSED_ENDINGS = (".gz", ".bz2", ".zst")
 SPARK_TYPES = {pa.string(): "string", pa.int64(): "long", pa.bool_(): "boolean"}
 LINE_COLUMNS = {name: kind for name, kind in COLUMNS.items() if name != "handle"}
@@ -117,6 +120,25 @@ def is_line_file(path: str) -> bool:
     for ending in COMPRESSED_ENDINGS:
         path = path.removesuffix(ending)
     return path.endswith(LINE_ENDINGS)
+
+
+def is_parquet_table(place: Location) -> bool:
+    """Return whether a path is a Parquet file, or a folder whose visible files are all Parquet."""
+    if place.is_file():
+        return place.name.endswith(PARQUET_ENDINGS)
+    files = filter(Path.is_file, place.rglob("*")) if isinstance(place, Path) else place.files()
+    below = (PurePath(str(file).removeprefix(str(place))) for file in files)
+    visible = [file for file in below if not any(part.startswith(("_", ".")) for part in file.parts)]
+    return bool(visible) and all(file.name.endswith(PARQUET_ENDINGS) for file in visible)
+
+
+def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
+    """Return the rules of files as rows, after one with the error of each record that was not read."""
+    rows = [
+        _refused_row(f"record {bad.line}" if bad.line else "the file", bad.path, bad.error)
+        for bad in found.bad
+    ]
+    return rows + [row_of_line(msgspec.json.encode(item), path) for path, item in found.items]
 
 
 def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:

@@ -62,7 +62,7 @@ class BatchRecord(NamedTuple):
 
 
 def begin_batch(
-    checkpoint: Location, batch_id: int, layout: Location, at_us: int
+    checkpoint: Location, batch_id: int, layout: Location, at_us: int, number: int | None = None
 ) -> tuple[BatchRecord, LayoutGeneration]:
     """Return a micro-batch's record and generation; a new batch records the active generation.
 
@@ -74,6 +74,8 @@ def begin_batch(
         The layout folder.
     at_us : int
         Time of acceptance of a batch that is new.
+    number : int, optional
+        The generation for a new batch, instead of the active one.
 
     Raises
     ------
@@ -82,7 +84,7 @@ def begin_batch(
     """
     record = read_batch(checkpoint, batch_id)
     if record is None:
-        generation = open_generation(layout)
+        generation = open_generation(layout, number)
         record = BatchRecord(batch_id, str(layout), generation.generation, at_us)
         write_batch(checkpoint, record)
         if batch_id >= RECORDS_KEPT:

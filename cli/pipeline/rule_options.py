@@ -1,0 +1,37 @@
+"""Options that say where the rules of a Spark job come from."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import click
+
+from pubsub_cluster.cli.common import address_options
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+
+R = TypeVar("R")
+
+
+def rule_name_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options of ``apply`` that determine ids and owners."""
+    owners = click.option(
+        "--owner-from-id", is_flag=True, help="Make each rule that names no owner its own owner."
+    )
+    name = click.option(
+        "--name", metavar="SET", help="Give rules without an id the ids of `apply --name SET`."
+    )
+    return name(owners(command))
+
+
+def connection_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options that name a running cluster; the command gets `cluster`."""
+
+    @functools.wraps(command)
+    def with_cluster(*args: Any, **options: Any) -> R:
+        names = "data_dir", "endpoint", "credentials", "timeout_s", "tenant"
+        cluster = RunningCluster(**{name: options.pop(name) for name in names})
+        return command(*args, cluster=cluster, **options)
+
+    return address_options(with_cluster)

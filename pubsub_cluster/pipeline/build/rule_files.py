@@ -1,0 +1,116 @@
+"""Reads rule files and backups on the driver, with the readers of ``apply`` and `Engine.load`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.embedded import saving
+from pubsub_cluster.language.dialects.exports import Incomplete
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.readers import BadLine, Note, SubscriptionReader
+from pubsub_cluster.readers.rules.parameters import Parameters
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.packed_file import MAGIC
+
+
+@dataclass(frozen=True)
+class RuleFiles:
+    """A rule folder or file, with the options that ``apply`` takes for it.
+
+    Attributes
+    ----------
+    path : path or URI
+    name : str, optional
+        The name of the set. With ``shop``, the only rule of ``late.yaml`` is ``shop/late`` and not ``late``.
+    owner_from_id : bool
+        Make each rule that names no owner its own owner.
+    dialect : str, optional
+        For rules that name none.
+    """
+
+    path: str | Path
+    name: str | None = None
+    owner_from_id: bool = False
+    dialect: str | None = None
+
+
+class Rules(NamedTuple):
+    """Rules on the driver, as rows with the keys of `fragments.COLUMNS`, and what reading them remarked."""
+
+    rows: list[dict[str, Any]]
+    schema: Schema = EMPTY_SCHEMA
+    limits: Limits = DEFAULT_LIMITS
+    notes: tuple[str, ...] = ()
+
+
+class FileContents(NamedTuple):
+    """What rule files hold: each item after the path of its file, and what could not be read."""
+
+    items: list[tuple[str, dict[str, Any]]]
+    bad: list[BadLine]
+    notes: list[Note]
+
+
+def read_files(local: Path, files: RuleFiles, parameters: Parameters | None = None) -> FileContents:
+    """Read the rules at `local`, which is the path of `files` or a copy of it."""
+    found = FileContents([], [], [])
+
+    def on_note(note: Note) -> None:
+        if isinstance(note.text, Incomplete):
+            found.bad.append(BadLine(note.path, 0, note.text.error(), note.path))
+        else:
+            found.notes.append(note)
+
+    reader = SubscriptionReader(
+        local,
+        on_bad=found.bad.append,
+        on_note=on_note,
+        dialect=files.dialect,
+        on_queue=lambda *_: None,  # queues belong to a cluster
+        shared_parameters=parameters,
+    )
+    for block, _, item in reader.items(id_prefix=f"{files.name}/" if files.name else ""):
+        if files.owner_from_id:
+            item.setdefault("owner", item["id"])
+        found.items.append((block.path, item))
+    return found
+
+
+def is_backup(path: Path) -> bool:
+    """Return whether a file starts like a cluster's backup or a saved engine."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(len(MAGIC)) == MAGIC
+
+
+def read_backup(path: Path) -> Rules:
+    """Read a saved engine, or the default tenant's rules in a backup; warn if it has other tenants."""
+    file, snapshot = saving.read(path)
+    if saving.settings_of(snapshot.facts).rows_max is None:  # a saved engine has no tenants
+        snapshot = saving.of_tenant(file, snapshot, None)
+    return saved_rules(*snapshot)
+
+
+def saved_rules(facts: dict[str, Any], groups: Iterable[list[Change]]) -> Rules:
+    """Return the rules of a `saving.Snapshot`, with their handles."""
+    schema, limits, _ = saving.settings_of(facts)
+    rows = [
+        {
+            "id": one.subscription_id,
+            "owner": one.owner,
+            "expr": one.expression and one.expression.decode(),
+            "valid_from": one.valid_from,
+            "valid_until": one.valid_until,
+            "metadata": one.metadata and one.metadata.decode(),
+            "enabled": one.enabled,
+            "handle": one.handle,
+        }
+        for group in groups
+        for one in group
+    ]
+    return Rules(rows, schema, limits)

@@ -1,0 +1,9 @@
+"""Rules that fit on the driver: their sources, the layouts built from them, and how a stream follows them."""
+
+from __future__ import annotations
+
+from pubsub_cluster.pipeline.build.rule_files import RuleFiles
+from pubsub_cluster.pipeline.rules.opening import open_rules
+from pubsub_cluster.pipeline.rules.sources import RuleSource, RuleTable
+
+__all__ = ["RuleFiles", "RuleSource", "RuleTable", "open_rules"]

@@ -1,0 +1,60 @@
+"""Turns any source of rules into a layout generation for one job."""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import tempfile
+import threading
+import uuid
+from pathlib import Path
+
+from pyspark.sql import SparkSession
+
+from pubsub_cluster.base.user_warnings import PubSubWarning, SubscriptionWarning, warn
+from pubsub_cluster.pipeline.build.job import build_on_driver
+from pubsub_cluster.pipeline.rules.sources import RuleSource, is_layout, read_rules, source_of, version_of
+from pubsub_cluster.pipeline.storage.cache import HOLD_FILE
+from pubsub_cluster.pipeline.storage.layouts import open_layout
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
+
+_built: dict[str, LayoutGeneration] = {}
+_lock = threading.Lock()
+
+
+def open_rules(rules: RuleSource, spark: SparkSession | None) -> LayoutGeneration:
+    """Return the active generation of a layout folder, or build one from other rules as they are now.
+
+    The driver builds it in a temporary folder. A DataFrame may run at any time, so the folder stays until the
+    process ends; equal rules share one.
+
+    Raises
+    ------
+    CallerError
+        A rule is invalid, or there are no rules at the path.
+    StoreError, ClusterError
+        The source is missing, damaged or cannot be reached.
+    """
+    if isinstance(rules, str | Path | LayoutGeneration) and is_layout(rules, spark):
+        return open_layout(rules, spark)
+    found = read_rules(source_of(rules), spark)
+    for text in found.notes:
+        warn(text, PubSubWarning)
+    content = version_of(found, spark)
+    with _lock:
+        if content not in _built or not all(map(Path.exists, _built[content].paths)):
+            root = Path(_scratch().name, uuid.uuid4().hex)  # its name is the key in the executors' caches
+            made, findings = build_on_driver(found, root)
+            (root / HOLD_FILE).touch()
+            # A generation with an origin is a private copy, which `select_parts` sends to the executors.
+            _built[content] = made._replace(origin=str(made.folder))
+            for text in () if isinstance(rules, list | tuple) else findings:  # a list's engine has warned
+                warn(text, SubscriptionWarning)
+        return _built[content]
+
+
+@functools.cache
+def _scratch() -> tempfile.TemporaryDirectory[str]:
+    folder = tempfile.TemporaryDirectory(prefix="pubsub-cluster-rules-")
+    atexit.register(folder.cleanup)
+    return folder

@@ -1,0 +1,237 @@
+"""Reads each kind of rule source into the driver, and tells cheaply whether it has changed."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import itertools
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, TypeAlias
+
+import msgspec
+from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import functions as F
+
+from pubsub_cluster.base.errors import CallerError, PubSubError, StoreError, UnknownIdError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.client.client import catalogue_version
+from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
+from pubsub_cluster.pipeline.build.job import standard_rows
+from pubsub_cluster.pipeline.build.rule_files import (
+    RuleFiles,
+    Rules,
+    is_backup,
+    read_backup,
+    read_files,
+    saved_rules,
+)
+from pubsub_cluster.pipeline.build.subscription_rows import (
+    DIGEST_BYTES,
+    is_parquet_table,
+    read_subscriptions,
+    row_of_line,
+    rows_of_files,
+    with_dialect,
+)
+from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+from pubsub_cluster.pipeline.spark.failures import job_errors
+from pubsub_cluster.pipeline.spark.features import collect_arrow, require_connector
+from pubsub_cluster.pipeline.storage.files import local_copy, locate, names_in
+from pubsub_cluster.pipeline.storage.remote import escape_glob
+from pubsub_cluster.shm.files.layout_folder import CURRENT_FILE, LayoutGeneration, generation_numbers
+
+
+@dataclasses.dataclass(frozen=True)
+class RuleTable:
+    """A table or view of rules in Spark's catalog, with the columns that `build` takes."""
+
+    name: str
+
+
+Followed: TypeAlias = RuleFiles | RuleTable | RunningCluster | Rules
+"""A source that can be pickled and read again. `Rules` stands for one that was read once."""
+RuleSource: TypeAlias = (
+    str
+    | Path
+    | LayoutGeneration
+    | DataFrame
+    | Engine
+    | RuleFiles
+    | RuleTable
+    | RunningCluster
+    | Sequence[Any]
+)
+
+
+def is_layout(rules: object, spark: SparkSession | None) -> bool:
+    """Return whether `rules` is a layout. A missing or empty folder counts, and fails when it is opened."""
+    if not isinstance(rules, str | Path):
+        return isinstance(rules, LayoutGeneration)
+    place = locate(rules, spark)
+    names = names_in(place)
+    return bool(generation_numbers(names)) or (set(names) <= {CURRENT_FILE} and not place.is_file())
+
+
+def source_of(rules: RuleSource) -> Followed:
+    """Return the source of anything but a layout; a DataFrame, a list or an engine is read now."""
+    if isinstance(rules, str | Path):
+        rules = RuleFiles(rules)
+    if isinstance(rules, RuleFiles):
+        return dataclasses.replace(rules, path=absolute(rules.path))
+    if isinstance(rules, RuleTable | RunningCluster):
+        return rules
+    if isinstance(rules, DataFrame) or hasattr(type(rules), "sparkSession"):  # Connect, before Spark 4
+        return _frame_rules(rules)  # type: ignore[arg-type]
+    if isinstance(rules, list | tuple):
+        rules = _engine_of(rules)
+    if not isinstance(rules, Engine):
+        raise CallerError(
+            "this is not a source of rules",
+            seen=type(rules).__name__,
+            limit="a path, a Spark DataFrame, a list, an Engine, a RuleTable or a RunningCluster",
+        )
+    state = Engine.__getstate__(rules)
+    return saved_rules(state["facts"], state["groups"])
+
+
+def read_rules(source: Followed, spark: SparkSession | None) -> Rules:
+    """Read all rules of a source; an invalid one is a row with its error."""
+    if isinstance(source, Rules):
+        return source
+    if isinstance(source, RunningCluster):
+        return _cluster_rules(source)
+    with job_errors():
+        table = _table(source, spark)
+    if table is not None:
+        rules = _frame_rules(table)
+    else:
+        assert isinstance(source, RuleFiles)
+        rules = _file_rules(source, spark)
+    if not rules.rows:  # Spark reads a table as empty if its files are gone, or are being replaced
+        name = source.name if isinstance(source, RuleTable) else str(source.path)
+        raise CallerError("no rules were found", seen=name, remedy="To match nothing, keep a paused rule.")
+    return rules
+
+
+def _file_rules(source: RuleFiles, spark: SparkSession | None) -> Rules:
+    with local_copy(locate(source.path, spark)) as local:
+        if is_backup(local):
+            return read_backup(local)
+        found = read_files(local, source)
+    return Rules(rows_of_files(found), notes=tuple(map(str, found.notes)))
+
+
+def version_of(source: Followed, spark: SparkSession | None) -> str:
+    """Return a text that changes whenever the source's rules do."""
+    state: Any
+    if isinstance(source, Rules):
+        state = source.rows, source.schema.to_json(), source.limits
+    elif isinstance(source, RunningCluster):
+        with source.client() as client:
+            hello, version = client.hello(), catalogue_version(client)
+            state = source, hello["cluster_id"], hello["life"], version, client.schema_show().to_json()
+    elif isinstance(source, RuleFiles) and isinstance(place := locate(source.path, spark), Path):
+        state = source, _listing(place)
+    else:
+        with job_errors():
+            if (table := _table(source, spark)) is None:
+                assert spark is not None and isinstance(source, RuleFiles)
+                files = spark.read.load(escape_glob(source.path), "binaryFile", recursiveFileLookup=True)
+                table = files.drop("content")
+            # Catalogs have no common notion of a version, so Spark sums a hash of the rows.
+            hashes = F.xxhash64(F.to_json(F.struct("*"))).cast("decimal(38, 0)")
+            state = source, table.select(hashes.alias("hash")).agg(F.sum("hash")).collect()[0][0]
+    return hashlib.sha256(repr(state).encode()).hexdigest()
+
+
+def _listing(path: Path) -> list[tuple[str, int, int, int]]:
+    path.stat()  # a missing path is an error, and not an empty folder
+    files = [path] if path.is_file() else []
+    for folder, folders, names in os.walk(path, followlinks=True):
+        folders[:] = [name for name in folders if not name.startswith(".")]
+        files += (Path(folder, name) for name in names if not name.startswith("."))
+    found = []
+    for file in sorted(files):
+        with suppress(FileNotFoundError):  # a dangling link, which the reader judges
+            stat = file.stat()
+            found.append((str(file), stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns))
+    return found
+
+
+def _table(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataFrame | None:
+    """Return the present rows of a source that is a table."""
+    if isinstance(source, RuleTable):
+        spark = _required(spark)
+        spark.catalog.refreshTable(source.name)
+        return spark.table(source.name)
+    path, place = str(source.path), locate(source.path, spark)
+    names = names_in(place)
+    if "_temporary" in names:
+        raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
+    if "_delta_log" in names:
+        require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
+        table = with_dialect(_required(spark).read.load(path, "delta"), source.dialect)
+    elif is_parquet_table(place):
+        table = read_subscriptions(_required(spark), [path], dialect=source.dialect).drop("file")
+    else:
+        return None
+    if source.owner_from_id and "id" in table.columns:
+        owners = [F.col(name).cast("string") for name in ("owner", "id") if name in table.columns]
+        table = table.withColumn("owner", F.coalesce(*owners))
+    return table
+
+
+def _required(spark: SparkSession | None) -> SparkSession:
+    if spark is None:
+        raise CallerError("a table of rules needs a Spark session", remedy="Start a session first.")
+    return spark
+
+
+def _frame_rules(table: DataFrame) -> Rules:
+    if table.isStreaming:
+        raise CallerError(
+            "the rules are a streaming DataFrame", remedy="Give `match_stream` a path or a RuleTable."
+        )
+    if "id" not in table.columns:
+        table = table.withColumn("id", F.lit(None).cast("string"))
+    with job_errors():
+        rows = collect_arrow(standard_rows(table)).to_pylist()
+    for row in rows:
+        if row["id"] is None:  # a table has no order, so only the content gives a stable id
+            row["id"] = hashlib.blake2b(msgspec.json.encode(row), digest_size=DIGEST_BYTES).hexdigest()
+        if "handle" not in table.columns:
+            del row["handle"]
+    return Rules(rows)
+
+
+def _engine_of(items: Sequence[Any]) -> Engine:
+    """Subscribe a list, so that ids, handles and errors are those of an engine."""
+    engine = Engine(rows_max=max(PRIVATE_ROWS_MAX, len(items)), sampling=False)
+    whole = [item if isinstance(item, Mapping) else {"expr": item} for item in items]
+    for at, result in enumerate(engine.subscribe_many(whole)):
+        if isinstance(result, PubSubError):
+            raise CallerError(
+                f"the rule at index {at} is invalid: {str(result).rstrip('.')}",
+                seen=whole[at].get("id") or whole[at].get("expr"),
+            ) from result
+    return engine
+
+
+def _cluster_rules(cluster: RunningCluster) -> Rules:
+    rows = {}  # by id: a rule that is removed and added meanwhile is listed twice
+    with cluster.client() as client:
+        listed = (one.id for one in client.subscriptions())
+        while ids := list(itertools.islice(listed, 1_000)):
+            for found in client.describe_many(ids, expressions=True):
+                if isinstance(found, UnknownIdError):  # removed since it was listed
+                    continue
+                if isinstance(found, PubSubError):
+                    raise found
+                rows[found["id"]] = row_of_line(msgspec.json.encode(found)) | {"handle": found["handle"]}
+        known = dataclasses.asdict(DEFAULT_LIMITS)
+        limits = {name: value for name, value in client.hello()["limits"].items() if name in known}
+        return Rules(list(rows.values()), client.schema_show(), dataclasses.replace(DEFAULT_LIMITS, **limits))

@@ -1,0 +1,172 @@
+"""Every source of rules gives the matches of an `Engine`, and a stream follows its source."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import random
+import shutil
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Cluster, Engine
+from pubsub_cluster.base.errors import CallerError, StoreError
+from pubsub_cluster.language.schema import Schema
+
+pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
+
+from pubsub_cluster.cli.pipeline.command import pipeline
+from pubsub_cluster.pipeline.match import match
+from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, open_rules
+from pubsub_cluster.pipeline.rules.following import follow
+from pubsub_cluster.pipeline.rules.sources import read_rules, source_of
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+SCHEMA = Schema.from_json({"attributes": [{"name": "a", "domain": "integer"}]})
+EVENTS = [{"event_id": at, "a": at} for at in range(12)]
+
+
+def random_rules(seed: int) -> list[dict[str, Any]]:
+    rng = random.Random(seed)
+    return [
+        {
+            "id": f"é{rng.random()}",
+            "expr": f"a {rng.choice(['<', '>', '='])} {rng.randrange(12)}",
+            "owner": rng.choice("xy"),
+            "enabled": rng.random() < 0.8,
+            "valid_until": rng.choice([None, None, 1_600_000_000_000_000, 4_000_000_000_000_000]),
+        }
+        for _ in range(30)
+    ]
+
+
+def write_lines(path: Path, rows: list[dict[str, Any]]) -> Path:
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return path
+
+
+def test_every_source_matches_like_an_engine(spark: SparkSession, tmp_path: Path) -> None:
+    rules, engine = random_rules(1), Engine(SCHEMA)
+    engine.unsubscribe(engine.subscribe("a = 1")["id"])  # so that its handles are not those of a list
+    engine.subscribe_many(rules)
+    engine.save(tmp_path / "saved")
+    file = write_lines(tmp_path / "folder/rules.ndjson", rules)
+    pq.write_to_dataset(pa.Table.from_pylist(rules), tmp_path / "table")
+    frame = spark.read.parquet(str(tmp_path / "table"))
+    sources = [engine, tmp_path / "saved", rules, file, file.parent, tmp_path / "table", frame]
+    pq.write_table(pa.Table.from_pylist(EVENTS), tmp_path / "events.parquet")
+    events = spark.read.parquet(str(tmp_path / "events.parquet"))
+    results = [events.transform(match, source, ids=True, owners=True) for source in sources]
+    described = [(one["event_id"], engine.describe(id)) for one in EVENTS for id in engine.match(one)]
+    assert described
+    for source, result in zip(sources, results, strict=True):
+        keys = ["id", "owner", *(["handle"] if source in sources[:2] else [])]
+        found = sorted(map(tuple, result.select("event_id", *keys).collect()))
+        assert found == sorted((at, *map(rule.get, keys)) for at, rule in described), source
+    assert open_rules(engine, spark).schema.to_json() == SCHEMA.to_json()
+    assert open_rules(rules, spark) is open_rules(list(rules), spark)
+    assert open_rules([], spark).subscriptions == 0
+
+
+def test_rules_without_an_id_are_named_as_elsewhere(tmp_path: Path) -> None:
+    engine = Engine()
+    engine.subscribe_many([{"expr": "a > 1"}, {"expr": "a > 2"}])
+    assert [row["id"] for row in read_rules(source_of(["a > 1", "a > 2"]), None).rows] == list(engine)
+    (tmp_path / "late.yaml").write_text("expr: delay > 60\n")
+    (tmp_path / "queues.yaml").write_text("- queue: review\n  owners: [big]\n")
+    [row] = read_rules(RuleFiles(tmp_path, "shop", owner_from_id=True), None).rows
+    assert row["id"] == row["owner"] == "shop/late"
+
+
+def test_an_invalid_rule_is_named(spark: SparkSession, tmp_path: Path) -> None:
+    rules = [{"id": "good", "expr": "a > 1"}, {"id": "wrong", "expr": "a >"}]
+    for source in (rules, write_lines(tmp_path / "rules.ndjson", rules), spark.createDataFrame(rules)):
+        with pytest.raises(CallerError, match="wrong"):
+            open_rules(source, spark)
+
+
+class Batches:
+    """Begins micro-batches as a stream does, with a new follower for each, as after a restart."""
+
+    def __init__(self, spark: SparkSession, source: Any, checkpoint: Path) -> None:
+        self.spark, self.source, self.checkpoint = spark, source, checkpoint
+
+    def begin(self, batch_id: int) -> tuple[int, int, bool]:
+        """Return the generation, its number of rules, and whether a rebuild failed."""
+        follower = pickle.loads(pickle.dumps(follow(self.source, self.checkpoint, self.spark)))
+        _, self.rules, notes = follower.begin(self.spark, self.checkpoint, batch_id, 0)
+        return self.rules.generation, self.rules.subscriptions, any("not updated" in text for text in notes)
+
+
+@pytest.mark.parametrize("kind", ["folder", "parquet", "catalog"])
+def test_a_stream_follows_its_source(spark: SparkSession, tmp_path: Path, kind: str) -> None:
+    folder = tmp_path / "rules"
+
+    def store(*expressions: str) -> None:
+        rows = [{"id": str(at), "expr": text} for at, text in enumerate(expressions)]
+        if kind == "folder":
+            write_lines(folder / "rules.ndjson", rows)
+        else:
+            folder.mkdir(exist_ok=True)
+            pq.write_table(pa.Table.from_pylist(rows), folder / "rules.parquet")
+
+    store("a >")
+    if kind == "catalog":
+        spark.sql(f"CREATE TABLE followed_rules USING parquet LOCATION '{folder}'")
+    batches = Batches(spark, RuleTable("followed_rules") if kind == "catalog" else folder, tmp_path / "state")
+    with pytest.raises(CallerError):
+        batches.begin(0)
+    store("a > 1")
+    assert batches.begin(0) == batches.begin(1) == (1, 1, False)
+    store("a > 1", "a > 2")
+    assert batches.begin(1) == (1, 1, False)  # a replay
+    assert batches.begin(2) == (2, 2, False)
+    store("a > 1", "a > 2", "a >")
+    assert batches.begin(3) == (2, 2, True)
+    shutil.rmtree(folder)
+    assert batches.begin(4) == (2, 2, True)
+    store("a > 1", "a > 2", "a > 3")
+    assert batches.begin(5) == (3, 3, False)
+    spark.sql("DROP TABLE IF EXISTS followed_rules")
+
+
+def test_a_stream_follows_one_tenant_of_a_cluster(spark: SparkSession, tmp_path: Path) -> None:
+    with Cluster(shards=1, replicas=1, pin=False, schema=SCHEMA) as cluster:
+        address = RunningCluster(cluster.data_dir, tenant="shop")
+        batches = Batches(spark, address, tmp_path)
+        with cluster.client(timeout_s=60) as other, address.client() as client:
+            other.subscribe("a > 0")
+            assert batches.begin(0) == (1, 0, False)
+            made = client.subscribe("a > 1", id="one", metadata={"k": 1}, enabled=False)
+            assert batches.begin(1) == batches.begin(2) == (2, 1, False)
+            assert batches.rules.schema.to_json() == SCHEMA.to_json()
+            [row] = read_rules(address, None).rows
+            assert (row["id"], row["handle"], row["enabled"]) == ("one", made.handle, False)
+            assert json.loads(row["metadata"]) == {"k": 1}
+    batches.source = RunningCluster(address.data_dir, timeout_s=0.1)
+    assert batches.begin(3) == (2, 1, True)
+
+
+def test_the_command_goes_on_with_the_last_rules(spark: SparkSession, tmp_path: Path) -> None:
+    rules = tmp_path / "rules/rules.ndjson"
+    arguments = ["stream", f"{tmp_path}/events", "--rules", str(rules), "--once", "--format", "json"]
+    arguments += ["--output", f"{tmp_path}/out", "--checkpoint", f"{tmp_path}/state"]
+    write_lines(tmp_path / "events/0.json", EVENTS[:2])
+    with pytest.raises(StoreError):
+        follow(rules, tmp_path / "state", spark).start(spark, tmp_path / "state")
+    write_lines(rules, [{"id": "odd", "expr": "a = 1 or a = 3"}])
+    assert CliRunner().invoke(pipeline, [*arguments, "--cluster"]).exit_code == 2
+    assert CliRunner().invoke(pipeline, arguments, catch_exceptions=False).exit_code == 0
+    rules.unlink()
+    write_lines(tmp_path / "events/1.json", EVENTS[2:])
+    assert "the rules were not updated" in CliRunner().invoke(pipeline, arguments).output
+    assert sorted(pq.read_table(tmp_path / "out")["id"].to_pylist()) == ["odd", "odd"]
