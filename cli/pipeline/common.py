@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -12,6 +13,7 @@ import click
 
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import note
+from pubsub_cluster.cli.inputs import ENVELOPE_SETTINGS
 from pubsub_cluster.cli.output.render import printable
 from pubsub_cluster.pipeline.io.paths import has_scheme
 
@@ -53,6 +55,31 @@ def format_options(command: Callable[..., R]) -> Callable[..., R]:
         "--table", "is_table", is_flag=True, help="The inputs are names in Spark's catalog."
     )(command)
     return click.option("--format", "form", type=formats, help="Input format [default: detected].")(command)
+
+
+def result_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options that `match` and `stream` pass on unchanged; the command gets them as `shared`."""
+    options = {
+        "keep": click.option("--keep", multiple=True, metavar="COLUMN[=NAME]", callback=_kept,
+                             help="Copy this column of the event into the result; repeatable."),
+        "metadata": click.option("--metadata", is_flag=True, help="Add the subscriptions' metadata."),
+        "per_event": click.option("--per-event", is_flag=True,
+                                  help="Write one row for each event that matched, with arrays of ids."),
+        "envelope": click.option("--envelope", **ENVELOPE_SETTINGS),
+    }  # fmt: skip
+
+    @functools.wraps(command)
+    def run(*args: Any, **given: Any) -> R:
+        shared = {name: given.pop(name) for name in options}
+        return command(*args, shared=shared, **given)
+
+    for option in reversed(options.values()):
+        option(run)
+    return run
+
+
+def _kept(ctx: click.Context, param: click.Parameter, given: Sequence[str]) -> dict[str, str]:
+    return {source: name or source for source, _, name in (one.partition("=") for one in given)}
 
 
 def spark_session(cores: int | None) -> Any:

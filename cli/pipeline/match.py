@@ -17,6 +17,7 @@ from pubsub_cluster.cli.pipeline.common import (
     cores_option,
     format_options,
     print_rejects,
+    result_options,
     spark_session,
 )
 from pubsub_cluster.cli.pipeline.stages import Stages
@@ -45,6 +46,7 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
               help="Event id column; '' numbers the events by file and row.")  # fmt: skip
 @click.option("--ids", is_flag=True, help="Add the subscriptions' text ids.")
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
+@result_options
 @click.option("--at", metavar="TIMESTAMP", help="Time at which to evaluate validity windows [default: now].")
 @click.option("--room", "room_mib", type=click.IntRange(1), metavar="MIB",
               help="Memory budget per host for mapped layouts [default: half an executor's].")  # fmt: skip
@@ -68,6 +70,7 @@ def match(
     event_id: str,
     ids: bool,
     owners: bool,
+    shared: dict[str, Any],
     at: str | None,
     room_mib: int | None,
     only_explain: bool,
@@ -92,12 +95,13 @@ def match(
       pubsub-cluster pipeline match 2013-*.parquet --layout layout --output matches --owners --json
     """
     form = "table" if is_table else form
+    keep = shared.pop("keep")
 
     def read(session: Any, listing: Listing, generation: Any) -> EventInput:
         from pubsub_cluster.pipeline.match import needs_of
         from pubsub_cluster.pipeline.matching.feeds import listed_input
 
-        needs = needs_of(generation, event_id or None, drop)
+        needs = needs_of(generation, event_id or None, drop, keep=keep)
         return listed_input(session, listing, needs, route=route, csv=read_options)
 
     if only_explain:
@@ -112,7 +116,7 @@ def match(
     if output is None:
         raise click.UsageError("--output is required unless --explain is given")
     options: dict[str, Any] = {"ids": ids, "owners": owners, "room_bytes": _bytes(room_mib)}
-    options |= {"at_us": parse_timestamp("--at", at), "strict": strict}
+    options |= {"at_us": parse_timestamp("--at", at), "strict": strict, **shared}
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
@@ -137,7 +141,8 @@ def match(
     if as_json:
         emit_json({**summary, "output": output, "generation": generation.generation, "seconds": seconds})
     else:
-        click.echo(f"{counted(summary['matches'], 'match', 'matches')} in {output}/{MATCHES_FOLDER}")
+        nouns = ("matching event", "matching events") if shared["per_event"] else ("match", "matches")
+        click.echo(f"{counted(summary['matches'], *nouns)} in {output}/{MATCHES_FOLDER}")
         note(f"{seconds:.1f} s.")
     print_rejects(summary["rejects"])
     if summary["rejects"]:

@@ -19,6 +19,7 @@ from pubsub_cluster.cli.pipeline.common import (
     cores_option,
     key_values,
     print_rejects,
+    result_options,
     spark_session,
 )
 from pubsub_cluster.cli.pipeline.rule_options import connection_options, rule_name_options
@@ -51,10 +52,12 @@ POLL_S = 0.2
 @click.option("--cluster", "follows_cluster", is_flag=True, help="Follow the rules of a running cluster.")
 @rule_name_options
 @connection_options
-@click.option("--output", required=True, type=PathOrUri(file_okay=False),
-              help="Folder for the matches, or kafka://HOST:PORT/TOPIC.")  # fmt: skip
-@click.option("--output-format", type=click.Choice(["parquet", "delta"]), default="parquet",
-              show_default=True, help="Format of an output folder.")  # fmt: skip
+@click.option("--output", type=PathOrUri(file_okay=False),
+              help="Folder for the matches, or kafka://HOST:PORT/TOPIC [default with --cluster: publish the "
+                   "events that matched to the cluster].")  # fmt: skip
+@click.option("--output-format", type=click.Choice(["parquet", "delta", "table"]), default="parquet",
+              show_default=True,
+              help="Format of an output folder; with table, --output is a name in the catalog.")  # fmt: skip
 @click.option("--kafka-option", "kafka_options", multiple=True, metavar="NAME=VALUE", callback=key_values,
               help="An option of Spark's Kafka connector; repeatable.")  # fmt: skip
 @click.option("--checkpoint", required=True, type=PathOrUri(file_okay=False),
@@ -70,6 +73,7 @@ POLL_S = 0.2
 @click.option("--ids/--no-ids", default=True, show_default=True,
               help="Add the subscriptions' text ids, or else the generation of the handles.")  # fmt: skip
 @click.option("--owners", is_flag=True, help="Add the subscriptions' owners.")
+@result_options
 @click.option(
     "--files", "files_max", type=click.IntRange(1), help="Maximum files per micro-batch [default: all]."
 )
@@ -94,7 +98,7 @@ def stream(
     name: str | None,
     owner_from_id: bool,
     cluster: RunningCluster,
-    output: str,
+    output: str | None,
     output_format: str,
     kafka_options: dict[str, str],
     checkpoint: str,
@@ -102,6 +106,7 @@ def stream(
     event_id: str,
     ids: bool,
     owners: bool,
+    shared: dict[str, Any],
     files_max: int | None,
     every_s: float,
     once: bool,
@@ -119,7 +124,8 @@ def stream(
     rejected.
 
     With --rules, --rules-table or --cluster, the rules are built again before a micro-batch if they have
-    changed. If that fails, the last rules stay in use and a note says why.
+    changed. If that fails, the last rules stay in use and a note says why. With --cluster and no --output,
+    the events that matched are published to that cluster, which delivers them.
 
     A folder gets every match exactly once, even if the command is killed and restarted with the same
     checkpoint. A topic gets it at least once, and rejects go to TOPIC.rejects.
@@ -128,8 +134,9 @@ def stream(
     Example:
       pubsub-cluster pipeline stream incoming/ --layout layout --output matches --checkpoint checkpoint
       pubsub-cluster pipeline stream kafka://host:9092/events --layout layout --output out --checkpoint state
+      pubsub-cluster pipeline stream incoming/ --cluster --checkpoint state
     """
-    for address in filter(is_kafka, (events, output)):
+    for address in filter(is_kafka, (events, output or "")):
         parse_topics(address)
     if is_kafka(events) and files_max is not None:
         raise click.UsageError("--files is for folders; use --kafka-option maxOffsetsPerTrigger=N")
@@ -139,7 +146,10 @@ def stream(
         raise click.UsageError("--name and --owner-from-id are for --rules.")
     if not follows_cluster and (cluster.data_dir or cluster.endpoint or cluster.tenant):
         raise click.UsageError("--data, --endpoint and --tenant are for --cluster.")
-    check_stream_outputs(output, checkpoint, [events, *filter(None, (layout_dir, rules_path))])
+    if output is None and not follows_cluster:
+        raise click.UsageError("--output is required unless --cluster is given.")
+    if output is not None and output_format != "table":
+        check_stream_outputs(output, checkpoint, [events, *filter(None, (layout_dir, rules_path))])
     logging.getLogger("pubsub_cluster.pipeline").addHandler(logging.NullHandler())  # reported here
     with Stages() as stages:
         session = stages.run("starting Spark", lambda: spark_session(cores))
@@ -161,13 +171,13 @@ def stream(
                 event_id=event_id,
                 files_max=files_max,
             )
-        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options}
+        options |= {"ids": ids, "owners": owners, "once": once, "drop": drop, "csv": read_options, **shared}
         options |= {"output_format": output_format, "kafka_options": kafka_options, "strict": strict}
         options["every"] = f"{round(every_s * 1_000)} milliseconds"
         rules: RuleSource = layout_dir or rules_path or (RuleTable(rules_table) if rules_table else cluster)
         if rules_path and (name or owner_from_id):
             rules = RuleFiles(rules_path, name, owner_from_id)
-        query = match_stream(arriving, rules, output, checkpoint, **options)
+        query = match_stream(arriving, rules, output or cluster, checkpoint, **options)
     for text in options["files"].notes if "files" in options else ():
         note(printable(f"Note: {text}"))
     if not once:
@@ -179,10 +189,12 @@ def stream(
         query.stop()
     if interrupted.is_set():
         raise KeyboardInterrupt
-    note(f"{counted(batches, 'micro-batch', 'micro-batches')} in {output}")
+    place = "published to the cluster" if output is None else f"in {output}"
+    note(f"{counted(batches, 'micro-batch', 'micro-batches')} {place}")
     if has_rejects:
-        where = REJECTS_TOPIC_SUFFIX if is_kafka(output) else ", in the rows with outcome=reject"
-        note(f"All rejects are in {output}{where}")
+        if output is not None:
+            where = REJECTS_TOPIC_SUFFIX if is_kafka(output) else ", in the rows with outcome=reject"
+            note(f"All rejects are in {output}{where}")
         ctx.exit(EXIT_ERROR)
 
 

@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.pipeline.matching.plan import FileSlice
+from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.pipeline.storage.shipping import Selection
@@ -42,7 +43,8 @@ def main() -> int:
         pack_tasks([[FileSlice(file, 0, 0, 1, 1)]]), frozenset(pq.read_schema(file).names), "event_id"
     )
     numbers = iter([pa.record_batch({"id": pa.array([0])})])
-    for _ in match_batches(numbers, read, selection, pa.int64(), MatchOptions(0, False, False)):
+    rows = ResultRows(pa.schema({"event_id": "int64", "handle": "int64", "reject": "string"}))
+    for _ in match_batches(numbers, read, selection, MatchOptions(0, rows)):
         pass
     return 0
 

@@ -1,7 +1,8 @@
 """Matches a table of events against a catalogue on Spark, with the same results as a cluster.
 
-`match_events` takes a DataFrame, and `match_files` anything that Spark can read (`pipeline.matching.feeds`).
-Both run the cluster's engine over memory-mapped layout files (`pipeline.matching.engine`).
+`match` and `match_events` take a DataFrame, and `match_files` anything that Spark can read
+(`pipeline.matching.feeds`). All run the cluster's engine over memory-mapped layout files
+(`pipeline.matching.engine`).
 
 A result row is a match, unless ``reject`` is set: then it holds a JSON description of events or a file that
 could not be matched. `pipeline.results` separates the two.
@@ -17,23 +18,21 @@ from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
-from pyspark.sql import types as T
-from pyspark.sql.pandas.types import to_arrow_type
 
+from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.pipeline.callable_module import call_through
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
 from pubsub_cluster.pipeline.matching.flattening import check_structure
+from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
-from pubsub_cluster.pipeline.matching.reporting import Report, reporter
-from pubsub_cluster.pipeline.matching.task import (
-    CLOCK,
-    MatchOptions,
-    match_batches,
-)
+from pubsub_cluster.pipeline.matching.reporting import reporter
+from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
+from pubsub_cluster.pipeline.matching.task import CLOCK, Forward, MatchOptions, match_batches
 from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
@@ -46,6 +45,7 @@ from pubsub_cluster.shm.files.layout_folder import (
 )
 
 log = logging.getLogger("pubsub_cluster.pipeline")
+call_through(__name__, __name__)
 
 
 def match(events: DataFrame, layout: RuleSource, **options: Any) -> DataFrame:
@@ -54,21 +54,24 @@ def match(events: DataFrame, layout: RuleSource, **options: Any) -> DataFrame:
     Rejected events, such as those without an id, are reported by a `RefusedEventWarning` when the job runs;
     under Spark Connect, in the executors' logs. With ``strict=True`` they fail the job.
     """
-    report = None if options.get("strict") else reporter(events.sparkSession)
-    return matches(_match_frame(events, layout, report=report, **options))
+    return matches(_match_frame(events, layout, reports_rejects=not options.get("strict"), **options))
 
 
 def match_events(
     events: DataFrame,
     layout: RuleSource,
     *,
-    event_id: str = ID_COLUMN,
+    event_id: str | None = ID_COLUMN,
     json: str | None = None,
     at_us: int | None = None,
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
     strict: bool = False,
+    keep: Keep = (),
+    metadata: bool = False,
+    per_event: bool = False,
+    envelope: str | None = None,
 ) -> DataFrame:
     """Match the events of a DataFrame.
 
@@ -76,11 +79,12 @@ def match_events(
     ----------
     events : DataFrame
         One column per attribute (null for a missing value) and an event id column. A streaming DataFrame
-        keeps the generation that is active now, with a warning; `match_stream` follows new ones.
-    layout : path, URI or LayoutGeneration
-        Output folder of ``pipeline build``.
-    event_id : str
-        Name of the event id column, which must be an integer or a string.
+        keeps the rules as they are now, with a warning; `match_stream` follows their changes.
+    layout : list, DataFrame, Engine, path, URI or another source of rules
+        The rules, or a rule folder, or the output folder of ``pipeline build``; see `open_rules`.
+    event_id : str or None
+        Name of the event id column, which must be an integer or a string. With None, or with `keep` and no
+        column ``event_id``, ids are made up; they may differ each time the DataFrame is computed.
     json : str, optional
         Name of a string column with one JSON object per event, used instead of attribute columns. Allows
         attributes of mixed types.
@@ -93,20 +97,32 @@ def match_events(
         Memory budget per host for mapped layouts; by default half of what an executor has beside its heap.
     strict : bool
         Fail the job at the first rejected event, instead of returning a row for it.
+    keep : list of str, or mapping of str to str
+        Columns, or fields such as ``seller.name``, to copy from the event into its result rows. A mapping
+        renames them. With `json`, a name that is not a column is a member of the event, and is kept as text.
+    metadata : bool
+        Add the column ``metadata``, with the subscription's metadata as JSON.
+    per_event : bool
+        Return one row for each event that matched, with the arrays ``handles``, ``ids``, ``owners`` and
+        ``metadata``, in the order of the handles.
+    envelope : str, optional
+        Take JSON events out of this envelope, such as ``sns`` or ``auto``. They share the envelope's id, and
+        the column ``entry`` has their position in it.
 
     Returns
     -------
     DataFrame
-        ``event_id, handle long[, id string][, owner string], reject string``.
+        ``event_id[, entry], handle[, id][, owner][, metadata][, kept columns], reject``.
 
     Raises
     ------
     CallerError
-        The event id column is missing, or no column is an attribute used by the subscriptions.
+        The event id or a kept column is missing, or no column is an attribute used by the subscriptions.
     StoreError
         The layout cannot be used.
     """
     options: dict[str, Any] = {"at_us": at_us, "ids": ids, "owners": owners, "room_bytes": room_bytes}
+    options |= {"keep": keep, "metadata": metadata, "per_event": per_event, "envelope": envelope}
     return _match_frame(events, layout, event_id=event_id, json=json, strict=strict, **options)
 
 
@@ -114,15 +130,18 @@ def _match_frame(
     events: DataFrame,
     layout: RuleSource,
     *,
-    event_id: str = ID_COLUMN,
+    event_id: str | None = ID_COLUMN,
     json: str | None = None,
+    keep: Keep = (),
     **options: Any,
 ) -> DataFrame:
     generation = open_rules(layout, events.sparkSession)
-    found = _logged(frame_input(events, needs_of(generation, event_id), json))
-    if events.isStreaming and not isinstance(layout, LayoutGeneration):
+    names = kept_names(keep)
+    needs = needs_of(generation, id_column(events, event_id, names), keep=names)
+    found = _logged(frame_input(events, needs, json))
+    if events.isStreaming and not isinstance(layout, LayoutGeneration | list | tuple):
         warn(
-            f"This stream keeps generation {generation.generation} of {layout} and does not follow later "
+            "This stream keeps the rules as they are now, and does not follow later changes or "
             "builds. Use `match_stream` to match each micro-batch against the newest rules.",
             PubSubWarning,
             may_raise=False,
@@ -147,6 +166,10 @@ def match_files(
     options: Mapping[str, str] | None = None,
     csv: ReadOptions | None = None,
     strict: bool = False,
+    keep: Keep = (),
+    metadata: bool = False,
+    per_event: bool = False,
+    envelope: str | None = None,
 ) -> DataFrame:
     """Match the events in files or tables.
 
@@ -170,8 +193,8 @@ def match_files(
         For Spark's reader, such as Delta's ``versionAsOf``.
     csv : ReadOptions, optional
         Overrides the detection of a CSV file's dialect.
-    layout, at_us, ids, owners, room_bytes, strict
-        As for `match_events`.
+    layout, at_us, ids, owners, room_bytes, strict, keep, metadata, per_event, envelope
+        As for `match_events`. Kept values of NDJSON and CSV files are text.
 
     Returns
     -------
@@ -186,20 +209,32 @@ def match_files(
         The layout cannot be used.
     """
     generation = open_rules(layout, session)
-    needs = needs_of(generation, event_id, drop)
+    needs = needs_of(generation, event_id, drop, keep=keep)
     read = partial(listed_input, session, needs=needs, route=route, tasks=tasks, options=options, csv=csv)
     found = skipping_bad_files(list_input(session, paths, format), read)
-    return match_input(
-        _logged(found), generation, at_us=at_us, ids=ids, owners=owners, room_bytes=room_bytes, strict=strict
-    )
+    chosen: dict[str, Any] = {"at_us": at_us, "ids": ids, "owners": owners, "room_bytes": room_bytes}
+    chosen |= {"strict": strict, "metadata": metadata, "per_event": per_event, "envelope": envelope}
+    return match_input(_logged(found), generation, **chosen)
+
+
+def id_column(events: DataFrame, event_id: str | None, keep: Collection[str]) -> str | None:
+    """Return the id column to use. A result that has the events' own columns can do without one."""
+    return None if keep and event_id == ID_COLUMN and event_id not in events.columns else event_id
 
 
 def needs_of(
-    generation: LayoutGeneration, event_id: str | None, drop: Collection[str] = (), id_kind: str | None = None
+    generation: LayoutGeneration,
+    event_id: str | None,
+    drop: Collection[str] = (),
+    id_kind: str | None = None,
+    *,
+    keep: Keep = (),
+    everything: bool = False,
 ) -> Needs:
     """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
-    everything = any(map(part_tests_any_attribute, generation.paths))
-    return Needs(_attributes(generation), generation.schema, everything, event_id, drop, id_kind)
+    everything = everything or any(map(part_tests_any_attribute, generation.paths))
+    attributes = _attributes(generation)
+    return Needs(attributes, generation.schema, everything, event_id, drop, id_kind, kept_names(keep))
 
 
 def match_input(
@@ -210,32 +245,49 @@ def match_input(
     ids: bool = False,
     owners: bool = False,
     room_bytes: int | None = None,
-    tally: bool = False,
     strict: bool = False,
-    report: Report | None = None,
+    metadata: bool = False,
+    per_event: bool = False,
+    envelope: str | None = None,
+    tally: bool = False,
+    reports_rejects: bool = False,
+    forward: Forward | None = None,
 ) -> DataFrame:
-    """Match an input that was made for the `needs_of` a generation; see `match_events` and `MatchOptions`."""
+    """Match an input that was made for the `needs_of` a generation.
+
+    See `match_events`; for the last three parameters, see `Shape`, `Reporter` and `MatchOptions`.
+    """
     events.check_columns()
     check_structure(events.columns or [], generation)
-    feeds = events.feeds
+    feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
     if at_us is None and feeds[0].frame.isStreaming:
         # Spark sets this time for each micro-batch and keeps it in the checkpoint, so a replay has the same.
         clock = F.unix_micros(F.current_timestamp())
         feeds = [feed._replace(frame=feed.frame.withColumn(CLOCK, clock)) for feed in feeds]
     elif at_us is None:
         at_us = time.time_ns() // 1_000
-    answer = MatchOptions(at_us, ids, owners, tally, strict, report)
-    work = partial(match_batches, id_type=to_arrow_type(events.id_type), answer=answer)
-    result_type = _result_type(events.id_type, answer, generation)
-    spark = events.feeds[0].frame.sparkSession
-    selections = select_parts(spark, generation, choose_plan(generation, room_bytes, spark).bundles)
+    shape = Shape(ids, owners, metadata, per_event, opens_envelopes(events, envelope), tally)
+    rows, result_type = shape.rows(events, generation), shape.result_type(events, generation)
+    report = reporter(spark, reports_rejects)
+    options = MatchOptions(at_us, rows, events.needs.keep, envelope, strict, report, forward)
+    bundles = choose_plan(generation, room_bytes, spark).bundles
+    if forward is not None and len(bundles) > 1:
+        raise CallerError(
+            "a cluster cannot be the output, because the catalogue does not fit into a host's memory",
+            seen=f"{len(bundles)} bundles, each of which would publish the event",
+            limit=1,
+            remedy="Give the executors more memory, or raise `room_bytes`.",
+        )
     # One task per partition and bundle. Every bundle refuses the same events, so only the first reports them.
-    results = [
+    work = partial(match_batches, options=options)
+    result = union_of(
         frame.mapInArrow(partial(work, read=read, selection=selection, reports=bundle == 0), result_type)
-        for bundle, selection in enumerate(selections)
+        for bundle, selection in enumerate(select_parts(spark, generation, bundles))
         for frame, read in feeds
-    ]
-    return with_inputs(union_of(results), [*events.places, generation.location])
+    )
+    if per_event and len(bundles) > 1:
+        result = shape.merged(result)
+    return with_inputs(result, [*events.places, generation.location])
 
 
 def explain(layout: RuleSource, room_bytes: int | None = None) -> Plan:
@@ -254,14 +306,3 @@ def _logged(events: EventInput) -> EventInput:
 def _attributes(generation: LayoutGeneration) -> frozenset[str]:
     """Return the attributes that the subscriptions use."""
     return frozenset(name for path in generation.paths for name in part_attributes(path))
-
-
-def _result_type(id_type: T.DataType, answer: MatchOptions, generation: LayoutGeneration) -> T.StructType:
-    # Handles change from one build to the next. Spark stores a column's metadata in the Parquet footer.
-    origin = {"generation": generation.generation}
-    fields = [T.StructField(ID_COLUMN, id_type), T.StructField("handle", T.LongType(), metadata=origin)]
-    if answer.ids:
-        fields.append(T.StructField("id", T.StringType()))
-    if answer.owners:
-        fields.append(T.StructField("owner", T.StringType()))
-    return T.StructType([*fields, T.StructField("reject", T.StringType())])

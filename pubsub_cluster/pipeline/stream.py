@@ -25,13 +25,17 @@ from pyspark.sql.streaming.query import StreamingQuery
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
-from pubsub_cluster.pipeline.match import match_input, needs_of
+from pubsub_cluster.pipeline.match import id_column, match_input, needs_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
+from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
+from pubsub_cluster.pipeline.matching.task import Forward
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
 from pubsub_cluster.pipeline.rules import RuleSource
 from pubsub_cluster.pipeline.rules.following import Follower, follow, rule_paths
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate_table
 from pubsub_cluster.pipeline.streaming.files import (
@@ -48,7 +52,8 @@ from pubsub_cluster.pipeline.streaming.records import (
     BatchRecord,
     write_batch,
 )
-from pubsub_cluster.pipeline.streaming.sinks import Sink, open_sink
+from pubsub_cluster.pipeline.streaming.sinks import Output, Sink, open_sink
+from pubsub_cluster.protocol.envelopes import check_envelope
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration
 
@@ -62,7 +67,7 @@ log = logging.getLogger("pubsub_cluster.pipeline")
 def match_stream(
     events: DataFrame,
     layout: RuleSource,
-    output: str | Path,
+    output: Output,
     checkpoint: str | Path,
     *,
     every: str = EVERY_DEFAULT,
@@ -82,8 +87,9 @@ def match_stream(
     layout : path, URI or another source of rules
         As for `match_events`. A path, a `RuleFiles`, a `RuleTable` and a `RunningCluster` are followed: each
         micro-batch uses the rules that they have when it starts, or the last valid ones.
-    output : path or URI
-        Folder for the table, or ``kafka://HOST:PORT/TOPIC``.
+    output : path, URI, callable or RunningCluster
+        A folder or ``kafka://HOST:PORT/TOPIC``. A function is called with the matches and the id of each
+        micro-batch. A cluster is sent the events that matched, and delivers them to its owners.
     checkpoint : path or URI
         Folder of Spark's checkpoint. It belongs to this output and this layout.
     every : str
@@ -92,8 +98,8 @@ def match_stream(
         Stop after matching the data available now.
     files : object, optional
         From `arriving_files`: the rows of `events` name files. An Arrow schema stands for Parquet files.
-    output_format : {"parquet", "delta"}
-        Of an output folder.
+    output_format : {"parquet", "delta", "table"}
+        Of an output folder. With ``table``, `output` is a name in Spark's catalog.
     kafka_options : mapping of str to str, optional
         For a Kafka output: the connector's options that start with ``kafka.``.
     **options : object
@@ -120,23 +126,27 @@ def match_stream(
         )
     spark, inputs = events.sparkSession, [*inputs_of(events), *rule_paths(layout)]
     sink = open_sink(spark, output, checkpoint, inputs, output_format, kafka_options or {})
+    options["keep"] = kept_names(options.get("keep", ()))
+    if isinstance(output, RunningCluster):
+        options |= {"forward_to": output, "ids": False}
+    if files is None:
+        options["event_id"] = id_column(events, options.get("event_id", ID_COLUMN), options["keep"])
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
     rules = follow(layout, checkpoint, spark)
     matcher = _BatchMatcher(rules, absolute(checkpoint), sink, watched, **options)
     # Fail now, and not in the first micro-batch.
     first = rules.start(spark, locate_table(checkpoint, spark))
-    needs = None if first is None else matcher.needs(first)
-    if files is None and needs is not None:
-        frame_input(events, needs, matcher.json).check_columns()
+    if files is None and first is not None:
+        matcher.check(frame_input(events, matcher.needs(first), matcher.json), first)
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
         elif (
-            needs is not None
+            first is not None
             and not query_id(locate_table(checkpoint, spark))
             and (existing := files.existing(spark)).files
         ):
-            sampled_input(spark, existing, needs).check_columns()
+            matcher.check(sampled_input(spark, existing, matcher.needs(first)), first)
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
     return trigger.start()
@@ -207,7 +217,7 @@ class _BatchMatcher:
     checkpoint: str
     sink: Sink
     files: WatchedFolder | None
-    event_id: str = ID_COLUMN
+    event_id: str | None = ID_COLUMN
     json: str | None = None
     at_us: int | None = None
     ids: bool = True
@@ -217,9 +227,32 @@ class _BatchMatcher:
     drop: Collection[str] = ()
     csv: ReadOptions | None = None
     strict: bool = False
+    keep: Keep = ()
+    metadata: bool = False
+    per_event: bool = False
+    envelope: str | None = None
+    forward_to: RunningCluster | None = None
+
+    def __post_init__(self) -> None:
+        check_envelope(self.envelope)
 
     def needs(self, generation: LayoutGeneration, id_kind: str | None = None) -> Needs:
-        return needs_of(generation, self.event_id, self.drop, id_kind)
+        is_whole = self.forward_to is not None  # owners are notified of the whole event
+        return needs_of(generation, self.event_id, self.drop, id_kind, keep=self.keep, everything=is_whole)
+
+    def check(self, events: EventInput, generation: LayoutGeneration) -> None:
+        events.check_columns()
+        shape = Shape(
+            self.ids, self.owners, self.metadata, self.per_event, opens_envelopes(events, self.envelope)
+        )
+        shape.result_type(events, generation)
+
+    def _forwarder(self, checkpoint: Location, batch_id: int) -> Forward | None:
+        if self.forward_to is None:
+            return None
+        from pubsub_cluster.pipeline.streaming.forwarding import Forwarder  # it needs Spark 4.1
+
+        return Forwarder(self.forward_to, f"{query_id(checkpoint)}-{batch_id}")
 
     def __call__(self, batch: DataFrame, batch_id: int) -> None:
         begin_s, spark = time.perf_counter(), batch.sparkSession
@@ -239,10 +272,13 @@ class _BatchMatcher:
     ) -> BatchRecord:
         def write(events: EventInput) -> BatchRecord:
             options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
+            options |= {"metadata": self.metadata, "per_event": self.per_event, "envelope": self.envelope}
+            options["forward"] = self._forwarder(checkpoint, record.batch_id)
             result = match_input(
                 events, generation, at_us=record.at_us, tally=True, strict=self.strict, **options
             )
-            result = result.withMetadata("handle", {})  # no one generation holds for the whole table
+            handles = "handles" if self.per_event else "handle"
+            result = result.withMetadata(handles, {})  # no one generation holds for the whole table
             if not self.ids:
                 result = result.withColumn("generation", F.lit(generation.generation))
             summary = self.sink(result, record.batch_id, checkpoint)

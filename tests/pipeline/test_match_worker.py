@@ -32,6 +32,7 @@ from pubsub_cluster.pipeline.matching.plan import (
     assign_files,
     choose_plan,
 )
+from pubsub_cluster.pipeline.matching.result_rows import ResultRows
 from pubsub_cluster.pipeline.matching.slices import SliceReader, pack_tasks
 from pubsub_cluster.pipeline.matching.task import MatchOptions, match_batches
 from pubsub_cluster.pipeline.storage.shipping import Selection
@@ -41,7 +42,8 @@ from tests.pipeline.folders import write_folder
 from tests.support.strategies import Case, cases
 from tests.support.vectors import Result, load_vectors, run_vector
 
-PLAIN = MatchOptions(0, True, True)
+COLUMNS = {"event_id": "int64", "handle": "int64", "id": "string", "owner": "string", "reject": "string"}
+PLAIN = MatchOptions(0, ResultRows(pa.schema(COLUMNS), ("handle", "id", "owner")))
 SUBSCRIPTIONS = (
     {"id": "dear", "owner": "ann", "expr": "price > 100"},
     {"id": "abc", "owner": "bob", "expr": "symbol = 'ABC'"},
@@ -158,7 +160,7 @@ def run_slices(
     selection = Selection(str(folder), generation.generation, 0, tuple(range(len(generation.parts))))
     numbers = iter([pa.record_batch({"id": pa.array(range(len(units)))})])
     read = SliceReader(pack_tasks(one for _, one in units), frozenset({"price", "symbol"}), event_id)
-    batches = match_batches(numbers, read, selection, pa.int64(), PLAIN)
+    batches = match_batches(numbers, read, selection, PLAIN)
     return [row for batch in batches for row in batch.to_pylist()]
 
 

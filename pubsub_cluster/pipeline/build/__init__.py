@@ -2,3 +2,7 @@
 
 Start with `job`.
 """
+
+from pubsub_cluster.pipeline.callable_module import call_through
+
+call_through(__name__, f"{__name__}.job")

@@ -122,7 +122,7 @@ def count_batches(
     context = TaskContext.get()
     partition = f"partition {context.partitionId() if context else 0}"
     part, seen = _TaskCounter(schema), 0
-    for payload, ids, file, first_row in read(_rebatch(batches), part.rejects):
+    for payload, ids, file, first_row, *_ in read(_rebatch(batches), part.rejects):
         source, first_row = (partition, seen) if first_row is None else (str(file), first_row)
         for start, piece in pieces_of(payload, EVENTS_PER_BATCH):
             part.add(piece, source, first_row + start, file)

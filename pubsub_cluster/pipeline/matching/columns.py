@@ -19,11 +19,11 @@ from pyspark.sql import types as T
 from pubsub_cluster.pipeline.io.batches import by_file
 from pubsub_cluster.pipeline.io.positions import FILE, column_named, data_columns
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.events import ID, Events, table_events
+from pubsub_cluster.pipeline.matching.events import ID, KEPT, Events, kept_in, table_events
 from pubsub_cluster.pipeline.matching.flattening import LOST_KEY
 from pubsub_cluster.pipeline.matching.needs import TableColumn
+from pubsub_cluster.pipeline.matching.result_rows import ID_COLUMN as ID_COLUMN
 
-ID_COLUMN = "event_id"
 _OWN = "_own"
 # Other types stay as they are, so that `protocol.batch` alone decides what they mean.
 _PACKED_AS = {
@@ -64,7 +64,7 @@ def columns_of(events: DataFrame) -> list[TableColumn]:
 
 
 def pack_columns(
-    events: DataFrame, attributes: Iterable[str], helpers: Collection[str] = (ID, FILE)
+    events: DataFrame, attributes: Iterable[str], helpers: Collection[str] = (ID, FILE, KEPT)
 ) -> tuple[DataFrame, ColumnPacking]:
     """Select the `helpers` that exist, and the columns `attributes`, packed into one array per type."""
     groups: dict[str, list[str]] = {}
@@ -94,7 +94,8 @@ def read_packed(
     """Yield the events of batches from `pack_columns`."""
     for file, batch in by_file(batches):
         if batch.num_rows:
-            yield from table_events(unpack_columns(batch, where), batch.column(ID), file, None, rejects)
+            for events in table_events(unpack_columns(batch, where), batch.column(ID), file, None, rejects):
+                yield events._replace(kept=kept_in(batch))
 
 
 def unpack_columns(batch: pa.RecordBatch, packed: ColumnPacking) -> dict[str, Any]:

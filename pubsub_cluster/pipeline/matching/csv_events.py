@@ -26,7 +26,7 @@ class CsvReader:
     ----------
     options : ReadOptions
     lines : NdjsonReader
-        Has the id column and the columns to drop.
+        Has the id column and the columns to drop and to keep.
     file_numbers : mapping of str to int
         Without an id column, events are numbered by file and line.
     """
@@ -57,8 +57,10 @@ class CsvReader:
         columns |= {name: pa.repeat(value, len(ids)) for name, value in file.partition.items()}
         if self.lines.event_id is not None:
             ids = columns.get(self.lines.event_id, pa.nulls(len(ids))).cast(pa.string())
-        kept = {name: values for name, values in columns.items() if name not in self.lines.drop}
-        yield from table_events(kept, ids, file.path, None, rejects)
+        attributes = {name: values for name, values in columns.items() if name not in self.lines.drop}
+        kept = {name: columns[name] for name in self.lines.keep if name in columns}
+        for events in table_events(attributes, ids, file.path, None, rejects):
+            yield events._replace(kept=kept)
 
 
 def _reason(error: PubSubError) -> str:

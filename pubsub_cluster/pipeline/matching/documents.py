@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -14,7 +14,7 @@ from pubsub_cluster.language.documents import decode_json, repair_json
 from pubsub_cluster.pipeline.io.batches import by_file, partition_values
 from pubsub_cluster.pipeline.io.frames import LINE
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.events import ID, Events, json_payload
+from pubsub_cluster.pipeline.matching.events import ID, Events, json_payload, kept_in
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, payload_from_documents
 
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
@@ -23,7 +23,7 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 def read_documents(batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
     """Yield the events of batches with the columns `ID` and `LINE`."""
     for batch in batches:
-        yield Events(json_payload(batch.column(LINE)), batch.column(ID))
+        yield Events(json_payload(batch.column(LINE)), batch.column(ID), kept=kept_in(batch))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,10 +36,13 @@ class NdjsonReader:
         The member with the id, which is read as text. With None, the column `ID` has the ids.
     drop : set of str
         Members to remove.
+    keep : collection of str
+        Members for the result, which must be read before they are removed.
     """
 
     event_id: str | None
     drop: set[str]
+    keep: Collection[str] = ()
 
     def __call__(self, batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
         """Yield events. The engine reports malformed lines."""
@@ -55,9 +58,10 @@ class NdjsonReader:
         """Return lines as events; `numbers` are their ids if there is no id member."""
         name = self.event_id
         ids = numbers if name is None else pa.array(list(map(_id_reader(name), lines)), pa.string())
+        kept = members_as_text(lines, [one for one in self.keep if {one, one.partition(".")[0]} & self.drop])
         if self.drop:
             lines = list(map(self._without_dropped, lines))
-        return Events(payload_from_documents("json", lines), ids, file)
+        return Events(payload_from_documents("json", lines), ids, file, kept=kept)
 
     def _without_dropped(self, line: bytes) -> bytes:
         members = _decoded(line, _members)
@@ -82,6 +86,25 @@ def with_members(lines: list[bytes], members: dict[str, Any]) -> list[bytes]:
     return list(map(extended, lines))
 
 
+def members_as_text(lines: list[bytes], names: Collection[str]) -> dict[str, pa.Array]:
+    """Return a column for each member: a string as it is, and any other value as JSON."""
+
+    def text(value: Any) -> bytes | None:
+        if isinstance(value, str):
+            return value.encode(errors="replace")
+        return None if value is None else msgspec.json.encode(value)
+
+    values = [_decoded(line, decode_json) for line in lines] if names else []
+    return {name: pa.array([text(_member(one, name)) for one in values], pa.string()) for name in names}
+
+
+def _member(value: Any, name: str) -> Any:
+    """Return the member with this name, or at this dotted path; None if there is none."""
+    for step in [name] if isinstance(value, dict) and name in value else name.split("."):
+        value = value.get(step) if isinstance(value, dict) else None
+    return value
+
+
 @functools.cache
 def _id_reader(name: str) -> Callable[[bytes], str | None]:
     """Return a function that finds a line's id: a member, or a dotted path to one."""
@@ -90,10 +113,7 @@ def _id_reader(name: str) -> Callable[[bytes], str | None]:
         return str(value) if type(value) in (str, int) else None
 
     def by_path(line: bytes) -> str | None:
-        value = _decoded(line, decode_json)
-        for step in [name] if isinstance(value, dict) and name in value else name.split("."):
-            value = value.get(step) if isinstance(value, dict) else None
-        return shown(value)
+        return shown(_member(_decoded(line, decode_json), name))
 
     if not name.replace("-", "_").isidentifier():
         return by_path

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import MappingProxyType
 from typing import Any, NamedTuple, TypeAlias
 
+import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.base.errors import CallerError
@@ -15,17 +18,25 @@ from pubsub_cluster.protocol.batch.from_arrow import utf8_of_arrow
 ID = "__psc_id"
 """The helper column that carries event ids to the workers."""
 
+KEPT = "__psc_kept"
+"""The helper column, a struct, that carries the columns of the option `keep`."""
+
 FILE_SHIFT = 40
 """An event without an id of its own is numbered ``file << 40 | row``."""
 
 
 class Events(NamedTuple):
-    """Consecutive events with their ids and, where known, their file and first row in it."""
+    """Consecutive events with their ids and, where known, their file and first row in it.
+
+    `kept` has columns for the result, and `entries` the position of each event in its envelope.
+    """
 
     payload: Payload
     ids: pa.Array
     file: str | None = None
     first_row: int | None = None
+    kept: Mapping[str, pa.Array] = MappingProxyType({})
+    entries: pa.Array | None = None
 
 
 BatchReader: TypeAlias = Callable[[Iterable[pa.RecordBatch], Rejects], Iterator[Events]]
@@ -42,6 +53,21 @@ def table_events(
         rejects.add(file, error.condition, len(ids), ids[0], error.seen)
     else:
         yield Events(payload, ids, file, first_row)
+
+
+def kept_in(batch: pa.RecordBatch) -> dict[str, pa.Array]:
+    """Return the fields of a batch's column `KEPT`, if it has one."""
+    if KEPT not in batch.schema.names:
+        return {}
+    kept = batch.column(KEPT)
+    return {field.name: values for field, values in zip(kept.type, kept.flatten(), strict=True)}
+
+
+def documents_of(payload: Payload) -> list[bytes]:
+    """Return the events of a JSON payload."""
+    offsets, data = payload.buffers
+    text, bounds = bytes(data), np.frombuffer(offsets, np.int64).tolist()
+    return [text[start:stop] for start, stop in itertools.pairwise(bounds)]
 
 
 def column_payload(columns: Mapping[str, Any], count: int) -> Payload:

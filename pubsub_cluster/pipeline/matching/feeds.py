@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 import pyarrow as pa
@@ -27,8 +28,9 @@ from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import columns_of, pack_columns, read_packed
 from pubsub_cluster.pipeline.matching.csv_events import CsvReader
 from pubsub_cluster.pipeline.matching.documents import NdjsonReader, read_documents
-from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, BatchReader, Events
+from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, ID, KEPT, BatchReader, Events
 from pubsub_cluster.pipeline.matching.footers import Footers, read_footers
+from pubsub_cluster.pipeline.matching.kept import kept_types, with_kept
 from pubsub_cluster.pipeline.matching.needs import Needs, TableColumn
 from pubsub_cluster.pipeline.matching.plan import assign_files
 from pubsub_cluster.readers.options import ReadOptions
@@ -62,6 +64,8 @@ class EventInput(NamedTuple):
         The files and folders that are read, where the feeds may not tell.
     task_count : int or None
         Known on the direct route.
+    kept_types : mapping of str to DataType
+        Of the kept columns that are not text.
     """
 
     feeds: list[Feed]
@@ -73,6 +77,7 @@ class EventInput(NamedTuple):
     notes: tuple[str, ...] = ()
     places: tuple[str, ...] = ()
     task_count: int | None = None
+    kept_types: Mapping[str, T.DataType] = MappingProxyType({})
 
     @property
     def warnings(self) -> list[str]:
@@ -117,11 +122,18 @@ def frame_input(events: DataFrame, needs: Needs, json: str | None = None) -> Eve
     id_type = _id_type(columns, needs)
     if needs.event_id is not None and not isinstance(events.schema[needs.event_id].dataType, T.NullType):
         id_type = events.schema[needs.event_id].dataType
-    ids = _ids(events, needs)
+    if needs.event_id is not None:
+        ids = _ids(events, needs)
+    elif events.isStreaming:  # Spark cannot number the rows of a stream
+        ids, id_type = F.expr("uuid()"), T.StringType()
+    else:
+        ids = F.monotonically_increasing_id()
+    types = kept_types([events], needs.keep, has_documents=json is not None)
+    events = with_kept(events, types).withColumn(ID, ids)
     if json is None:
-        return EventInput([_table_feed(events.withColumn(ID, ids), needs)], id_type, needs, columns)
-    documents = events.select(ids.alias(ID), F.col(json).cast("string").alias(LINE))
-    return EventInput([Feed(documents, read_documents)], id_type, needs, None)
+        return EventInput([_table_feed(events, needs)], id_type, needs, columns, kept_types=types)
+    documents = events.select(ID, F.col(json).cast("string").alias(LINE), *[KEPT] * bool(types))
+    return EventInput([Feed(documents, read_documents)], id_type, needs, None, kept_types=types)
 
 
 def listed_input(
@@ -143,6 +155,8 @@ def listed_input(
         raise CallerError("unknown route", seen=route, limit=list(ROUTES))
     csv, notes = csv or ReadOptions(), list[str]()
     may_be_direct = route == "auto" and not options and not (csv.date_formats or csv.lower_names)
+    if needs.keep and listing.format != "ndjson":  # only Spark knows the types that the columns have for it
+        may_be_direct = False
     footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
     if isinstance(footers, Footers):
         found = _direct_input(spark, listing, footers, needs, tasks)
@@ -186,7 +200,9 @@ def _table_input(frames: list[DataFrame], needs: Needs) -> EventInput:
     id_type = _id_type(columns, needs)
     if needs.event_id is not None:
         frames = [frame.withColumn(ID, _ids(frame, needs)) for frame in frames]
-    return EventInput([_table_feed(frame, needs) for frame in frames], id_type, needs, columns)
+    types = kept_types(frames, needs.keep, has_documents=needs.id_kind is not None)
+    feeds = [_table_feed(with_kept(frame, types), needs) for frame in frames]
+    return EventInput(feeds, id_type, needs, columns, kept_types=types)
 
 
 def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
@@ -195,22 +211,26 @@ def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
 
 
 def _ndjson_input(frames: list[DataFrame], needs: Needs) -> EventInput:
-    read = NdjsonReader(needs.event_id, needs.drop)
+    read = NdjsonReader(needs.event_id, needs.drop, tuple(needs.keep))
     feeds = [Feed(frame.drop(BLOCK, INDEX, ROW), read) for frame in frames]
     return EventInput(feeds, T.LongType() if needs.event_id is None else T.StringType(), needs, None)
 
 
 def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options: ReadOptions) -> EventInput:
     name, texts = needs.event_id, tuple(options.text_columns)
-    if name is not None and name not in needs.attributes and needs.schema.get(name) is None:
-        texts += (name,)  # an id such as 1e5 or 1.10 must stay as it is written
+    for one in filter(None, [name, *needs.keep]):
+        if one not in needs.attributes and needs.schema.get(one) is None:
+            texts += (one,)  # a value such as 1e5 or 1.10 must stay as it is written
     options = dataclasses.replace(options, schema=needs.schema, text_columns=texts)
     survey = survey_csv(frames, options)
     if needs.id_kind is None:
         listing.without(survey.bad).check_readable()
     columns = [TableColumn(one, "string", (one,)) for one in survey.columns]
+    if needs.id_kind is None and (missing := needs.keep.keys() - survey.columns):
+        raise CallerError("a column to keep is missing", seen=min(missing), limit=list(survey.columns))
     unused = needs.drop | {column.name for column in columns if not needs.keeps(column)}
-    read = CsvReader(options, NdjsonReader(name, unused), listing.file_numbers() if name is None else {})
+    numbers = listing.file_numbers() if name is None else {}
+    read = CsvReader(options, NdjsonReader(name, unused, tuple(needs.keep)), numbers)
     feeds = [Feed(whole_files(frame, len(listing.files)), read) for frame in frames]
     return EventInput(feeds, _id_type(columns, needs), needs, columns, notes=tuple(survey.notes))
 
@@ -243,7 +263,7 @@ def _id_type(columns: Sequence[TableColumn], needs: Needs) -> T.DataType:
             "the event id column is missing",
             seen=_names(columns),
             limit=event_id,
-            remedy="Name another with `event_id` (--event-id). For files, None ('') numbers the events.",
+            remedy="Name another with `event_id` (--event-id). None ('') numbers the events.",
         )
     if others := kinds - {"long", "string", "void"}:
         raise CallerError(

@@ -50,7 +50,8 @@ class Footers(NamedTuple):
             for folder, texts in folders.items()
         }
         if listing.format == "ndjson":
-            return LineSliceReader(pack_tasks(tasks), NdjsonReader(needs.event_id, needs.drop), partitions)
+            lines = NdjsonReader(needs.event_id, needs.drop, tuple(needs.keep))
+            return LineSliceReader(pack_tasks(tasks), lines, partitions)
         kept = frozenset(column.name for column in self.columns if needs.keeps(column))
         return SliceReader(pack_tasks(tasks), kept, needs.event_id, partitions)
 

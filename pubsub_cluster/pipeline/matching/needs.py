@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -44,6 +44,8 @@ class Needs:
         Columns that are not attributes.
     id_kind : {"long", "string"}, optional
         Fixes the type of ids, as a stream must. Input that cannot be used is then rejected, not an error.
+    keep : mapping of str to str, optional
+        Columns to copy into the result, each with its name there.
     """
 
     def __init__(
@@ -54,10 +56,14 @@ class Needs:
         event_id: str | None = None,
         drop: Collection[str] = (),
         id_kind: str | None = None,
+        keep: Mapping[str, str] | None = None,
     ) -> None:
         self.attributes = frozenset(attributes)
         self.schema, self.everything, self.event_id = schema, everything, event_id
         self.id_kind = id_kind
+        self.keep = dict(keep or {})
+        if event_id is not None and self.keep.get(event_id) == "event_id":  # the result has it already
+            del self.keep[event_id]
         self._names = self.attributes | set(schema.names)
         self._above = {prefix for name in self._names for prefix in _prefixes(name)}
         self.drop = set(drop)

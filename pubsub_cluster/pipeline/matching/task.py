@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, NamedTuple, ParamSpec
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, NamedTuple, ParamSpec, TypeAlias
 
+import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
-from pubsub_cluster.pipeline.matching.engine import (
-    EVENTS_PER_CALL_MAX,
-    BatchMatches,
-    PartsEngine,
-    engine_of,
+from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, engine_of
+from pubsub_cluster.pipeline.matching.envelopes import note_unopened, opened
+from pubsub_cluster.pipeline.matching.events import BatchReader, Events
+from pubsub_cluster.pipeline.matching.kept import kept_values
+from pubsub_cluster.pipeline.matching.result_rows import (
+    ENTRY_COLUMN,
+    ID_COLUMN,
+    REJECT_COLUMN,
+    TALLY_COLUMN,
+    ResultRows,
 )
-from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.storage.shipping import Selection
-from pubsub_cluster.protocol.batch.slicing import pieces_of
+from pubsub_cluster.protocol.batch.slicing import pieces_of, take_payload
 
 if TYPE_CHECKING:
-    from pubsub_cluster.pipeline.matching.reporting import Report
+    from pubsub_cluster.pipeline.matching.reporting import Reporter
 
 CLOCK = "__psc_clock"
 """The helper column that carries the time of a micro-batch to the workers."""
@@ -32,30 +37,36 @@ RESULT_ROWS = 1 << 14
 NO_ID = "the event has no id"
 
 P = ParamSpec("P")
+Send: TypeAlias = Callable[[Events], None]
+Forward: TypeAlias = Callable[[Rejects], contextlib.AbstractContextManager[Send]]
+"""Is called once in each task, and yields the function that takes the events that matched."""
 
 
 class MatchOptions(NamedTuple):
-    """The evaluation time, the optional result columns, and what happens to rejects.
+    """What a matching task does, beside reading its input.
 
     Attributes
     ----------
     at_us : int or None
-        With None, the input has the time in the column `CLOCK`.
-    ids, owners : bool
-    tally : bool
-        Add rows that count the events: ``handle`` is the count, and all else is null.
+        The evaluation time. With None, the input has it in the column `CLOCK`.
+    rows : ResultRows
+    keep : mapping of str to str, optional
+        As in `Needs`.
+    envelope : str, optional
+        The envelope to open. Without it, envelopes are only reported.
     strict : bool
         Fail at the first reject.
-    report : callable, optional
-        Is given a task's rejects, if it has any.
+    reporter : Reporter, optional
+    forward : callable, optional
     """
 
     at_us: int | None
-    ids: bool
-    owners: bool
-    tally: bool = False
+    rows: ResultRows
+    keep: Mapping[str, str] | None = None
+    envelope: str | None = None
     strict: bool = False
-    report: Report | None = None
+    reporter: Reporter | None = None
+    forward: Forward | None = None
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
@@ -83,40 +94,62 @@ def match_batches(
     batches: Iterator[pa.RecordBatch],
     read: BatchReader,
     selection: Selection,
-    id_type: pa.DataType,
-    answer: MatchOptions,
+    options: MatchOptions,
     reports: bool = True,
 ) -> Iterator[pa.RecordBatch]:
     """Match a task's events against one bundle; with `reports`, the last rows are the rejects."""
-    rejects, at_us = Rejects(), answer.at_us
+    rejects, notes, at_us, rows = Rejects(), set[str](), options.at_us, options.rows
     if at_us is None:
         if (head := next((batch for batch in batches if batch.num_rows), None)) is None:
             return
         at_us, batches = head.column(CLOCK)[0].as_py(), itertools.chain([head], batches)
-    for events in read(batches, rejects):
-        engine = engine_of(selection)
-        for first, piece in pieces_of(events.payload, EVENTS_PER_CALL_MAX):
-            found = engine.match(piece, at_us)
-            ids = _typed(events.ids.slice(first, piece.header["event_count"]), id_type)
-            rejects.add_events(events.file, found.refused, ids)
-            result = result_batch(engine, found, ids, answer)
-            if ids.null_count:
-                result = result.filter(result.column(ID_COLUMN).is_valid())
-                if count := ids.null_count - sum(not ids[at].is_valid for at in found.refused):
-                    rejects.add(
-                        events.file, NO_ID, count, None, f"null, absent or not convertible to {id_type}"
-                    )
-            if answer.strict:
-                _raise_first(rejects)
-            yield result
-            if reports and answer.tally:
-                yield pa.RecordBatch.from_pylist([{"handle": len(ids)}], result.schema)
-    if answer.strict:
+    with options.forward(rejects) if options.forward else contextlib.nullcontext() as send:
+        for events in read(batches, rejects):
+            if options.envelope is None:
+                note_unopened(events, notes)
+            elif options.envelope != "none":
+                events = opened(events, options.envelope, rejects, notes)
+            for piece in _pieces(events, options):
+                engine = engine_of(selection)
+                found = _with_ids(engine.match(piece.payload, at_us), piece, rejects)
+                if options.strict:
+                    _raise_first(rejects)
+                if send is not None and len(found.event):
+                    matched = np.unique(found.event)
+                    send(Events(take_payload(piece.payload, matched), piece.ids.take(matched), piece.file))
+                yield rows.of_matches(engine, found, {ID_COLUMN: piece.ids, **piece.kept})
+                if reports and TALLY_COLUMN in rows.schema.names:
+                    yield rows.of_columns({TALLY_COLUMN: pa.array([len(piece.ids)])})
+    if options.strict:
         _raise_first(rejects)
     if reports:
-        if answer.report is not None and (records := rejects.records()):
-            answer.report(records)
-        yield from _reject_rows(rejects, id_type, answer)
+        if options.reporter is not None:
+            options.reporter.report(rejects.records(), notes)
+        yield rows.of_columns({REJECT_COLUMN: pa.array(rejects.lines(), pa.string())})
+
+
+def _pieces(events: Events, options: MatchOptions) -> Iterator[Events]:
+    """Split events for the engine. The ids and `kept` of a piece are as the result has them."""
+    columns = kept_values(events, options.keep or {})
+    if events.entries is not None:
+        columns[ENTRY_COLUMN] = events.entries
+    id_type = options.rows.schema.field(ID_COLUMN).type
+    for first, payload in pieces_of(events.payload, EVENTS_PER_CALL_MAX):
+        if count := payload.header["event_count"]:
+            kept = {name: values.slice(first, count) for name, values in columns.items()}
+            yield Events(payload, _typed(events.ids.slice(first, count), id_type), events.file, kept=kept)
+
+
+def _with_ids(found: BatchMatches, events: Events, rejects: Rejects) -> BatchMatches:
+    """Add invalid events and those without an id to `rejects`, and return the matches of the others."""
+    ids = events.ids
+    rejects.add_events(events.file, found.refused, ids)
+    if not ids.null_count:
+        return found
+    if count := ids.null_count - sum(not ids[at].is_valid for at in found.refused):
+        rejects.add(events.file, NO_ID, count, None, f"null, absent or not convertible to {ids.type}")
+    has_id = ids.is_valid().to_numpy(zero_copy_only=False)[found.event]
+    return BatchMatches(found.event[has_id], found.part[has_id], found.row[has_id], found.handle[has_id], {})
 
 
 def _raise_first(rejects: Rejects) -> None:
@@ -138,28 +171,3 @@ def _typed(ids: pa.Array, id_type: pa.DataType) -> pa.Array:
         if len(ids) <= 1:
             return pa.nulls(len(ids), id_type)
     return pa.concat_arrays([_typed(ids.slice(at, 1), id_type) for at in range(len(ids))])
-
-
-def result_batch(
-    engine: PartsEngine, found: BatchMatches, names: pa.Array, answer: MatchOptions
-) -> pa.RecordBatch:
-    """Return matches as a batch of the result's columns."""
-    columns = [names.take(pa.array(found.event)), pa.array(found.handle)]
-    labels = [ID_COLUMN, "handle"]
-    for label, wanted in (("id", answer.ids), ("owner", answer.owners)):
-        if wanted:
-            columns.append(engine.texts(found, label))
-            labels.append(label)
-    columns.append(pa.nulls(len(found.event), pa.string()))
-    return pa.RecordBatch.from_arrays(columns, [*labels, "reject"])
-
-
-def _reject_rows(rejects: Rejects, id_type: pa.DataType, answer: MatchOptions) -> Iterator[pa.RecordBatch]:
-    lines = rejects.lines()
-    if not lines:
-        return
-    count = len(lines)
-    columns = [pa.nulls(count, id_type), pa.nulls(count, pa.int64())]
-    labels = [ID_COLUMN, "handle", *(["id"] if answer.ids else []), *(["owner"] if answer.owners else [])]
-    columns += [pa.nulls(count, pa.string())] * (len(labels) - 2)
-    yield pa.RecordBatch.from_arrays([*columns, pa.array(lines)], [*labels, "reject"])

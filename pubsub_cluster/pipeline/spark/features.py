@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import CallerError
@@ -9,6 +10,7 @@ from pubsub_cluster.base.errors import CallerError
 if TYPE_CHECKING:
     import pyarrow as pa
     from pyspark.sql import DataFrame, SparkSession
+    from pyspark.sql.types import DataType
 
 
 def has_version(major: int, minor: int) -> bool:
@@ -57,6 +59,14 @@ def error_condition(error: Any) -> str | None:
     """Return the name of a Spark error, such as ``PATH_NOT_FOUND``."""
     name: str | None = error.getCondition() if has_version(4, 0) else error.getErrorClass()
     return name
+
+
+def arrow_type(kind: DataType) -> pa.DataType:
+    """Return the Arrow type in which a worker returns values of a Spark type."""
+    from pyspark.sql.pandas.types import to_arrow_type
+
+    needs_zone = "timezone" in inspect.signature(to_arrow_type).parameters  # older versions assume UTC
+    return to_arrow_type(kind, timezone="UTC") if needs_zone else to_arrow_type(kind)
 
 
 def collect_arrow(frame: DataFrame) -> pa.Table:

@@ -1,21 +1,23 @@
-"""Where a stream writes the result of each micro-batch: Parquet folders, a Delta table or Kafka."""
+"""Where a stream writes the result of each micro-batch: a folder, a table, Kafka, a function or a cluster."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeAlias
 
-from pyspark.sql import Column, DataFrame, Observation, SparkSession
+from pyspark.sql import Column, DataFrame, DataFrameWriter, Observation, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.matching.result_rows import TALLY_COLUMN
 from pubsub_cluster.pipeline.output_kinds import CHECKPOINT, MATCHES
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
-from pubsub_cluster.pipeline.results import replace_result, summarise, with_outcome
-from pubsub_cluster.pipeline.spark.features import require_connector
+from pubsub_cluster.pipeline.results import matches, replace_result, summarise, with_outcome
+from pubsub_cluster.pipeline.running_cluster import RunningCluster
+from pubsub_cluster.pipeline.spark.features import require_connector, require_version
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, names_in
 from pubsub_cluster.pipeline.storage.remote import ConnectPath
 from pubsub_cluster.pipeline.storage.sharing import check_shared
@@ -27,25 +29,35 @@ from pubsub_cluster.pipeline.streaming.kafka import (
 )
 from pubsub_cluster.pipeline.streaming.ownership import check_stream_outputs, claim, query_id
 
+Output: TypeAlias = str | Path | Callable[[DataFrame, int], object] | RunningCluster
 Sink = Callable[[DataFrame, int, Location], dict[str, Any]]
 """Takes a tallied result, batch id and checkpoint; returns `write_result`'s summary and ``events``."""
 
 
 def open_sink(
     spark: SparkSession,
-    output: str | Path,
+    output: Output,
     checkpoint: str | Path,
     inputs: list[str | Path],
     output_format: str,
     kafka_options: Mapping[str, str],
 ) -> Sink:
     """Check an output and return its sink; raises `CallerError` or `StoreError`."""
-    formats = ["parquet"] if is_kafka(output) else ["parquet", "delta"]
+    is_folder = isinstance(output, str | Path) and not is_kafka(output)
+    formats = ["parquet", "delta", "table"] if is_folder else ["parquet"]
     if output_format not in formats:
         raise CallerError("the output cannot have this format", seen=output_format, limit=formats)
-    if is_kafka(output):
+    if not is_folder or output_format == "table":
         check_output(checkpoint, CHECKPOINT, inputs, spark)
+    if isinstance(output, RunningCluster):
+        require_version(4, 1, "a cluster as the output of a stream", "write to a function that publishes")
+        return _summarise_only
+    if callable(output):
+        return partial(_call, output)
+    if is_kafka(output):
         return _kafka_sink(spark, str(output), inputs, kafka_options)
+    if output_format == "table":
+        return partial(_append_to_table, str(output))
     check_stream_outputs(output, checkpoint, inputs, spark)
     _check_format(locate_table(output, spark), output_format)
     check_shared(output, spark)
@@ -75,7 +87,7 @@ def _replace_folder(output: str, result: DataFrame, batch_id: int, checkpoint: L
     claim(locate_table(output, result.sparkSession), checkpoint)
     seen, folder = Observation(), f"{output}/batch_id={batch_id}"
     check_output(folder, MATCHES, inputs_of(result), result.sparkSession)
-    summary = replace_result(result.observe(seen, _event_count()).where(~_is_tally()), folder)
+    summary = replace_result(_without_tallies(result.observe(seen, _event_count())), folder)
     return {**summary, **seen.get}
 
 
@@ -83,11 +95,40 @@ def _append_to_delta(output: str, result: DataFrame, batch_id: int, checkpoint: 
     claim(locate_table(output, result.sparkSession), checkpoint)
 
     def write(result: DataFrame) -> None:
-        rows = with_outcome(result.withColumn("batch_id", F.lit(batch_id).cast("long")))
-        # Delta ignores a transaction that it has already committed.
-        rows.write.save(output, "delta", "append", txnAppId=query_id(checkpoint), txnVersion=batch_id)
+        _appending(result, batch_id, checkpoint).save(output, "delta")
 
     return _match_then(write, result)
+
+
+def _append_to_table(name: str, result: DataFrame, batch_id: int, checkpoint: Location) -> dict[str, Any]:
+    def write(result: DataFrame) -> None:
+        writer, spark = _appending(result, batch_id, checkpoint), result.sparkSession
+        if spark.catalog.tableExists(name):  # Spark would take its default format, and refuse the mismatch
+            described = spark.sql("DESCRIBE TABLE EXTENDED IDENTIFIER(:name)", {"name": name}).collect()
+            providers = [row["data_type"] for row in described if row["col_name"] == "Provider"]
+            partitions = [one.name for one in spark.catalog.listColumns(name) if one.isPartition]
+            writer = writer.format(providers[-1]) if providers else writer
+            writer = writer.partitionBy(*partitions) if partitions else writer
+        writer.saveAsTable(name)
+
+    return _match_then(write, result)
+
+
+def _appending(result: DataFrame, batch_id: int, checkpoint: Location) -> DataFrameWriter:
+    rows = with_outcome(result.withColumn("batch_id", F.lit(batch_id).cast("long")))
+    # Delta ignores a transaction that it has already committed. Other formats ignore these options.
+    return rows.write.mode("append").options(txnAppId=query_id(checkpoint), txnVersion=batch_id)
+
+
+def _call(
+    function: Callable[[DataFrame, int], object], result: DataFrame, batch_id: int, _: Location
+) -> dict[str, Any]:
+    return _match_then(lambda rows: function(matches(rows), batch_id), result)
+
+
+def _summarise_only(result: DataFrame, batch_id: int, _: Location) -> dict[str, Any]:
+    """Compute the result, whose tasks publish the events themselves (`pipeline.streaming.forwarding`)."""
+    return _match_then(lambda rows: None, result)
 
 
 def _kafka_sink(
@@ -111,7 +152,7 @@ def _produce(
     topic: str, options: dict[str, str], result: DataFrame, batch_id: int, _: Location
 ) -> dict[str, Any]:
     def write(result: DataFrame) -> None:
-        match = F.to_json(F.struct(*result.columns, F.lit(batch_id).alias("batch_id")))
+        match = F.to_json(F.struct("*", F.lit(batch_id).alias("batch_id")))
         messages = result.select(
             F.when(F.col("reject").isNull(), topic).otherwise(topic + REJECTS_TOPIC_SUFFIX).alias("topic"),
             F.col("event_id").cast("string").alias("key"),
@@ -122,9 +163,9 @@ def _produce(
     return _match_then(write, result)
 
 
-def _match_then(write: Callable[[DataFrame], None], tallied: DataFrame) -> dict[str, Any]:
+def _match_then(write: Callable[[DataFrame], object], tallied: DataFrame) -> dict[str, Any]:
     """Compute a whole result once, before any of it is written."""
-    result = tallied.persist().where(~_is_tally())
+    result = _without_tallies(tallied.persist())
     try:
         summary = {**summarise(result), **tallied.agg(_event_count()).collect()[0].asDict()}
         write(result)
@@ -133,9 +174,9 @@ def _match_then(write: Callable[[DataFrame], None], tallied: DataFrame) -> dict[
     return summary
 
 
-def _is_tally() -> Column:
-    return F.col("event_id").isNull() & F.col("reject").isNull()
+def _without_tallies(result: DataFrame) -> DataFrame:
+    return result.where(F.col(TALLY_COLUMN).isNull()).drop(TALLY_COLUMN)
 
 
 def _event_count() -> Column:
-    return F.coalesce(F.sum(F.when(_is_tally(), F.col("handle"))), F.lit(0)).alias("events")
+    return F.coalesce(F.sum(TALLY_COLUMN), F.lit(0)).alias("events")

@@ -36,6 +36,8 @@ from pyspark.sql.datasource import (
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError, QuotaError
 from pubsub_cluster.client import Client
 from pubsub_cluster.pipeline.matching.events import json_payload
+from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.slicing import slice_payload
 
 log = logging.getLogger("pubsub_cluster.pipeline")
 
@@ -94,6 +96,28 @@ class PublishSummary(WriterCommitMessage):
             self.named.append(f"{name}: {error}")
 
 
+@dataclass(frozen=True)
+class EncodedRows:
+    """Events that are encoded already, with their ids. `publish_rows` takes them like a record batch."""
+
+    payload: Payload
+    ids: pa.Array
+
+    @property
+    def num_rows(self) -> int:
+        """The number of events."""
+        return len(self.ids)
+
+    def slice(self, start: int, count: int | None = None) -> EncodedRows:
+        """Return up to `count` events from `start`."""
+        ids = self.ids.slice(start, count)
+        return EncodedRows(slice_payload(self.payload, start, start + len(ids)), ids)
+
+    def serialize(self) -> bytes:
+        """Return bytes that differ for different events."""
+        return b"".join([repr(self.payload.header).encode(), *self.payload.buffers])
+
+
 class Publisher(Protocol):
     """What `publish_rows` needs of a `Client`."""
 
@@ -140,14 +164,14 @@ class StreamClusterWriter(DataSourceStreamArrowWriter):
 
 
 def publish_rows(
-    client: Publisher, batches: Iterable[pa.RecordBatch], options: WriteOptions, prefix: str
+    client: Publisher, batches: Iterable[pa.RecordBatch | EncodedRows], options: WriteOptions, prefix: str
 ) -> PublishSummary:
     """Publish record batches.
 
     Parameters
     ----------
     client : Publisher
-    batches : iterable of pyarrow.RecordBatch
+    batches : iterable of pyarrow.RecordBatch or EncodedRows
     options : WriteOptions
     prefix : str
         Prefix of the batch ids.
@@ -236,6 +260,8 @@ def _published(options: WriteOptions, job: str, batches: Iterable[pa.RecordBatch
 
 
 def _batch_of(piece: pa.RecordBatch, options: WriteOptions) -> Any:
+    if isinstance(piece, EncodedRows):
+        return piece.payload
     if options.json is not None:
         return json_payload(piece.column(options.json).cast(pa.string()))
     if options.event_id is not None and not options.send_event_id:
@@ -244,6 +270,8 @@ def _batch_of(piece: pa.RecordBatch, options: WriteOptions) -> Any:
 
 
 def _name_of(piece: pa.RecordBatch, at: int, first: int, event_id: str | None) -> str:
+    if isinstance(piece, EncodedRows):
+        return str(piece.ids[at].as_py())
     return f"row {first + at}" if event_id is None else str(piece.column(event_id)[at].as_py())
 
 

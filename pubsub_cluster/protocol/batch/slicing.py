@@ -1,4 +1,4 @@
-"""Slices a payload by event range without re-encoding it."""
+"""Takes some events of a payload, by range or by position, without re-encoding them."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.protocol.batch.payload import Buffer, Payload
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES
@@ -50,6 +51,45 @@ def pieces_of(payload: Payload, event_count: int) -> Iterator[tuple[int, Payload
             piece = piece._replace(header=header)
         header = piece.header
         yield start, piece
+
+
+def take_payload(payload: Payload, positions: npt.NDArray[np.int64]) -> Payload:
+    """Return copies of the events at `positions`, none of which may be refused."""
+    rest = iter(payload.buffers)
+    if payload.header["format"] != "columns":
+        buffers = list(_take_texts(next(rest), next(rest), positions))
+    else:
+        buffers = [one for column in payload.header["columns"] for one in _take(column, rest, positions)]
+    return Payload({**payload.header, "event_count": len(positions)}, buffers, {})
+
+
+def _take(
+    column: Mapping[str, Any], rest: Iterator[Buffer], positions: npt.NDArray[np.int64]
+) -> Iterator[Buffer]:
+    if column.get("valid"):
+        yield np.frombuffer(next(rest), np.uint8)[positions].tobytes()
+    if column.get("many"):
+        offsets, positions = _take_ranges(next(rest), positions)
+        yield offsets
+    if column["type"] == "utf8":
+        yield from _take_texts(next(rest), next(rest), positions)
+    else:
+        yield np.frombuffer(next(rest), f"u{_ITEM_BYTES[column['type']]}")[positions].tobytes()
+
+
+def _take_texts(offsets: Buffer, data: Buffer, positions: npt.NDArray[np.int64]) -> tuple[Buffer, Buffer]:
+    bounds, text = np.frombuffer(offsets, np.int64), memoryview(data)
+    starts, stops = bounds[positions], bounds[positions + 1]
+    taken = b"".join([text[start:stop] for start, stop in zip(starts.tolist(), stops.tolist(), strict=True)])
+    return np.append(0, np.cumsum(stops - starts)).tobytes(), taken
+
+
+def _take_ranges(offsets: Buffer, positions: npt.NDArray[np.int64]) -> tuple[Buffer, npt.NDArray[np.int64]]:
+    """Return the offsets of the chosen lists, and the positions of their values."""
+    bounds = np.frombuffer(offsets, np.int64)
+    sizes = bounds[positions + 1] - bounds[positions]
+    taken = np.append(0, np.cumsum(sizes))
+    return taken.tobytes(), np.arange(taken[-1]) + np.repeat(bounds[positions] - taken[:-1], sizes)
 
 
 def _cut(payload: Payload, start: int, stop: int) -> Iterator[Buffer]:

@@ -12,7 +12,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload, payload_from_columns
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 from pubsub_cluster.protocol.batch.raw_batch import event_values
-from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload
+from pubsub_cluster.protocol.batch.slicing import pieces_of, slice_payload, take_payload
 
 COLUMNS: dict[str, Any] = {
     "int": np.arange(10, dtype=np.int16),
@@ -68,6 +68,9 @@ def test_a_slice_has_the_events_of_that_part(payload: Payload) -> None:
     for start in range(count):
         for stop in range(start, count + 1):
             assert rows_of(slice_payload(payload, start, stop)) == rows[start:stop]
+    valid = np.array([at for at in range(count) if at not in payload.refused])
+    for positions in (valid, valid[::2], valid[1::3], valid[:0]):
+        assert rows_of(take_payload(payload, positions)) == [rows[at] for at in positions]
     for size in range(1, count + 2):
         pieces = list(pieces_of(payload, size))
         assert [first for first, _ in pieces] == list(range(0, count, size))

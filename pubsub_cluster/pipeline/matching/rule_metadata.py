@@ -1,0 +1,87 @@
+"""The metadata of a generation's subscriptions, for results that include it.
+
+Only the change files have metadata, and executors get only the parts. So the driver reads it, and it travels
+with the tasks.
+"""
+
+from __future__ import annotations
+
+import functools
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate
+from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_changes, map_part
+
+if TYPE_CHECKING:
+    from pyspark.sql import SparkSession
+
+
+class RuleMetadata(NamedTuple):
+    """The handles that have metadata, ascending, and the JSON text of each."""
+
+    handles: npt.NDArray[np.int64]
+    texts: pa.Array
+
+    def of(self, handles: npt.NDArray[np.int64]) -> pa.Array:
+        """Return the metadata of each handle, or null."""
+        if not len(self.handles):
+            return pa.nulls(len(handles), pa.string())
+        at = np.searchsorted(self.handles, handles).clip(max=len(self.handles) - 1)
+        return self.texts.take(pa.array(at, mask=self.handles[at] != handles))
+
+
+def read_metadata(generation: LayoutGeneration, spark: SparkSession) -> RuleMetadata:
+    """Return the metadata of a generation from `open_layout`; raises `StoreError`."""
+    if generation.subscriptions and not generation.changes:
+        raise StoreError(
+            "the layout has no change files, which hold the metadata",
+            seen=generation.location,
+            remedy="Build it again: pubsub-cluster pipeline build",
+        )
+    return _read(_Files(generation, spark))
+
+
+class _Files:
+    """A generation as a cache key: a stream asks for the same one in every micro-batch."""
+
+    def __init__(self, generation: LayoutGeneration, spark: SparkSession) -> None:
+        self.generation, self._spark = generation, spark
+        self._key = generation.folder, generation.facts.get("build")
+
+    def __hash__(self) -> int:
+        return hash(self._key)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Files) and self._key == other._key
+
+    def place_of(self, name: str) -> Location:
+        """Return a file of the generation. A local copy of a remote one has only the parts."""
+        local = self.generation.folder / name
+        return local if local.exists() else locate(self.generation.location, self._spark) / name
+
+
+@functools.lru_cache(maxsize=1)
+def _read(files: _Files) -> RuleMetadata:
+    by_id: dict[str, bytes] = {}
+    for one in files.generation.changes:
+        with local_copy(files.place_of(one.file)) as path:
+            by_id |= map_changes(path).details.metadata
+    names = pa.array(list(by_id), pa.large_string())
+    handles, positions = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]
+    for path in files.generation.paths if by_id else ():
+        catalogue = map_part(path).catalogue
+        rows = np.arange(catalogue.capacity.rows, dtype=np.int32)
+        offsets, text = catalogue.subscription_ids(rows)
+        ids = pa.LargeStringArray.from_buffers(len(rows), pa.py_buffer(offsets), pa.py_buffer(text))
+        found = pc.index_in(ids, value_set=names).fill_null(-1).to_numpy()
+        handles.append(catalogue.columns.handle[rows[found >= 0]].astype(np.int64))
+        positions.append(found[found >= 0])
+    distinct, first = np.unique(np.concatenate(handles), return_index=True)
+    texts = pa.array(list(by_id.values()), pa.large_binary()).cast(pa.large_string())
+    return RuleMetadata(distinct, texts.take(np.concatenate(positions)[first]))
