@@ -9,9 +9,10 @@ import click
 
 from pubsub_cluster.cli.common import EXIT_ERROR, emit_json, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson, InlineJson, path_of
-from pubsub_cluster.cli.inputs import dialect_option, parameter_option, print_note, schema_in
+from pubsub_cluster.cli.inputs import dialect_option, parameter_option, print_note
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.cli.pipeline.common import PathOrUri, cores_option, spark_session
+from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import has_scheme
@@ -53,6 +54,7 @@ MEBIBYTE = 1 << 20
     help="Approximate maximum part size in MiB [default: a quarter of an executor's memory].",
 )
 @click.option("--strict", is_flag=True, help="Build nothing if any subscription is invalid.")
+@rule_name_options
 @dialect_option
 @parameter_option
 @cores_option
@@ -67,6 +69,8 @@ def build(
     parts: int | None,
     part_mb: int | None,
     strict: bool,
+    name: str | None,
+    owner_from_id: bool,
     dialect: str | None,
     parameters: dict[str, str] | None,
     cores: int | None,
@@ -75,9 +79,9 @@ def build(
     """Build a layout folder for clusters and matching jobs.
 
     SUBSCRIPTIONS ending in .ndjson, .jsonl, .json or .txt (optionally with .gz) hold one subscription per
-    line, as for `load`. Other paths are Parquet files or folders written by `pipeline prepare`. A line
-    without an id gets one derived from its content. Handles are assigned in id order unless there is a
-    `handle` column.
+    line, as for `load`. Other paths are Parquet files or folders written by `pipeline prepare`, rule folders
+    and files as for `apply`, or backups. A line without an id gets one derived from its content. Handles are
+    assigned in id order unless there is a `handle` column.
 
     Invalid subscriptions are written with their errors to Parquet files in the output folder, and the exit
     code is then 1. If none is valid, nothing is built and the active generation stays. On a Spark cluster,
@@ -92,7 +96,9 @@ def build(
     """
     if events and statistics_dir is not None:
         raise click.UsageError("--events and --statistics are mutually exclusive: choose one")
-    schema = schema_in(schema_file)
+    if owner is not None and owner_from_id:
+        raise click.UsageError("Specify either --owner or --owner-from-id.")
+    schema = schema_of_rules(schema_file, subscriptions)
     check_output(output, output_kinds.LAYOUT, [*subscriptions, path_of(schema_file), *events, statistics_dir])
     warnings: list[str] = []
     with Stages() as stages:
@@ -104,7 +110,16 @@ def build(
         from pubsub_cluster.tuner.messages import STATISTICS_FILE
 
         made = build_layouts(
-            read_subscriptions(spark, subscriptions, owner, dialect, print_note, parameters),
+            read_subscriptions(
+                spark,
+                subscriptions,
+                owner,
+                dialect,
+                print_note,
+                parameters,
+                name=name,
+                owner_from_id=owner_from_id,
+            ),
             output,
             schema=schema,
             events=spark.read.parquet(*map(absolute, events)) if events else None,

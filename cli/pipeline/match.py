@@ -35,8 +35,8 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
-@click.option("--layout", "layout_dir", required=True, type=PathOrUri(exists=True),
-              help="Output folder of `pipeline build`.")  # fmt: skip
+@click.option("--layout", "--rules", "layout_dir", required=True, type=PathOrUri(exists=True),
+              help="Output folder of `pipeline build`, or a rule folder, file or table.")  # fmt: skip
 @click.option(
     "--output",
     type=PathOrUri(),
@@ -123,9 +123,9 @@ def match(
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.match import match_input
         from pubsub_cluster.pipeline.results import write_result
-        from pubsub_cluster.pipeline.storage.layouts import open_layout
+        from pubsub_cluster.pipeline.rules import open_rules
 
-        generation = open_layout(layout_dir, session)
+        generation = open_rules(layout_dir, session)
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             found = read(session, listing, generation)
@@ -182,7 +182,12 @@ def _explain(
     session = None
     with contextlib.suppress(StartError):  # a local layout can be explained without Spark
         session = spark_session(cores)
-    generation = open_layout(layout_dir, session)
+    if session is None:
+        generation = open_layout(layout_dir, None)
+    else:
+        from pubsub_cluster.pipeline.rules import open_rules
+
+        generation = open_rules(layout_dir, session)
     plan = choose_plan(generation, _bytes(room_mib), session)
     route = route_of(generation)
     if as_json:

@@ -18,6 +18,7 @@ from pubsub_cluster.cli.inline import InlineJson, path_of
 from pubsub_cluster.cli.inputs import SCHEMA_TYPE, csv_options, date_option, parameter_option, schema_in
 from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.pipeline.common import format_options
+from pubsub_cluster.cli.pipeline.rule_options import rule_name_options, schema_of_rules
 from pubsub_cluster.cli.pipeline.stages import Stages
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.outputs import check_output
@@ -146,6 +147,7 @@ def events(
               help="Input format [default: by file extension].")  # fmt: skip
 @click.option("--owner", help="Owner for subscriptions that specify none.")
 @click.option("--replace", is_flag=True, help="For duplicate ids, keep the last instead of the first.")
+@rule_name_options
 @date_option
 @parameter_option
 @_shared_options
@@ -157,6 +159,8 @@ def subscriptions(
     form: str | None,
     owner: str | None,
     replace: bool,
+    name: str | None,
+    owner_from_id: bool,
     parameters: dict[str, str] | None,
     read_options: ReadOptions,
     output: str,
@@ -172,12 +176,17 @@ def subscriptions(
     and error code. A missing id is derived from the file name and line number. The exit code is 1 if anything
     is rejected.
 
+    RAW may also be a backup, or a rule file of another kind. With --name or --owner-from-id, files and
+    folders are read as by `apply`, and get its ids and owners.
+
     \b
     Example:
       pubsub-cluster pipeline prepare subscriptions alerts.ndjson --schema schema.json --output prepared
     """
     check_output(output, output_kinds.SUBSCRIPTIONS, [*paths, path_of(schema_file)])
-    schema = schema_in(schema_file)
+    if owner is not None and owner_from_id:
+        raise click.UsageError("Specify either --owner or --owner-from-id.")
+    schema = schema_of_rules(schema_file, paths)
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
@@ -187,7 +196,7 @@ def subscriptions(
         found = prepare_subscriptions(
             spark, paths, schema, output, form=form, owner=owner, replace=replace, overwrite=overwrite,
             date_format=read_options.date_format, parameters=parameters, on_stage=stages.say,
-            on_warning=_print_warning,
+            on_warning=_print_warning, name=name, owner_from_id=owner_from_id,
         )  # fmt: skip
     _report_subscriptions(found, as_json, stages.seconds)
     if found.rejected or found.bad_files:

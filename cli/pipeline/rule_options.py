@@ -3,15 +3,28 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from pubsub_cluster.cli.common import address_options
+from pubsub_cluster.cli.inline import InlineJson
+from pubsub_cluster.cli.inputs import schema_in
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 
+if TYPE_CHECKING:
+    from pubsub_cluster.language.schema import Schema
+
 R = TypeVar("R")
+
+
+def schema_of_rules(schema_file: Path | InlineJson | None, paths: Iterable[str]) -> Schema:
+    """Return the schema of ``--schema``, or else that of a backup among the paths."""
+    from pubsub_cluster.pipeline.rule_files import backup_schema
+
+    return backup_schema(paths) if schema_file is None else schema_in(schema_file)
 
 
 def rule_name_options(command: Callable[..., R]) -> Callable[..., R]:

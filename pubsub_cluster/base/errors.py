@@ -11,6 +11,7 @@ import functools
 import json
 from typing import Any, ClassVar, Self
 
+CAUSE_LENGTH_MAX = 1_200
 SHOWN_DEPTH_MAX = 6
 SHOWN_ITEMS_MAX = 64
 SHOWN_TEXT_MAX = 1_024
@@ -51,7 +52,10 @@ class PubSubError(Exception):
     def __str__(self) -> str:
         parts = [self.condition]
         if self.seen is not None:
-            parts.append(f"seen {_short(shown(self.seen))}")
+            text = shown(self.seen)
+            # What the system saw is a cause or a path, which is of no use without its end.
+            is_whole = not self.caller_fault and len(text) <= CAUSE_LENGTH_MAX
+            parts.append(f"seen {text if is_whole else _short(text)}")
         if self.limit is not None:
             parts.append(f"allowed {_short(allowed(self.limit))}")
         text = "; ".join(parts)

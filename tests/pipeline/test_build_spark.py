@@ -218,7 +218,7 @@ def test_the_command_builds_from_lines_and_tables(spark: SparkSession, tmp_path:
     taken = CliRunner().invoke(
         pipeline, ["build", str(tmp_path / "some.lines"), "--output", str(tmp_path / "other")]
     )
-    assert isinstance(taken.exception, CallerError) and ".ndjson, .jsonl, .json, .txt" in str(taken.exception)
+    assert taken.exit_code == 1 and open_folder(tmp_path / "other").subscriptions == 2  # as `load` reads it
 
 
 def test_dialects_are_read_from_exports_lines_and_tables(spark: SparkSession, tmp_path: Path) -> None:

@@ -187,7 +187,7 @@ def test_commands_report_rejects_with_reasons(spark: SparkSession, tmp_path: Pat
 
 
 def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
-    spark: SparkSession, tmp_path: Path
+    spark: SparkSession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from pubsub_cluster.pipeline.prepare.flights import prepare_flights
     from tests.pipeline.flight_extract import write_extract
@@ -199,7 +199,11 @@ def test_an_invalid_value_rejects_every_flight_that_is_joined_with_it(
     to_houston = [number for number, row in enumerate(rows, 1) if row[header.index("dest")] == "IAH"]
     rows[to_houston[1] - 1][header.index("distance")] = "far"
     flights.write_text("".join(",".join(row) + "\n" for row in (header, *rows)))
+    monkeypatch.setattr("pubsub_cluster.pipeline.prepare.flights.is_local", lambda _: False)
     found = prepare_flights(spark, str(tmp_path / "out"), folder=folder)
+    # Executors on other hosts read copies in the output, which are removed afterwards.
+    assert all(row["file"].startswith(str(tmp_path / "out")) for row in rows_of(found.rejects))
+    assert sorted(path.name for path in (tmp_path / "out").iterdir()) == ["events", "rejects"]
     assert (found.rows, found.rejected) == (len(rows), len(to_houston))
     assert len(rows_of(found.events)) == len(rows) - len(to_houston)
     expected = [("flights.csv", number, "dest_lat", "north") for number in to_houston]

@@ -21,7 +21,10 @@ from pubsub_cluster.language.schema import Schema
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.cli.pipeline.command import pipeline
+from pubsub_cluster.cli.pipeline.rule_options import schema_of_rules
+from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.match import match
+from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 from pubsub_cluster.pipeline.rules import RuleFiles, RuleTable, open_rules
 from pubsub_cluster.pipeline.rules.following import follow
 from pubsub_cluster.pipeline.rules.sources import read_rules, source_of
@@ -87,11 +90,34 @@ def test_rules_without_an_id_are_named_as_elsewhere(tmp_path: Path) -> None:
     assert row["id"] == row["owner"] == "shop/late"
 
 
+def test_build_and_prepare_read_what_apply_reads(spark: SparkSession, tmp_path: Path) -> None:
+    write_lines(tmp_path / "rules/more.ndjson", [{"id": "given", "owner": "x", "expr": "a = 2"}])
+    (tmp_path / "rules/late.yaml").write_text("expr: a > 60\n")
+    (tmp_path / "sheet.csv").write_text("id,expr\nrow,a = 3\n")
+    engine = Engine(SCHEMA)
+    engine.subscribe("a = 1", id="saved", owner="y", metadata={"k": 1})
+    engine.save(tmp_path / "backup")
+    paths = [str(tmp_path / name) for name in ("rules", "sheet.csv", "backup")]
+    options: dict[str, Any] = {"name": "shop", "owner_from_id": True}
+    expected = [("given", "x"), ("row", "row"), ("saved", "y"), ("shop/late", "shop/late")]
+    read = read_subscriptions(spark, paths, **options).select("id", "owner").collect()
+    assert sorted(map(tuple, read)) == expected
+    assert schema_of_rules(None, paths).to_json() == SCHEMA.to_json()
+    made = prepare_subscriptions(spark, paths, SCHEMA, str(tmp_path / "out"), **options)
+    prepared = pq.read_table(made.subscriptions).to_pylist()
+    assert sorted((row["id"], row["owner"]) for row in prepared) == expected
+
+
 def test_an_invalid_rule_is_named(spark: SparkSession, tmp_path: Path) -> None:
     rules = [{"id": "good", "expr": "a > 1"}, {"id": "wrong", "expr": "a >"}]
     for source in (rules, write_lines(tmp_path / "rules.ndjson", rules), spark.createDataFrame(rules)):
         with pytest.raises(CallerError, match="wrong"):
             open_rules(source, spark)
+
+
+def test_a_long_cause_is_shown_whole() -> None:
+    cause = "File " + "/folder" * 40 + "/airlines.csv does not exist"
+    assert cause in str(StoreError("Spark could not read the input", seen=cause))
 
 
 class Batches:
@@ -166,6 +192,8 @@ def test_the_command_goes_on_with_the_last_rules(spark: SparkSession, tmp_path: 
     write_lines(rules, [{"id": "odd", "expr": "a = 1 or a = 3"}])
     assert CliRunner().invoke(pipeline, [*arguments, "--cluster"]).exit_code == 2
     assert CliRunner().invoke(pipeline, arguments, catch_exceptions=False).exit_code == 0
+    batch = ["match", f"{tmp_path}/events", "--rules", str(rules), "--output", f"{tmp_path}/matches"]
+    assert "1 match" in CliRunner().invoke(pipeline, batch).output
     rules.unlink()
     write_lines(tmp_path / "events/1.json", EVENTS[2:])
     assert "the rules were not updated" in CliRunner().invoke(pipeline, arguments).output

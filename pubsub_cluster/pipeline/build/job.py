@@ -41,11 +41,11 @@ from pubsub_cluster.pipeline.build.parts import (
     PlacedFragment,
     place,
 )
-from pubsub_cluster.pipeline.build.rule_files import Rules
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
+from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.spark.failures import root_cause
 from pubsub_cluster.pipeline.spark.memory import executor_memory_bytes
 from pubsub_cluster.pipeline.storage.files import Location, local_copy, locate, remove, writing_into

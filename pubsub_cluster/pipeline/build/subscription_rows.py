@@ -25,13 +25,22 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects.exports import RULE_LIST
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.pipeline.build.fragments import COLUMNS
-from pubsub_cluster.pipeline.build.rule_files import FileContents
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
-from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.paths import absolute, local_path
 from pubsub_cluster.pipeline.io.records import columns_of, with_integer_bounds, with_json_metadata
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
-from pubsub_cluster.pipeline.storage.files import Location
+from pubsub_cluster.pipeline.rule_files import (
+    PARQUET_ENDINGS,
+    FileContents,
+    RuleFiles,
+    is_backup,
+    is_parquet_table,
+    read_backup,
+    read_files,
+    visible_files,
+)
+from pubsub_cluster.pipeline.storage.files import local_copy, locate
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, SubscriptionReader
 from pubsub_cluster.readers.blocks import Note, OnNote
@@ -39,7 +48,6 @@ from pubsub_cluster.readers.formats.json_text import is_documents
 from pubsub_cluster.readers.rules.parameters import Parameters
 
 LINE_ENDINGS = (".ndjson", ".jsonl", ".json", ".txt")
-PARQUET_ENDINGS = (".parquet", ".parq", ".pq")
 COMPRESSED_ENDINGS = (".gz", ".bz2", ".zst")
 SPARK_TYPES = {pa.string(): "string", pa.int64(): "long", pa.bool_(): "boolean"}
 LINE_COLUMNS = {name: kind for name, kind in COLUMNS.items() if name != "handle"}
@@ -56,6 +64,9 @@ def read_subscriptions(
     dialect: str | None = None,
     on_note: OnNote | None = None,
     parameters: Mapping[str, Any] | None = None,
+    *,
+    name: str | None = None,
+    owner_from_id: bool = False,
 ) -> DataFrame:
     """Read subscriptions, adding the source file of each.
 
@@ -64,13 +75,16 @@ def read_subscriptions(
     spark : SparkSession
     paths : sequence of str
         Read as text if the name ends in one of `LINE_ENDINGS` (optionally compressed), as YAML if it
-        says so, and otherwise as Parquet.
+        says so, and otherwise as Parquet. A local rule folder, rule file of another kind or backup is read
+        on the driver, as by ``apply``.
     owner, dialect : str, optional
         For subscriptions that name none.
     on_note : callable, optional
         As for `Reader`; it is told of exported rules that are left out.
     parameters : mapping, optional
         For templates, as for `ReadOptions`.
+    name, owner_from_id : optional
+        As for `RuleFiles`. With either, all files but Parquet tables are read on the driver.
 
     Raises
     ------
@@ -81,7 +95,10 @@ def read_subscriptions(
     values = Parameters(parameters)
     for path in map(absolute, paths):
         try:
-            if DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
+            if needs_driver(path) or ((name or owner_from_id) and not is_parquet_table(locate(path, spark))):
+                rows = _on_driver(spark, RuleFiles(path, name, owner_from_id, dialect), on_note, values)
+                rows = rows if len(paths) == 1 else rows.drop("handle")  # the other files have none
+            elif DOCUMENT_NAME.fullmatch(path) or (is_line_file(path) and _has_documents(spark, path)):
                 rows = _documents(spark, path, dialect, on_note, values)
             elif not is_line_file(path):
                 rows = standard_table(_table(spark, path, on_note), dialect)
@@ -101,10 +118,11 @@ def read_subscriptions(
         raise CallerError("no subscription file was given", remedy="Pass at least one path.")
     for note in values.unused_notes():
         _report(note, on_note)
-    if owner is None:
+    if owner is None and not owner_from_id:
         return found
     known = F.col("owner") if "owner" in found.columns else F.lit(None)
-    return found.withColumn("owner", F.coalesce(known, F.lit(owner)))
+    default = F.col("id").cast("string") if owner_from_id and "id" in found.columns else F.lit(owner)
+    return found.withColumn("owner", F.coalesce(known, default))
 
 
 def _remedy(path: str, has_bad_file: bool) -> str:
@@ -122,14 +140,39 @@ def is_line_file(path: str) -> bool:
     return path.endswith(LINE_ENDINGS)
 
 
-def is_parquet_table(place: Location) -> bool:
-    """Return whether a path is a Parquet file, or a folder whose visible files are all Parquet."""
-    if place.is_file():
-        return place.name.endswith(PARQUET_ENDINGS)
-    files = filter(Path.is_file, place.rglob("*")) if isinstance(place, Path) else place.files()
-    below = (PurePath(str(file).removeprefix(str(place))) for file in files)
-    visible = [file for file in below if not any(part.startswith(("_", ".")) for part in file.parts)]
-    return bool(visible) and all(file.name.endswith(PARQUET_ENDINGS) for file in visible)
+def needs_driver(path: str) -> bool:
+    """Return whether a path is a local backup, or a rule folder or file that Spark's readers do not take."""
+    local = local_path(path)
+    if local is None or is_backup(local):
+        return local is not None
+    if is_line_file(path) or DOCUMENT_NAME.fullmatch(path):
+        return False
+    files = [local] if local.is_file() else [local / file for file in visible_files(local)]
+    return bool(files) and not any(map(_is_parquet, files))
+
+
+def _is_parquet(file: Path) -> bool:
+    with file.open("rb") as opened:
+        return file.name.endswith(PARQUET_ENDINGS) or opened.read(4) == b"PAR1"
+
+
+def _on_driver(
+    spark: SparkSession, files: RuleFiles, on_note: OnNote | None, parameters: Parameters
+) -> DataFrame:
+    with local_copy(locate(files.path, spark)) as local:
+        if is_backup(local):
+            rows, columns = read_backup(local).rows, COLUMNS
+        else:
+            found = read_files(local, files, parameters)
+            rows, columns = rows_of_files(found), LINE_COLUMNS
+            for note in found.notes:
+                _report(note, on_note)
+            if not rows:  # an empty generation would go live
+                raise CallerError(
+                    "no rules were found", seen=str(files.path), remedy="Give a path with rules."
+                )
+    types = ", ".join(f"{name} {SPARK_TYPES[kind]}" for name, kind in columns.items())
+    return spark.createDataFrame([tuple(map(row.get, columns)) for row in rows], types)
 
 
 def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
@@ -138,7 +181,7 @@ def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
         _refused_row(f"record {bad.line}" if bad.line else "the file", bad.path, bad.error)
         for bad in found.bad
     ]
-    return rows + [row_of_line(msgspec.json.encode(item), path) for path, item in found.items]
+    return rows + [row_of_line(msgspec.json.encode(item), path) for path, _, item in found.items]
 
 
 def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import csv
 import shutil
-import tempfile
+import uuid
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from pyspark.sql import DataFrame, Observation, SparkSession
@@ -40,7 +41,9 @@ from pubsub_cluster.pipeline.prepare.tables import (
     rejects_of_files,
     validate,
 )
-from pubsub_cluster.pipeline.spark.features import require_version
+from pubsub_cluster.pipeline.spark.features import is_local, require_version
+from pubsub_cluster.pipeline.storage.files import Location, locate_table, remove, scratch_folder, writing_into
+from pubsub_cluster.pipeline.storage.remote import ConnectPath
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 
 MISSING = "NA"
@@ -107,7 +110,7 @@ def prepare_flights(
     output : str
         Folder; gets ``events`` and ``rejects``.
     folder : Path, optional
-        Folder of the CSV files, readable by every executor; the installed package by default.
+        Folder of the CSV files on the driver; the installed package by default.
     overwrite : bool
         Replace what an earlier run has written.
     on_stage : callable
@@ -125,11 +128,11 @@ def prepare_flights(
     check_output(output, output_kinds.EVENTS, [folder], spark)
     check_shared(output, spark)
     events, rejects = f"{output}/{EVENTS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
-    with tempfile.TemporaryDirectory(prefix="pubsub-cluster-flights-") as scratch:
-        on_stage("reading tables")
-        source = _read_csv(spark, _unpacked(folder, Path(scratch)))
-        names = sorted({name for _, name, _, _ in JOINS})
-        tables = {name: _read_csv(spark, folder / f"{name}.csv") for name in names}
+    names = sorted({name for _, name, _, _ in JOINS})
+    on_stage("reading tables")
+    with _readable(spark, folder, names, output) as files:
+        source, *others = (_read_csv(spark, *file) for file in files)
+        tables = dict(zip(names, others, strict=True))
         keys = sorted({ours for _, _, on, _ in JOINS for ours in on})
         check = validate(schema, parse_text=True, keep=[*keys, *(_KEY + ours for ours in keys)])
         joined = joined_flights(check(source.withColumn(EVENT_ID, F.col(INDEX))), tables, check)
@@ -154,13 +157,36 @@ def prepare_flights(
     )  # fmt: skip
 
 
-def _read_csv(spark: SparkSession, path: Path) -> DataFrame:
+@contextmanager
+def _readable(
+    spark: SparkSession, folder: Path, names: list[str], output: str
+) -> Iterator[list[tuple[Path, Location]]]:
+    """Yield the flights and the other tables: each file on the driver, and where the executors find it.
+
+    The output is the only place that all hosts are known to share, so the files are copied there for a while.
+    """
+    with scratch_folder() as scratch:
+        files = [_unpacked(folder, scratch), *(folder / f"{name}.csv" for name in names)]
+        shared = locate_table(output, spark) / f".spark-staging-{uuid.uuid4()}"
+        if is_local(spark) or isinstance(shared, ConnectPath):  # a Connect client cannot write to a URI
+            yield [(file, file) for file in files]
+            return
+        try:
+            with writing_into(shared) as local:
+                for file in files:
+                    shutil.copyfile(file, local / file.name)
+            yield [(file, shared / file.name) for file in files]
+        finally:
+            remove(shared)
+
+
+def _read_csv(spark: SparkSession, path: Path, shared: Location) -> DataFrame:
     """Read one of the tables as text columns. Their dialect is known, so Spark's parser will do."""
     reader = spark.read.options(header=True, escape='"', nullValue=MISSING, columnPruning=False)
     with path.open(encoding="utf-8-sig", errors="replace", newline="") as file:  # Spark would need a job
         names = [name or f"_c{at}" for at, name in enumerate(next(csv.reader(file), []))]
     columns = T.StructType([T.StructField(name, T.StringType()) for name in (*names, CORRUPT)])
-    table = reader.csv(literal(str(path)), columns, columnNameOfCorruptRecord=CORRUPT)
+    table = reader.csv(literal(str(shared)), columns, columnNameOfCorruptRecord=CORRUPT)
     return with_positions(table, "csv").withColumn(FILE, plain_file())
 
 

@@ -31,13 +31,15 @@ from pubsub_cluster.pipeline.io.bad_files import BadFile
 from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
-from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.paths import absolute, local_path
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
 from pubsub_cluster.pipeline.io.records import column_values, columns_of, with_json_metadata
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
 from pubsub_cluster.pipeline.prepare.tables import rejects_of_files
+from pubsub_cluster.pipeline.rule_files import RuleFiles, is_backup, is_parquet_table, read_backup, read_files
+from pubsub_cluster.pipeline.storage.files import local_copy, locate
 from pubsub_cluster.pipeline.storage.sharing import check_shared
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers import BadLine, ReadOptions, SubscriptionReader
@@ -47,6 +49,7 @@ from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
+_OTHER_SUFFIXES = (".csv", ".tsv", ".xlsx", ".xlsm", ".arrow", ".feather", ".zip", ".tar", ".tgz")
 LINE_SHOWN_MAX = 4_096
 PARTS_CACHED_MAX, PART_SIZE_BYTES_MAX = 32_768, 512
 PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
@@ -187,9 +190,7 @@ class SubscriptionPreparer:
         refused: list[dict[str, Any]] = []
 
         def on_bad(bad: BadLine) -> None:
-            refused.append(
-                {FILE: file.name, ROW: bad.line or None, "error": str(bad.error), "code": bad.error.code}
-            )
+            refused.append(_unread(file.name, bad))
 
         reader = SubscriptionReader(
             file,
@@ -203,6 +204,25 @@ class SubscriptionPreparer:
             for _, number, item in reader.items(self._owner)
         )
         return [*rows.to_pylist(), *refused]
+
+    def as_applied(
+        self, spark: SparkSession, files: RuleFiles, on_note: Callable[[str], None], parameters: Parameters
+    ) -> list[dict[str, Any]]:
+        """Prepare a backup, or a rule folder or file with the ids and owners that ``apply`` gives."""
+        with local_copy(locate(files.path, spark)) as local:
+            if is_backup(local):
+                saved = enumerate(read_backup(local).rows, 1)
+                places = [row | {FILE: str(files.path), ROW: number} for number, row in saved]
+                return list(self.rows(pa.RecordBatch.from_pylist(places, _ARROW)).to_pylist())
+            found = read_files(local, files, parameters, self._options)
+        for note in found.notes:
+            on_note(str(note))
+        default = {} if self._owner is None else {"owner": self._owner}
+        rows = self._table(
+            (file, number, msgspec.json.encode(item), (default | item).copy)
+            for file, number, item in found.items
+        )
+        return [*rows.to_pylist(), *(_unread(bad.path, bad) for bad in found.bad)]
 
     def _item(self, row: dict[str, Any]) -> dict[str, Any]:
         """Return a row of a table as a subscription."""
@@ -234,11 +254,15 @@ class SubscriptionPreparer:
                 item = read()
                 if item is None:
                     continue
-                row |= self.prepared(item, f"{(file or 'row').rpartition('/')[2]}:{number}")
+                row |= self.prepared(item, _default_id(file, number))
             except PubSubError as error:
                 row |= {"line": _shown(text), "error": str(error), "code": error.code}
             found.append(row)
         return pa.RecordBatch.from_pylist(found, schema=_ARROW)
+
+
+def _unread(file: str, bad: BadLine) -> dict[str, Any]:
+    return {FILE: file, ROW: bad.line or None, "error": str(bad.error), "code": bad.error.code}
 
 
 def preparer(
@@ -302,8 +326,43 @@ def _prepared_documents(
     """Return the prepared rows of files that are read whole: one DataFrame, or none without files."""
     if not files:
         return []
-    rows = (row for file in opened(spark, files) for row in mine.document(file, on_note, parameters))
-    return [spark.createDataFrame([tuple(map(row.get, _ARROW.names)) for row in rows], _SPARK)]
+    rows = [row for file in opened(spark, files) for row in mine.document(file, on_note, parameters)]
+    if unnamed := [row["id"] for row in rows if row.get("id") == _default_id(row[FILE], row[ROW])]:
+        on_note(
+            f"rules without an id are named by their place, such as {unnamed[0]!r}. For the ids that "
+            "`apply` gives them, pass the name of its set: --name SET."
+        )
+    return [_frame_of(spark, rows)]
+
+
+def _default_id(file: str | None, number: int | None) -> str:
+    return f"{(file or 'row').rpartition('/')[2]}:{number}"
+
+
+def _frame_of(spark: SparkSession, rows: list[dict[str, Any]]) -> DataFrame:
+    return spark.createDataFrame([tuple(map(row.get, _ARROW.names)) for row in rows], _SPARK)
+
+
+def _is_read_as_applied(spark: SparkSession, path: str, form: str | None, is_asked: bool) -> bool:
+    """Return whether to use the readers of ``apply``: on request, or for what only they can read."""
+    if is_asked:
+        return not is_parquet_table(locate(path, spark))
+    local = local_path(path)
+    if form is not None or local is None or not local.is_file():
+        return False
+    return local.suffix.lower() in _OTHER_SUFFIXES or is_backup(local)
+
+
+def _listing(spark: SparkSession, paths: Sequence[str], form: str | None) -> Listing:
+    listing = list_input(spark, paths, form)
+    has_yaml = any(map(DOCUMENT_NAME.fullmatch, listing.files))
+    if form is None and has_yaml and not named_formats(listing.files):  # otherwise taken for Parquet
+        listing = list_input(spark, paths, "ndjson")
+    if listing.format not in ("ndjson", "parquet"):
+        raise CallerError(
+            "subscriptions cannot be read in this format", seen=listing.format, limit=["ndjson", "parquet"]
+        )
+    return listing
 
 
 def _warning_summaries(outcome: DataFrame) -> list[str]:
@@ -339,6 +398,8 @@ def prepare_subscriptions(
     inputs_in_result: bool = False,
     on_stage: Callable[[str], None] = lambda _: None,
     on_warning: Callable[[str], None] = _warn,
+    name: str | None = None,
+    owner_from_id: bool = False,
 ) -> PreparedSubscriptions:
     """Read subscription files and write valid and rejected subscriptions separately.
 
@@ -369,6 +430,8 @@ def prepare_subscriptions(
         Called with the name of each stage.
     on_warning : callable
         Called once for each kind of likely mistake. The default issues a `SubscriptionWarning`.
+    name, owner_from_id : optional
+        As for `RuleFiles`. With either, all but Parquet tables are read on the driver, as by ``apply``.
 
     Raises
     ------
@@ -376,17 +439,17 @@ def prepare_subscriptions(
         No file, a column that is not there, or the output exists.
     """
     on_stage("listing files")
-    listing = list_input(spark, paths, form)
-    has_yaml = any(map(DOCUMENT_NAME.fullmatch, listing.files))
-    if form is None and has_yaml and not named_formats(listing.files):  # otherwise taken for Parquet
-        listing = list_input(spark, paths, "ndjson")
+    paths = list(paths)
+    as_applied = [
+        path for path in paths if _is_read_as_applied(spark, path, form, bool(name or owner_from_id))
+    ]
+    rest = [path for path in paths if path not in as_applied]
+    listing = _listing(spark, rest, form) if rest or not as_applied else Listing("ndjson", (), {})
     form = listing.format
-    if form not in ("ndjson", "parquet"):
-        raise CallerError(
-            "subscriptions cannot be read in this format", seen=form, limit=["ndjson", "parquet"]
-        )
     output = absolute(output)
-    check_output(output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else listing.places, spark)
+    check_output(
+        output, output_kinds.SUBSCRIPTIONS, [] if inputs_in_result else [*listing.places, *as_applied], spark
+    )
     check_shared(output, spark)
     documents = document_files(spark, [*listing.files, *listing.ignored]) if form == "ndjson" else []
     # Subscriptions in a file of another name must not be lost without a reject.
@@ -397,6 +460,14 @@ def prepare_subscriptions(
     mine = SubscriptionPreparer(schema, limits, owner, date_format)
     values = Parameters(parameters)
     on_driver = _prepared_documents(spark, documents, mine, on_warning, values)
+    if owner_from_id and rest:
+        raise CallerError(
+            "a Parquet table cannot take its owners from its ids", remedy="Add a column `owner`."
+        )
+    if as_applied:
+        sources = (RuleFiles(path, name, owner_from_id) for path in as_applied)
+        rows = [row for files in sources for row in mine.as_applied(spark, files, on_warning, values)]
+        on_driver.append(_frame_of(spark, rows))
     for note in values.unused_notes():
         on_warning(str(note))
     subscriptions, rejects = f"{output}/{SUBSCRIPTIONS_FOLDER}", f"{output}/{REJECTS_FOLDER}"
@@ -407,7 +478,7 @@ def prepare_subscriptions(
         nonlocal mode
         on_stage("validating subscriptions")
         frames, good = read_frames(spark, good)
-        if not documents:
+        if not on_driver:
             good.check_readable()
         frames = [with_boolean_enabled(frame, on_warning) for frame in frames]
         validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
@@ -427,7 +498,7 @@ def prepare_subscriptions(
             raise
         return outcome, {name: int(count) for name, count in seen.get.items()}, good
 
-    outcome, counts, listing = skipping_bad_files(listing, run, may_skip_all=bool(documents))
+    outcome, counts, listing = skipping_bad_files(listing, run, may_skip_all=bool(on_driver))
     on_stage("writing rejects")
     unreadable = rejects_of_files(spark, listing.bad).select(
         "file", "row", F.lit(None).cast("string").alias("line"),
@@ -445,9 +516,9 @@ def prepare_subscriptions(
     if counts["rejected"] or listing.bad:
         codes = spark.read.parquet(rejects).groupBy("code").count().orderBy(F.desc("count"), "code").collect()
     return PreparedSubscriptions(
-        subscriptions, rejects, len(listing.files) + len(documents), counts["read"],
-        counts["read"] - counts["rejected"], counts["rejected"], {row["code"]: row["count"] for row in codes},
-        listing.bad,
+        subscriptions, rejects, len(listing.files) + len(documents) + len(as_applied),
+        counts["read"], counts["read"] - counts["rejected"], counts["rejected"],
+        {row["code"]: row["count"] for row in codes}, listing.bad,
     )  # fmt: skip
 
 

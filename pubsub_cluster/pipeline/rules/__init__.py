@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.pipeline.build.rule_files import RuleFiles
+from pubsub_cluster.pipeline.rule_files import RuleFiles
 from pubsub_cluster.pipeline.rules.opening import open_rules
 from pubsub_cluster.pipeline.rules.sources import RuleSource, RuleTable
 

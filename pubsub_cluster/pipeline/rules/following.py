@@ -16,8 +16,8 @@ from pyspark.sql import SparkSession
 
 from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.pipeline.build.job import build_on_driver
-from pubsub_cluster.pipeline.build.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.rule_files import RuleFiles, Rules
 from pubsub_cluster.pipeline.rules.sources import (
     Followed,
     RuleSource,

@@ -20,23 +20,23 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.client.client import catalogue_version
 from pubsub_cluster.embedded.engine import PRIVATE_ROWS_MAX, Engine
 from pubsub_cluster.pipeline.build.job import standard_rows
-from pubsub_cluster.pipeline.build.rule_files import (
-    RuleFiles,
-    Rules,
-    is_backup,
-    read_backup,
-    read_files,
-    saved_rules,
-)
 from pubsub_cluster.pipeline.build.subscription_rows import (
     DIGEST_BYTES,
-    is_parquet_table,
     read_subscriptions,
     row_of_line,
     rows_of_files,
     with_dialect,
 )
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.rule_files import (
+    RuleFiles,
+    Rules,
+    is_backup,
+    is_parquet_table,
+    read_backup,
+    read_files,
+    saved_rules,
+)
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.failures import job_errors
 from pubsub_cluster.pipeline.spark.features import collect_arrow, require_connector

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.embedded import saving
 from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
-from pubsub_cluster.readers import BadLine, Note, SubscriptionReader
+from pubsub_cluster.pipeline.io.paths import local_path
+from pubsub_cluster.pipeline.storage.files import Location
+from pubsub_cluster.readers import BadLine, Note, ReadOptions, SubscriptionReader
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import MAGIC
+
+PARQUET_ENDINGS = (".parquet", ".parq", ".pq")
 
 
 @dataclass(frozen=True)
@@ -48,14 +52,16 @@ class Rules(NamedTuple):
 
 
 class FileContents(NamedTuple):
-    """What rule files hold: each item after the path of its file, and what could not be read."""
+    """What rule files hold: each item after its file and number, and what could not be read."""
 
-    items: list[tuple[str, dict[str, Any]]]
+    items: list[tuple[str, int, dict[str, Any]]]
     bad: list[BadLine]
     notes: list[Note]
 
 
-def read_files(local: Path, files: RuleFiles, parameters: Parameters | None = None) -> FileContents:
+def read_files(
+    local: Path, files: RuleFiles, parameters: Parameters | None = None, options: ReadOptions | None = None
+) -> FileContents:
     """Read the rules at `local`, which is the path of `files` or a copy of it."""
     found = FileContents([], [], [])
 
@@ -67,16 +73,17 @@ def read_files(local: Path, files: RuleFiles, parameters: Parameters | None = No
 
     reader = SubscriptionReader(
         local,
+        options,
         on_bad=found.bad.append,
         on_note=on_note,
         dialect=files.dialect,
         on_queue=lambda *_: None,  # queues belong to a cluster
         shared_parameters=parameters,
     )
-    for block, _, item in reader.items(id_prefix=f"{files.name}/" if files.name else ""):
+    for block, number, item in reader.items(id_prefix=f"{files.name}/" if files.name else ""):
         if files.owner_from_id:
             item.setdefault("owner", item["id"])
-        found.items.append((block.path, item))
+        found.items.append((block.path, number, item))
     return found
 
 
@@ -86,6 +93,14 @@ def is_backup(path: Path) -> bool:
         return False
     with path.open("rb") as file:
         return file.read(len(MAGIC)) == MAGIC
+
+
+def backup_schema(paths: Iterable[str]) -> Schema:
+    """Return the schema of the first local backup among some paths; without one, the empty schema."""
+    for local in map(local_path, paths):
+        if local is not None and is_backup(local):
+            return saving.settings_of(saving.read(local)[1].facts).schema
+    return EMPTY_SCHEMA
 
 
 def read_backup(path: Path) -> Rules:
@@ -114,3 +129,18 @@ def saved_rules(facts: dict[str, Any], groups: Iterable[list[Change]]) -> Rules:
         for one in group
     ]
     return Rules(rows, schema, limits)
+
+
+def is_parquet_table(place: Location) -> bool:
+    """Return whether a path is a Parquet file, or a folder whose visible files are all Parquet."""
+    if place.is_file():
+        return place.name.endswith(PARQUET_ENDINGS)
+    visible = visible_files(place)
+    return bool(visible) and all(file.name.endswith(PARQUET_ENDINGS) for file in visible)
+
+
+def visible_files(folder: Location) -> list[PurePath]:
+    """Return the relative paths of the files that Spark would read."""
+    files = filter(Path.is_file, folder.rglob("*")) if isinstance(folder, Path) else folder.files()
+    below = (PurePath(str(file).removeprefix(str(folder)).lstrip("/")) for file in files)
+    return [file for file in below if not any(part.startswith(("_", ".")) for part in file.parts)]
