@@ -11,6 +11,7 @@ from pubsub_cluster.cli.pipeline.build import build
 from pubsub_cluster.cli.pipeline.common import SETTINGS_KEY, key_values
 from pubsub_cluster.cli.pipeline.groups import groups
 from pubsub_cluster.cli.pipeline.match import match
+from pubsub_cluster.cli.pipeline.pack import pack
 from pubsub_cluster.cli.pipeline.prepare import prepare
 from pubsub_cluster.cli.pipeline.statistics import statistics
 from pubsub_cluster.cli.pipeline.stream import stream
@@ -44,5 +45,5 @@ def pipeline(ctx: click.Context, settings: dict[str, str]) -> None:
     ctx.meta[SETTINGS_KEY] = settings
 
 
-for command in (prepare, statistics, build, match, stream, groups):
+for command in (prepare, statistics, build, match, stream, groups, pack):
     pipeline.add_command(command)

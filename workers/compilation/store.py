@@ -51,6 +51,8 @@ def is_trusted(status: os.stat_result) -> bool:
 class KernelStore:
     """Immutable named files in the first writable root, and in the read-only roots before it.
 
+    A package from ``pipeline pack`` also brings its own kernels, which are only read.
+
     Attributes
     ----------
     folders : list of Path
@@ -65,6 +67,9 @@ class KernelStore:
         self.folders: list[Path] = []
         self.writable: Path | None = None
         self.ignored: list[Path] = []
+        packed = Path(__file__).with_name(kind)  # exists only in an archive of `pipeline pack`
+        if packed.is_dir():
+            (self.folders if is_trusted(packed.stat()) else self.ignored).append(packed)
         for root in roots:
             folder = root / kind
             with contextlib.suppress(OSError):

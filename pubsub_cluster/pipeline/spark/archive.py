@@ -1,0 +1,172 @@
+"""Writes the archive for ``spark-submit --archives``: libraries, compiled kernels and a start script."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import platform
+import shlex
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterable, Mapping
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+from pubsub_cluster.base.errors import CallerError, StartError
+from pubsub_cluster.pipeline.spark.distributions import installed_files
+from pubsub_cluster.workers.compilation.store import KernelStore, cache_roots
+
+SUFFIXES = (".tar.gz", ".tgz")
+"""Spark chooses how to unpack an archive by its name."""
+LAUNCHER = "bin/python"
+PORTABLE_X86 = "x86-64-v3"
+_KERNELS = PurePosixPath("pubsub_cluster/workers/compilation/kernels")  # where `KernelStore` looks first
+_SCRIPT = """#!/bin/sh
+# Starts the host's Python with the packed libraries and kernels.
+root=$(cd "$(dirname "$0")/.." && pwd)
+export PYTHONPATH="${{PYTHONPATH:+$PYTHONPATH:}}$root/lib"
+if [ -z "$NUMBA_CPU_NAME" ] && {cpu_test}; then
+    export {cpu_settings}
+fi
+for python in {python} {packer}; do
+    command -v "$python" >/dev/null && exec "$python" "$@"
+done
+echo "pubsub-cluster: this archive needs {python}, which is not on the PATH ($PATH)." \\
+    "Install it on every host, or pack with the version of Python that the hosts have." >&2
+exit 127
+"""
+
+
+class Packed(NamedTuple):
+    """An archive, the Python that it needs, and the processor that its kernels are compiled for."""
+
+    archive: Path
+    size_bytes: int
+    python: str
+    cpu: str
+    kernels: int
+
+
+def pack(archive: Path, include: Iterable[str] = ()) -> Packed:
+    """Write the archive, with the further installed libraries in `include`. It replaces an earlier one.
+
+    Raises
+    ------
+    CallerError
+        Spark could not use this name, it names something else, or a library cannot be packed.
+    StartError
+        The kernels cannot be compiled or stored.
+    """
+    archive = archive.absolute()
+    _check_target(archive)
+    files, cpu = installed_files(include), _cpu_settings()
+    kernels = _compiled_kernels(cpu)
+    files |= {_KERNELS / path.name: path for path in kernels}
+    python = f"python{sys.version_info.major}.{sys.version_info.minor}"
+    draft = archive.with_name(f".{archive.name}.{os.getpid()}")
+    try:
+        archive.parent.mkdir(parents=True, exist_ok=True)
+        _write(draft, _launcher(python, cpu), files)
+        draft.replace(archive)
+    except OSError as error:
+        raise CallerError(
+            f"the archive {archive} cannot be written", seen=str(error), remedy="Choose another --output."
+        ) from None
+    finally:
+        if draft.exists():
+            draft.unlink()
+    return Packed(archive, archive.stat().st_size, python, cpu["NUMBA_CPU_NAME"], len(kernels))
+
+
+def submit_options(archive: Path) -> list[str]:
+    """Return the options of ``spark-submit`` that make executors use an archive."""
+    return [
+        *("--archives", f"{archive.as_uri()}#env"),
+        *("--conf", f"spark.pyspark.python=./env/{LAUNCHER}"),
+        *("--conf", f"spark.pyspark.driver.python={sys.executable}"),
+    ]
+
+
+def _check_target(archive: Path) -> None:
+    if not archive.name.endswith(SUFFIXES):
+        raise CallerError(
+            "Spark would not unpack an archive with this name",
+            seen=archive.name,
+            remedy=f"End the name with {' or '.join(SUFFIXES)}.",
+        )
+    if archive.exists() and not _is_packed(archive):
+        raise CallerError(
+            "the output exists, and is not an archive of `pipeline pack`",
+            seen=str(archive),
+            remedy="Remove it, or choose another --output.",
+        )
+
+
+def _is_packed(archive: Path) -> bool:
+    try:
+        with tarfile.open(archive) as tar:
+            first = tar.next()
+            return first is not None and first.name == LAUNCHER and first.isfile()
+    except (OSError, EOFError, tarfile.TarError):
+        return False
+
+
+def _cpu_settings() -> dict[str, str]:
+    """Name a family of processors. Numba's default is this very model, which executors may not have."""
+    has_avx2 = platform.machine() == "x86_64" and "avx2" in Path("/proc/cpuinfo").read_text().split()
+    name = os.environ.get("NUMBA_CPU_NAME") or (PORTABLE_X86 if has_avx2 else "generic")
+    return {"NUMBA_CPU_NAME": name, "NUMBA_CPU_FEATURES": os.environ.get("NUMBA_CPU_FEATURES", "")}
+
+
+def _compiled_kernels(cpu: Mapping[str, str]) -> list[Path]:
+    """Fill this user's cache in another process, because Numba reads its target only once."""
+    command = [sys.executable, "-m", "pubsub_cluster.cli", "precompile", "--json"]
+    done = subprocess.run(command, env={**os.environ, **cpu}, stdout=subprocess.PIPE, check=False)
+    if done.returncode:
+        raise StartError(
+            f"the kernels could not be compiled for {cpu['NUMBA_CPU_NAME']}",
+            seen=f"`precompile` ended with code {done.returncode}",
+            remedy="See its message above. This machine must be able to run code for that processor.",
+        )
+    folders = KernelStore(cache_roots()).folders
+    return [
+        next(folder / name for folder in reversed(folders) if (folder / name).exists())
+        for name in json.loads(done.stdout)["files"]
+    ]
+
+
+def _launcher(python: str, cpu: Mapping[str, str]) -> str:
+    return _SCRIPT.format(
+        python=python,
+        packer=shlex.quote(os.path.realpath(sys.executable)),
+        # An older processor would die of an illegal instruction, so it compiles its own kernels.
+        cpu_test="grep -qw avx2 /proc/cpuinfo" if cpu["NUMBA_CPU_NAME"] == PORTABLE_X86 else "true",
+        cpu_settings=shlex.join(f"{name}={value}" for name, value in cpu.items()),
+    )
+
+
+def _write(path: Path, launcher: str, files: Mapping[PurePosixPath, Path]) -> None:
+    folders = {folder for name in files for folder in name.parents}
+    with tarfile.open(path, "w:gz", compresslevel=1) as tar:
+        script = launcher.encode()
+        tar.addfile(_member(LAUNCHER, 0o755, len(script)), io.BytesIO(script))
+        # Folders get their modes from here, not from the executor's umask: kernels that a group can
+        # replace are not trusted.
+        for folder in sorted(folders):
+            member = _member(str("lib" / folder), 0o755)
+            member.type = tarfile.DIRTYPE
+            tar.addfile(member)
+        for name, source in sorted(files.items()):
+            status = source.stat()
+            member = _member(f"lib/{name}", 0o755 if status.st_mode & 0o100 else 0o644, status.st_size)
+            member.mtime = int(status.st_mtime)  # bytecode is valid only for the time of its source
+            with source.open("rb") as file:
+                tar.addfile(member, file)
+
+
+def _member(name: str, mode: int, size_bytes: int = 0) -> tarfile.TarInfo:
+    member = tarfile.TarInfo(name)
+    member.mode, member.size = mode, size_bytes
+    return member
