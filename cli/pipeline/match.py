@@ -129,6 +129,7 @@ def match(
 
         def run(listing: Listing) -> tuple[dict[str, Any], list[str]]:
             found = read(session, listing, generation)
+            found.check_columns()
             stages.say("matching")
             written = write_result(match_input(found, generation, **options), output)
             return {**written, "format": listing.format, **found.summary()}, found.warnings

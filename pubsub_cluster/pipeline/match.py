@@ -253,11 +253,10 @@ def match_input(
     reports_rejects: bool = False,
     forward: Forward | None = None,
 ) -> DataFrame:
-    """Match an input that was made for the `needs_of` a generation.
+    """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
 
     See `match_events`; for the last three parameters, see `Shape`, `Reporter` and `MatchOptions`.
     """
-    events.check_columns()
     check_structure(events.columns or [], generation)
     feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
     if at_us is None and feeds[0].frame.isStreaming:

@@ -34,7 +34,7 @@ from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
 from pubsub_cluster.pipeline.matching.task import Forward
 from pubsub_cluster.pipeline.outputs import check_outside, inputs_of, with_inputs
 from pubsub_cluster.pipeline.rules import RuleSource
-from pubsub_cluster.pipeline.rules.following import Follower, follow, rule_paths
+from pubsub_cluster.pipeline.rules.following import FollowedLayout, Follower, follow, rule_paths
 from pubsub_cluster.pipeline.running_cluster import RunningCluster
 from pubsub_cluster.pipeline.spark.features import require_connector
 from pubsub_cluster.pipeline.storage.files import Location, locate_table
@@ -271,6 +271,9 @@ class _BatchMatcher:
         self, batch: DataFrame, generation: LayoutGeneration, record: BatchRecord, checkpoint: Location
     ) -> BatchRecord:
         def write(events: EventInput) -> BatchRecord:
+            # Rules that users edit may name no column for a while. The batch's notes say so.
+            if isinstance(self.rules, FollowedLayout):
+                events.check_columns()
             options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
             options |= {"metadata": self.metadata, "per_event": self.per_event, "envelope": self.envelope}
             options["forward"] = self._forwarder(checkpoint, record.batch_id)

@@ -90,3 +90,18 @@ def test_the_scale_out_example_follows_a_new_rule(spark, tmp_path, capsys):
         "bob hears of Bike 1999",
     ]
     assert last == "The cluster saw 5 of 2,000 events."
+
+
+def test_a_stream_outlasts_rules_that_name_none_of_its_columns(spark, tmp_path):
+    Path("rules.ndjson").write_text(json.dumps(RULES[0]))
+    pq.write_table(pa.Table.from_pylist(EVENTS), "in/b.parquet")
+    events = spark.readStream.schema("event_id long, price long").option("maxFilesPerTrigger", 1)
+    counts = []
+
+    def take(found, batch_id):
+        counts.append(found.count())
+        Path("rules.ndjson").write_text('{"expr": "colour = 1"}')
+
+    query = match_stream(events.parquet(str(tmp_path / "in")), "rules.ndjson", take, "checkpoint", once=True)
+    assert query.awaitTermination(WAIT_S) and counts == [len(MATCHED), 0]
+    assert "have no column: colour" in max(Path("checkpoint/pubsub_cluster").glob("batch-*")).read_text()
