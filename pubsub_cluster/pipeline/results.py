@@ -87,16 +87,18 @@ def replace_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     """Do the work of `write_result`, for a caller that has checked the output."""
     spark, seen = result.sparkSession, Observation()
     with _replacing(absolute(output), locate_table(output, spark), result) as target:
-        writer = with_outcome(result.observe(seen, *_totals())).write.partitionBy("outcome").mode("overwrite")
+        # Observing costs time for every row and expression, so the files tell the two outcomes apart.
+        counted = result.observe(seen, F.count(F.lit(1)).alias("rows"))
+        writer = with_outcome(counted).write.partitionBy("outcome").mode("overwrite")
         with _without_sort(spark):
             # Override the session's mode so that stale partitions are removed too.
             writer.option("partitionOverwriteMode", "static").parquet(target)
-        if not seen.get["matches"]:  # readers need a file to take the columns from
+        totals = _checked_totals(target, seen.get["rows"], output, spark)
+        if not totals["matches"]:  # readers need a file to take the columns from
             columns = [F.lit(None).cast(field.dataType).alias(field.name) for field in result.schema]
             spark.range(0).select(columns).write.parquet(f"{target}/outcome=match")
-        _check_rows(target, seen.get["matches"] + seen.get["rejects"], output, spark)
     stored = escape_glob(f"{absolute(output)}/outcome=reject")
-    return _summary(seen.get, lambda: spark.read.schema(result.schema).parquet(stored))
+    return _summary(totals, lambda: spark.read.schema(result.schema).parquet(stored))
 
 
 def summarise(result: DataFrame) -> dict[str, Any]:
@@ -122,13 +124,18 @@ def _without_sort(spark: SparkSession) -> Iterator[None]:
         spark.conf.unset(OPEN_FILES_SETTING)
 
 
-def _check_rows(target: str, expected: int, output: str | Path, spark: SparkSession) -> None:
-    """Raise `StoreError` unless the files in `target` have all rows. Only their footers are read."""
+def _checked_totals(target: str, expected: int, output: str | Path, spark: SparkSession) -> dict[str, int]:
+    """Count the matches and rejects in `target`, and raise `StoreError` unless all rows are there."""
+    totals = {"matches": 0, "rejects": 0}
     if not is_connect(spark) and isinstance(folder := locate_table(target, spark), Path):
-        found = sum(pq.read_metadata(file).num_rows for file in folder.glob("outcome=*/part-*.parquet"))
-    else:
+        for name, outcome in (("matches", "match"), ("rejects", "reject")):
+            files = folder.glob(f"outcome={outcome}/part-*.parquet")
+            totals[name] = sum(pq.read_metadata(file).num_rows for file in files)
+    elif expected:
         # Name the partitions, because Spark would skip a staging folder as hidden.
-        found = spark.read.schema("reject string").parquet(f"{escape_glob(target)}/outcome=*").count()
+        stored = spark.read.schema("reject string").parquet(f"{escape_glob(target)}/outcome=*")
+        totals = stored.agg(*_totals()).collect()[0].asDict()
+    found = sum(totals.values())
     if found != expected:
         raise StoreError(
             f"the output {output} does not have the rows that the executors wrote",
@@ -136,6 +143,7 @@ def _check_rows(target: str, expected: int, output: str | Path, spark: SparkSess
             limit=f"{expected:,} rows",
             remedy=SHARE_REMEDY,
         )
+    return totals
 
 
 @contextmanager
