@@ -102,7 +102,7 @@ def build(
     check_output(output, output_kinds.LAYOUT, [*subscriptions, path_of(schema_file), *events, statistics_dir])
     warnings: list[str] = []
     with Stages() as stages:
-        spark = stages.run("starting Spark", lambda: spark_session(cores))
+        spark = stages.run("starting Spark", lambda: spark_session(cores, [*subscriptions, *events]))
         from pubsub_cluster.pipeline.build.job import REFUSED_CODE
         from pubsub_cluster.pipeline.build.job import build as build_layouts
         from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions

@@ -82,8 +82,8 @@ def _kept(ctx: click.Context, param: click.Parameter, given: Sequence[str]) -> d
     return {source: name or source for source, _, name in (one.partition("=") for one in given)}
 
 
-def spark_session(cores: int | None) -> Any:
-    """Return the session that a command runs in.
+def spark_session(cores: int | None, inputs: Sequence[str | Path] = ()) -> Any:
+    """Return the session that a command runs in. `inputs` is all that it will read, if that is known.
 
     Raises
     ------
@@ -97,9 +97,7 @@ def spark_session(cores: int | None) -> Any:
     except ImportError as error:
         raise StartError(f"the pipeline needs Spark: {error}", remedy=install_advice("spark")) from None
     ctx = click.get_current_context(silent=True)
-    if ctx is None:
-        return get_session(cores)
-    return get_session(cores, ctx.meta.get(SETTINGS_KEY))
+    return get_session(cores, None if ctx is None else ctx.meta.get(SETTINGS_KEY), inputs)
 
 
 def print_rejects(rejects: Sequence[Mapping[str, Any]]) -> None:

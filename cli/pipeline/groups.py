@@ -79,7 +79,7 @@ def groups(
     """
     check_output(output, output_kinds.GROUPS, [*event_paths, layout_dir])
     with Stages() as stages:
-        session = stages.run("starting Spark", lambda: spark_session(cores))
+        session = stages.run("starting Spark", lambda: spark_session(cores, [*event_paths, layout_dir]))
         from pubsub_cluster.pipeline.groups.files import open_events, write_groups
         from pubsub_cluster.pipeline.groups.job import find_groups
         from pubsub_cluster.tuner.multicast.groups import GroupOptions

@@ -119,7 +119,8 @@ def match(
     options |= {"at_us": parse_timestamp("--at", at), "strict": strict, **shared}
     check_output(output, output_kinds.MATCHES, [*(() if is_table else events), layout_dir])
     with Stages() as stages:
-        session = stages.run("starting Spark", lambda: spark_session(cores))
+        inputs = [] if is_table else [*events, layout_dir]
+        session = stages.run("starting Spark", lambda: spark_session(cores, inputs))
         from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
         from pubsub_cluster.pipeline.match import match_input
         from pubsub_cluster.pipeline.results import write_result

@@ -128,7 +128,7 @@ def events(
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
-        spark = stages.run("starting Spark", lambda: spark_session(cores))
+        spark = stages.run("starting Spark", lambda: spark_session(cores, paths))
         from pubsub_cluster.pipeline.prepare.events import prepare_events
 
         found = prepare_events(
@@ -190,7 +190,7 @@ def subscriptions(
     with Stages() as stages:
         from pubsub_cluster.cli.pipeline.common import spark_session
 
-        spark = stages.run("starting Spark", lambda: spark_session(cores))
+        spark = stages.run("starting Spark", lambda: spark_session(cores, paths))
         from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
 
         found = prepare_subscriptions(

@@ -56,7 +56,7 @@ def statistics(
     schema = schema_in(schema_file)
     check_output(output, output_kinds.STATISTICS, [*events, path_of(schema_file)])
     with Stages() as stages:
-        session = stages.run("starting Spark", lambda: spark_session(cores))
+        session = stages.run("starting Spark", lambda: spark_session(cores, events))
         from pubsub_cluster.pipeline.build.statistics import count_files, summarise, write_statistics
 
         stages.say("counting")

@@ -10,14 +10,16 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
 from pyspark.sql import SparkSession
 
 from pubsub_cluster.pipeline.spark.java import find_java_home
+from pubsub_cluster.pipeline.spark.small_jobs import QUICK_START, has_own_java_options, is_small
 
+JAVA_SETTING = "spark.driver.extraJavaOptions"
 Options: TypeAlias = dict[str, bool | float | int | str | None]
 LOCAL_OPTIONS: Options = {
     "spark.ui.enabled": "false",
@@ -28,7 +30,7 @@ LOCAL_OPTIONS: Options = {
     # Recording the Python call site of every column expression costs several calls to the JVM.
     "spark.python.sql.dataFrameDebugging.enabled": "false",
     # Stopping a query with a Python source overflows the default stack in Spark's own expression parser.
-    "spark.driver.extraJavaOptions": "-Xss8m",
+    JAVA_SETTING: "-Xss8m",
 }
 CONNECT_OPTIONS: Options = {"spark.connect.grpc.binding.address": "127.0.0.1"}
 TASK_FAILURES_MAX = 4
@@ -39,7 +41,9 @@ LOCAL_REMOTE = "local"
 """Prefix of ``SPARK_REMOTE`` when pyspark starts its own Spark Connect server."""
 
 
-def get_session(cores: int | None = None, settings: Mapping[str, str] | None = None) -> SparkSession:
+def get_session(
+    cores: int | None = None, settings: Mapping[str, str] | None = None, inputs: Sequence[str | Path] = ()
+) -> SparkSession:
     """Return the active or submitted session, or start a local one.
 
     Parameters
@@ -48,6 +52,8 @@ def get_session(cores: int | None = None, settings: Mapping[str, str] | None = N
         Cores for a local session; all by default.
     settings : mapping of str to str, optional
         Spark settings for a session that is created here.
+    inputs : sequence of paths, optional
+        All that the session will read. If that is little, a local JVM is set up to start quickly.
 
     Raises
     ------
@@ -66,7 +72,10 @@ def get_session(cores: int | None = None, settings: Mapping[str, str] | None = N
         given.get("spark.master", "local")
     ).startswith("local"):
         return builder.config(map=given).getOrCreate()
-    return local_session(cores, **(settings or {}))
+    options = dict(settings or {})
+    if inputs and is_small(inputs) and not has_own_java_options(options):
+        options[JAVA_SETTING] = f"{LOCAL_OPTIONS[JAVA_SETTING]} {QUICK_START}"
+    return local_session(cores, **options)
 
 
 def local_session(cores: int | None = None, **options: str) -> SparkSession:
