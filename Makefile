@@ -171,7 +171,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster send shared-index words http spark sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota
+PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
@@ -180,6 +180,7 @@ FIGURES_shared-index = benchmarks.shared_index
 FIGURES_words = benchmarks.words --languages english french
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
+FIGURES_spark-costs = benchmarks.spark_costs
 FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
 FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10
 FIGURES_rule-sets = benchmarks.rule_sets

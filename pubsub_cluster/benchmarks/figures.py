@@ -250,6 +250,38 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "layout file, bytes per subscription": "layout file, bytes/subscription",
         },
     ),
+    "spark-joins": Table(
+        "spark_costs",
+        _part("spark-costs"),
+        {
+            "matches": "matches",
+            "transform": "`transform(match)` and a plain write, CPU s",
+            "write_result": "`match_files` and `write_result`, CPU s",
+            "Spark SQL": "Spark SQL, CPU s",
+            "DuckDB": "DuckDB, CPU s",
+            "transform / Spark SQL": "`transform(match)` / Spark SQL",
+            "transform / DuckDB": "`transform(match)` / DuckDB",
+            "write_result / plain write": "`match_files`: with `write_result` / with a plain write",
+        },
+        is_part=True,
+    ),
+    "spark-build": Table(
+        "spark_costs",
+        _part("spark-costs"),
+        {"200 partitions": "`build`, 200 shuffle partitions, CPU s", "200 partitions / 2": "relative to 2"},
+        is_part=True,
+    ),
+    "spark-command": Table(
+        "spark_costs",
+        _part("spark-costs"),
+        {
+            "build": "`pipeline build`, CPU s",
+            "build / default JVM": "`build`, relative to Java's default options",
+            "match": "`pipeline match`, CPU s",
+            "match / default JVM": "`match`, relative to Java's default options",
+        },
+        is_part=True,
+    ),
     "sigma": Table(
         "sigma",
         _part("sigma"),

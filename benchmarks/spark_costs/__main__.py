@@ -1,0 +1,46 @@
+"""The CPU time of the Spark pipeline: ``python -m benchmarks.spark_costs``.
+
+`joins` compares it with Spark SQL and DuckDB, and `write_result` with a plain write. `build` compares a small
+build under two settings of Spark. `command` measures the fixed cost of a local command.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks.spark_costs import small_command
+from benchmarks.spark_costs.flights import Flights
+from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option, positive
+from pubsub_cluster.pipeline.spark.session import local_session
+
+CORES = 2
+PARTS = ("joins", "build", "command")
+EXTRA_BUILD_ROUNDS = 4
+"""A small build takes only a second or two, so it can afford more rounds."""
+
+
+@benchmark(
+    "spark_costs",
+    option("--parts", nargs="+", choices=PARTS, default=PARTS),
+    option("--rules", nargs="+", type=positive, default=[1_000, 100_000]),
+    events=1_010_328,
+    rounds=3,
+)
+def main(options: Options) -> Iterator[Results]:
+    """Measure the chosen parts."""
+    with tempfile.TemporaryDirectory() as scratch:
+        if {"joins", "build"} & set(options.parts):
+            with local_session(CORES) as spark:
+                flights = Flights(spark, Path(scratch), options.events)
+                if "joins" in options.parts:
+                    yield from (flights.compare(count, options.rounds) for count in options.rules)
+                if "build" in options.parts:
+                    yield flights.small_build(options.rounds + EXTRA_BUILD_ROUNDS)
+        if "command" in options.parts:  # last, when the kernels are compiled
+            yield small_command.measure(Path(scratch), options.rounds)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
