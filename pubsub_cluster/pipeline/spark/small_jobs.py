@@ -7,8 +7,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from pubsub_cluster.pipeline.io.paths import has_scheme
-
 SMALL_BYTES_MAX = 4 << 20
 SMALL_FILES_MAX = 1_000
 QUICK_START = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
@@ -25,7 +23,7 @@ def is_small(inputs: Iterable[str | Path]) -> bool:
             size_bytes += os.stat(file).st_size
             if size_bytes > SMALL_BYTES_MAX or count >= SMALL_FILES_MAX:
                 return False
-    except (OSError, ValueError):
+    except (OSError, ValueError):  # no local file has this name, as with a URI
         return False
     return True
 
@@ -47,8 +45,6 @@ def has_own_java_options(settings: Mapping[str, str]) -> bool:
 
 
 def _files(path: str | Path) -> Iterator[str | Path]:
-    if has_scheme(str(path)):
-        raise ValueError(f"{path} is not local")
     if not os.path.isdir(path):
         yield path
         return
