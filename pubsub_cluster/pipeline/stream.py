@@ -46,6 +46,7 @@ from pubsub_cluster.pipeline.streaming.files import (
     sampled_input,
 )
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
+from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
 from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
     REJECTS_RECORDED_MAX,
@@ -136,17 +137,14 @@ def match_stream(
     matcher = _BatchMatcher(rules, absolute(checkpoint), sink, watched, **options)
     # Fail now, and not in the first micro-batch.
     first = rules.start(spark, locate_table(checkpoint, spark))
+    is_new = not query_id(locate_table(checkpoint, spark))
     if files is None and first is not None:
-        matcher.check(frame_input(events, matcher.needs(first), matcher.json), first)
+        matcher.check(frame_input(events, matcher.needs(first), matcher.json), first, is_new)
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
-        elif (
-            first is not None
-            and not query_id(locate_table(checkpoint, spark))
-            and (existing := files.existing(spark)).files
-        ):
-            matcher.check(sampled_input(spark, existing, matcher.needs(first)), first)
+        elif first is not None and is_new and (existing := files.existing(spark)).files:
+            matcher.check(sampled_input(spark, existing, matcher.needs(first)), first, is_new)
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
     return trigger.start()
@@ -240,8 +238,10 @@ class _BatchMatcher:
         is_whole = self.forward_to is not None  # owners are notified of the whole event
         return needs_of(generation, self.event_id, self.drop, id_kind, keep=self.keep, everything=is_whole)
 
-    def check(self, events: EventInput, generation: LayoutGeneration) -> None:
-        events.check_columns()
+    def check(self, events: EventInput, generation: LayoutGeneration, is_new: bool) -> None:
+        # A restart that refused the last rules of a followed source would never get to read the next ones.
+        if is_new or isinstance(self.rules, FollowedLayout):
+            events.check_columns()
         shape = Shape(
             self.ids, self.owners, self.metadata, self.per_event, opens_envelopes(events, self.envelope)
         )
@@ -284,9 +284,14 @@ class _BatchMatcher:
             result = result.withMetadata(handles, {})  # no one generation holds for the whole table
             if not self.ids:
                 result = result.withColumn("generation", F.lit(generation.generation))
+            notes = events.warnings
+            if self.files is not None and events.needs.keep:
+                types = {name: events.kept_types.get(source) for source, name in events.needs.keep.items()}
+                result, misfits = with_fixed_types(result, types, checkpoint)
+                notes += misfits
             summary = self.sink(result, record.batch_id, checkpoint)
             summary["rejects"] = tuple(summary["rejects"][:REJECTS_RECORDED_MAX])
-            return record._replace(**summary, notes=tuple(events.warnings))
+            return record._replace(**summary, notes=tuple(notes))
 
         if self.files is None:
             return write(frame_input(batch, self.needs(generation), self.json))

@@ -24,6 +24,7 @@ from tests.support.layout_folders import build_folder
 pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 
 from pubsub_cluster.pipeline import match, match_events, match_files
+from pubsub_cluster.pipeline.matching.documents import members_as_text
 from pubsub_cluster.pipeline.results import matches, rejects
 
 _random = random.Random(26)
@@ -195,3 +196,9 @@ def test_rules_from_a_list_have_their_metadata(spark):
     events = spark.sql("SELECT 1 event_id, 5 price")
     rules = [{"expr": "price > 1", "metadata": {"to": "ann"}}, "price > 2"]
     assert match(events, rules, metadata=True, per_event=True).first().metadata == ['{"to":"ann"}', None]
+
+
+def test_a_kept_path_finds_dotted_names_and_the_members_of_arrays():
+    line = b'{"a.b": {"c": "dotted"}, "a": {"b": {"d": 1}}, "items": [{"sku": "x"}, {}, {"sku": "y"}]}'
+    found = members_as_text([line], ["a.b.c", "a.b.d", "items.sku", "items.none"])
+    assert [column[0].as_py() for column in found.values()] == ["dotted", "1", '["x","y"]', None]

@@ -80,6 +80,18 @@ def test_every_source_matches_like_an_engine(spark: SparkSession, tmp_path: Path
     assert open_rules([], spark).subscriptions == 0
 
 
+def test_no_column_of_a_rule_table_is_lost(spark: SparkSession, tmp_path: Path) -> None:
+    (folder := tmp_path / "table").mkdir()
+    pq.write_table(pa.table({"ID": ["a"], "Expr": ["a = 1"]}), folder / "0.parquet")
+    pq.write_table(pa.table({"ID": ["b"], "Expr": ["a = 2"], "Valid_Until": [5]}), folder / "1.parquet")
+    frame = spark.read.option("mergeSchema", "true").parquet(str(folder))
+    for source in (folder, frame):
+        rows = read_rules(source_of(source), spark).rows
+        assert sorted((row["id"], row["valid_until"]) for row in rows) == [("a", None), ("b", 5)]
+    made = prepare_subscriptions(spark, [str(folder)], SCHEMA, str(tmp_path / "out"))
+    assert pq.read_table(made.subscriptions).sort_by("id")["valid_until"].to_pylist() == [None, 5]
+
+
 def test_rules_without_an_id_are_named_as_elsewhere(tmp_path: Path) -> None:
     engine = Engine()
     engine.subscribe_many([{"expr": "a > 1"}, {"expr": "a > 2"}])

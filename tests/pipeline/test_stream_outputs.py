@@ -105,3 +105,26 @@ def test_a_stream_outlasts_rules_that_name_none_of_its_columns(spark, tmp_path):
     query = match_stream(events.parquet(str(tmp_path / "in")), "rules.ndjson", take, "checkpoint", once=True)
     assert query.awaitTermination(WAIT_S) and counts == [len(MATCHED), 0]
     assert "have no column: colour" in max(Path("checkpoint/pubsub_cluster").glob("batch-*")).read_text()
+    # The rules in use at a restart do not stop it either, so that it can follow their repair.
+    query = match_stream(events.parquet(str(tmp_path / "in")), "rules.ndjson", take, "checkpoint", once=True)
+    assert query.awaitTermination(WAIT_S)
+
+
+def test_kept_columns_have_one_type_in_all_micro_batches(spark):
+    Path("in/a.parquet").unlink()
+    files = [
+        {"size": pa.array([1, 2], pa.int32()), "note": ["a", None], "seller": [{"name": "ann"}, None]},
+        {"size": [3.0, 19.99], "note": [7, 8], "seller": [{"name": "bob", "age": 3}, None]},
+        {},
+    ]
+    notes = []
+    for at, columns in enumerate(files):
+        events = pa.table({"event_id": [2 * at, 2 * at + 1], "price": [1, 1], **columns})
+        pq.write_table(events, f"in/{at}.parquet")
+        notes.append(run(spark, "layout", "out", keep=["size", "note", "seller"])["notes"])
+    rows = pq.read_table("out", columns=["event_id", "size", "note", "seller"]).sort_by("event_id")
+    assert len({str(pq.read_schema(file).types) for file in Path("out").rglob("*.parquet")}) == 1
+    assert rows["size"].to_pylist() == [1, 2, 3, None, None, None]
+    assert rows["note"].to_pylist() == ["a", None, "7", "8", None, None]
+    assert rows["seller"].to_pylist() == [{"name": "ann"}, None, {"name": "bob"}, None, None, None]
+    assert [len(one) for one in notes] == [0, 2, 0] and "'size' is double" in notes[1][0]

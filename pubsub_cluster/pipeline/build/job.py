@@ -44,6 +44,7 @@ from pubsub_cluster.pipeline.build.parts import (
 from pubsub_cluster.pipeline.build.subscription_rows import SPARK_TYPES, standard_table
 from pubsub_cluster.pipeline.build.workspace import RemoteWorkspace, Report, SharedWorkspace, Task, Workspace
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
+from pubsub_cluster.pipeline.io.records import with_standard_names
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.rule_files import Rules
 from pubsub_cluster.pipeline.spark.failures import root_cause
@@ -328,6 +329,7 @@ def _finish_generation(begun: LayoutGeneration, reported: list[Report], part_cou
 
 def standard_rows(subscriptions: DataFrame) -> DataFrame:
     """Select `COLUMNS`; a duplicated handle is kept only on its first row."""
+    subscriptions = with_standard_names(subscriptions)
     known = set(subscriptions.columns)
     missing = sorted({"id", "expr"} - known)
     if missing:

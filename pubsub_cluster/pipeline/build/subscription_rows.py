@@ -28,7 +28,12 @@ from pubsub_cluster.pipeline.build.fragments import COLUMNS
 from pubsub_cluster.pipeline.io.bad_files import LEAVE_OUT, bad_file
 from pubsub_cluster.pipeline.io.enabled_column import SPARK_BOOLEANS, with_boolean_enabled
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
-from pubsub_cluster.pipeline.io.records import columns_of, with_integer_bounds, with_json_metadata
+from pubsub_cluster.pipeline.io.records import (
+    columns_of,
+    with_integer_bounds,
+    with_json_metadata,
+    with_standard_names,
+)
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.pipeline.rule_files import (
     PARQUET_ENDINGS,
@@ -185,7 +190,9 @@ def rows_of_files(found: FileContents) -> list[dict[str, Any]]:
 
 
 def _table(spark: SparkSession, path: str, on_note: OnNote | None) -> DataFrame:
-    table = spark.read.parquet(path).withColumn("file", F.col("_metadata.file_path"))
+    # By default Spark takes the columns from one file, and would ignore a window that only the others have.
+    stored = spark.read.option("mergeSchema", "true").parquet(path)
+    table = with_standard_names(stored.withColumn("file", F.col("_metadata.file_path")))
     return with_boolean_enabled(table, lambda text: _report(Note(path, text), on_note), SPARK_BOOLEANS)
 
 

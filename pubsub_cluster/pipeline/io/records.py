@@ -45,6 +45,13 @@ def _bound(cell: Any) -> Any:
     return cell
 
 
+def with_standard_names(table: DataFrame) -> DataFrame:
+    """Rename columns such as ``VALID_UNTIL`` to lower case, since names in Spark and SQL ignore case."""
+    missing = {*Record.__struct_fields__, "expr", "dialect", "handle"} - set(table.columns)
+    names = [name.lower() if name.lower() in missing else name for name in table.columns]
+    return table if names == table.columns else table.toDF(*names)
+
+
 def with_json_metadata(table: DataFrame) -> DataFrame:
     """Convert a struct or a map in the column ``metadata`` to JSON text."""
     if "metadata" in table.columns and isinstance(

@@ -99,10 +99,17 @@ def members_as_text(lines: list[bytes], names: Collection[str]) -> dict[str, pa.
 
 
 def _member(value: Any, name: str) -> Any:
-    """Return the member with this name, or at this dotted path; None if there is none."""
-    for step in [name] if isinstance(value, dict) and name in value else name.split("."):
-        value = value.get(step) if isinstance(value, dict) else None
-    return value
+    """Return the value at a dotted path, or None. A member's name may have dots; an array gives a list."""
+    if isinstance(value, list):
+        return [found for one in value if (found := _member(one, name)) is not None] or None
+    if not isinstance(value, dict):
+        return None
+    if name in value:
+        return value[name]
+    for at, character in enumerate(name):
+        if character == "." and (found := _member(value.get(name[:at]), name[at + 1 :])) is not None:
+            return found
+    return None
 
 
 @functools.cache

@@ -33,7 +33,12 @@ from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
 from pubsub_cluster.pipeline.io.positions import FILE, ROW, data_columns, numbered, plain_file
-from pubsub_cluster.pipeline.io.records import column_values, columns_of, with_json_metadata
+from pubsub_cluster.pipeline.io.records import (
+    column_values,
+    columns_of,
+    with_json_metadata,
+    with_standard_names,
+)
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
@@ -308,6 +313,7 @@ def read_subscriptions(frames: list[DataFrame], form: str) -> DataFrame:
     table = union_of(frames).withColumn(FILE, plain_file())
     if form == "ndjson":
         return numbered(table, table, FILE, ROW).select(F.col(LINE).alias("line"), FILE, ROW)
+    table = with_standard_names(table)
     if "expr" not in table.columns:
         raise CallerError("the table has no column `expr`", seen=data_columns(table), remedy="Rename it.")
     known = [name for name in ("expr", "dialect", *OPTIONAL_KEYS) if name in table.columns]

@@ -28,6 +28,7 @@ from pubsub_cluster.pipeline.build.subscription_rows import (
     with_dialect,
 )
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.records import with_standard_names
 from pubsub_cluster.pipeline.rule_files import (
     RuleFiles,
     Rules,
@@ -174,7 +175,7 @@ def _table(source: RuleFiles | RuleTable, spark: SparkSession | None) -> DataFra
         raise StoreError("a job is writing the rules", seen=path, remedy="Try again when it has finished.")
     if "_delta_log" in names:
         require_connector(_required(spark), "delta", "the delta-spark package for Spark {version}")
-        table = with_dialect(_required(spark).read.load(path, "delta"), source.dialect)
+        table = with_dialect(with_standard_names(_required(spark).read.load(path, "delta")), source.dialect)
     elif is_parquet_table(place):
         table = read_subscriptions(_required(spark), [path], dialect=source.dialect).drop("file")
     else:
@@ -196,6 +197,7 @@ def _frame_rules(table: DataFrame) -> Rules:
         raise CallerError(
             "the rules are a streaming DataFrame", remedy="Give `match_stream` a path or a RuleTable."
         )
+    table = with_standard_names(table)
     if "id" not in table.columns:
         table = table.withColumn("id", F.lit(None).cast("string"))
     with job_errors():
