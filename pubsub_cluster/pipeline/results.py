@@ -17,6 +17,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.paths import absolute
+from pubsub_cluster.pipeline.io.positions import column_named
 from pubsub_cluster.pipeline.outputs import check_output, inputs_of
 from pubsub_cluster.pipeline.spark.features import is_connect
 from pubsub_cluster.pipeline.storage.files import Location, locate_table, move, names_in, remove
@@ -24,7 +25,7 @@ from pubsub_cluster.pipeline.storage.remote import ConnectPath, escape_glob
 from pubsub_cluster.pipeline.storage.sharing import SHARE_REMEDY, check_shared
 
 REJECTS_REPORTED_MAX = 1_000
-OPEN_FILES_SETTING = "spark.sql.maxConcurrentOutputFileWriters"
+SUCCESS_FILE_OPTION = "mapreduce.fileoutputcommitter.marksuccessfuljobs"
 REJECT_TYPE = T.StructType(
     [
         T.StructField("file", T.StringType()),
@@ -85,18 +86,9 @@ def write_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
 
 def replace_result(result: DataFrame, output: str | Path) -> dict[str, Any]:
     """Do the work of `write_result`, for a caller that has checked the output."""
-    spark, seen = result.sparkSession, Observation()
+    spark = result.sparkSession
     with _replacing(absolute(output), locate_table(output, spark), result) as target:
-        # Observing costs time for every row and expression, so the files tell the two outcomes apart.
-        counted = result.observe(seen, F.count(F.lit(1)).alias("rows"))
-        writer = with_outcome(counted).write.partitionBy("outcome").mode("overwrite")
-        with _without_sort(spark):
-            # Override the session's mode so that stale partitions are removed too.
-            writer.option("partitionOverwriteMode", "static").parquet(target)
-        totals = _checked_totals(target, seen.get["rows"], output, spark)
-        if not totals["matches"]:  # readers need a file to take the columns from
-            columns = [F.lit(None).cast(field.dataType).alias(field.name) for field in result.schema]
-            spark.range(0).select(columns).write.parquet(f"{target}/outcome=match")
+        totals = _checked_totals(target, _write_outcomes(result, target), output, spark)
     stored = escape_glob(f"{absolute(output)}/outcome=reject")
     return _summary(totals, lambda: spark.read.schema(result.schema).parquet(stored))
 
@@ -111,17 +103,33 @@ def with_outcome(result: DataFrame) -> DataFrame:
     return result.withColumn("outcome", F.when(_is_match(), "match").otherwise("reject"))
 
 
-@contextmanager
-def _without_sort(spark: SparkSession) -> Iterator[None]:
-    """Let a task keep a file open for each outcome. By default Spark sorts the rows to need only one."""
-    if spark.conf.get(OPEN_FILES_SETTING) != "0":
-        yield
-        return
-    spark.conf.set(OPEN_FILES_SETTING, "3")  # Spark sorts the remaining rows once it reaches the limit
-    try:
-        yield
-    finally:
-        spark.conf.unset(OPEN_FILES_SETTING)
+def _write_outcomes(result: DataFrame, target: str) -> int:
+    """Write the two partitions in one pass over the result, and return the number of rows.
+
+    Spark's partitioning writer costs a fifth more than its plain one. So the matches are written directly
+    into their folder, and the rejects, a row per task, file and reason, pass through the driver.
+    """
+    spark, seen = result.sparkSession, Observation()
+    plain = T.StructType([field for field in result.schema if isinstance(field.dataType, T.AtomicType)])
+    reject = F.when(~_is_match(), F.to_json(F.struct(*map(column_named, plain.names))))
+    counted = result.observe(
+        seen, F.count(F.lit(1)).alias("rows"), F.concat_ws("\n", F.collect_list(reject)).alias("rejects")
+    )
+    unmarked = {SUCCESS_FILE_OPTION: "false"}  # the last write marks the whole table as complete
+    if is_connect(spark):  # only the server may be able to see or remove an earlier result
+        nothing = with_outcome(spark.createDataFrame([], result.schema)).write.partitionBy("outcome")
+        nothing.options(partitionOverwriteMode="static", **unmarked).parquet(target, "overwrite")
+    counted.where(_is_match()).write.options(**unmarked).parquet(f"{target}/outcome=match", "overwrite")
+    rows = spark.range(0, 1, 1, 1).select(F.explode(F.split(F.lit(seen.get["rejects"]), "\n")).alias("text"))
+    rows = rows.where("text != ''").select(F.from_json("text", plain).alias("row"))
+    columns = [
+        (F.col("row")[field.name] if field in plain.fields else F.lit(None).cast(field.dataType)).alias(
+            field.name, metadata=field.metadata
+        )
+        for field in result.schema
+    ]
+    with_outcome(rows.select(columns)).write.partitionBy("outcome").parquet(target, "append")
+    return int(seen.get["rows"])
 
 
 def _checked_totals(target: str, expected: int, output: str | Path, spark: SparkSession) -> dict[str, int]:

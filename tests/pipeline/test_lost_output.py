@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import datetime
+import json
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -18,7 +19,7 @@ pytest.importorskip("pyspark", reason="the extra `spark` is not installed")
 from pyspark.sql import DataFrame, DataFrameWriter, SparkSession
 
 from pubsub_cluster.pipeline.prepare.subscriptions import prepare_subscriptions
-from pubsub_cluster.pipeline.results import OPEN_FILES_SETTING, write_result
+from pubsub_cluster.pipeline.results import write_result
 from pubsub_cluster.pipeline.storage import sharing
 from pubsub_cluster.pipeline.stream import QueryFailed, arriving_files, match_stream
 
@@ -33,10 +34,11 @@ def lose_a_file(patch: pytest.MonkeyPatch, root: Path) -> None:
     """Make every write lose one file, as if a task had written it to another host's disk."""
     write = DataFrameWriter.parquet
 
-    def losing(writer: DataFrameWriter, path: str) -> None:
+    def losing(writer: DataFrameWriter, path: str, mode: str) -> None:
         before = set(root.rglob("part-*.parquet"))
-        write(writer, path)
-        min(set(root.rglob("part-*.parquet")) - before).unlink()
+        write(writer, path, mode)
+        if written := set(root.rglob("part-*.parquet")) - before:
+            min(written).unlink()
 
     patch.setattr(DataFrameWriter, "parquet", losing)
 
@@ -113,10 +115,15 @@ def test_a_micro_batch_with_missing_rows_is_repeated(spark: SparkSession, tmp_pa
     assert pq.read_table(tmp_path / "out")["event_id"].to_pylist() == [7]
 
 
-def test_a_result_is_written_without_a_sort(spark: SparkSession, tmp_path: Path) -> None:
-    write_result(result_of(spark, 2), tmp_path / "unsorted")
-    session: Any = spark._jsparkSession
-    session.sparkContext().listenerBus().waitUntilEmpty()
-    plan = session.sharedState().statusStore().executionsList().last().physicalPlanDescription()
-    assert "unsorted" in plan and "Sort" not in plan
-    assert spark.conf.get(OPEN_FILES_SETTING) == "0"
+def test_rejects_are_written_with_the_columns_that_a_caller_added(
+    spark: SparkSession, tmp_path: Path
+) -> None:
+    text = json.dumps({"file": "é\n.json", "rows": 2, "reason": "bad"})
+    rows = [(1, 5, None, {1: 2}), (None, None, text, None), (None, None, text, None)]
+    result = spark.createDataFrame(rows, "event_id long, handle long, reject string, kept map<int, int>")
+    summary = write_result(result.selectExpr("*", "date'2026-01-02' AS `the.day`"), tmp_path / "out")
+    assert (summary["matches"], summary["rejected_rows"]) == (1, 4)
+    stored = spark.read.parquet(str(tmp_path / "out")).orderBy("outcome").collect()
+    day = datetime.date(2026, 1, 2)
+    assert list(map(tuple, stored)) == [(*row, day, "reject" if row[2] else "match") for row in rows]
+    assert list((tmp_path / "out").rglob("_SUCCESS")) == [tmp_path / "out/_SUCCESS"]
