@@ -29,6 +29,7 @@ SETTINGS = {
     "spark.driver.extraJavaOptions": JAVA_OPTIONS,
     "spark.executor.extraJavaOptions": JAVA_OPTIONS,
     "spark.cores.max": WORKERS,
+    "spark.shuffle.readHostLocalDisk": "false",  # the hosts have one address, but separate disks
     "spark.scheduler.minRegisteredResourcesRatio": 1,
     "spark.scheduler.maxRegisteredResourcesWaitingTime": "300s",
 }
