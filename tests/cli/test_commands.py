@@ -50,7 +50,7 @@ def test_every_option_is_explained(names: tuple[str, ...], command: click.Comman
 
 
 PREPARE = ("prepare events", "prepare subscriptions", "prepare flights")
-PIPELINE = ("build", "match", "stream", "statistics", "groups", *PREPARE)
+PIPELINE = ("build", "match", "stream", "statistics", "groups", "pack", *PREPARE)
 SCHEMA = ("show", "add-domain", "add-attribute", "extend-type", "add-type")
 TUNE = ("import-statistics", "show", "now", "set", "freeze", "thaw", "log")
 
