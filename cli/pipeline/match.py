@@ -35,8 +35,10 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 
 @click.command()
 @click.argument("events", nargs=-1, required=True, metavar="EVENTS...")
-@click.option("--layout", "--rules", "layout_dir", required=True, type=PathOrUri(exists=True),
-              help="Output folder of `pipeline build`, or a rule folder, file or table.")  # fmt: skip
+@click.option("--layout", "layout_dir", type=PathOrUri(exists=True),
+              help="Output folder of `pipeline build`.")  # fmt: skip
+@click.option("--rules", "rules_path", type=PathOrUri(exists=True),
+              help="A rule folder, file or table, in place of --layout.")  # fmt: skip
 @click.option(
     "--output",
     type=PathOrUri(),
@@ -65,7 +67,8 @@ MATCHES_FOLDER, REJECTS_FOLDER = "outcome=match", "outcome=reject"
 def match(
     ctx: click.Context,
     events: tuple[str, ...],
-    layout_dir: str,
+    layout_dir: str | None,
+    rules_path: str | None,
     output: str | None,
     event_id: str,
     ids: bool,
@@ -94,6 +97,10 @@ def match(
       pubsub-cluster pipeline match events/ --layout layout --output matches
       pubsub-cluster pipeline match 2013-*.parquet --layout layout --output matches --owners --json
     """
+    if layout_dir is not None and rules_path is not None:
+        raise click.UsageError("give either --layout or --rules, not both")
+    if (layout_dir := layout_dir or rules_path) is None:
+        raise click.UsageError("Missing option '--layout' or '--rules'.")
     form = "table" if is_table else form
     keep = shared.pop("keep")
 
