@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U2, expand_slices
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.strings.reading import Reading
-from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of, spaced_words
+from pubsub_cluster.language.strings.words import (
+    APOSTROPHES,
+    CLASSIFIED_MAX,
+    LETTER,
+    NUMBER_SEPARATORS,
+    class_of,
+    spaced_words,
+)
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.strings import words as kernels
@@ -47,6 +54,16 @@ def character_classes() -> U2:
     return frozen(table)
 
 
+@cache
+def _joining_classes() -> U2:
+    table = character_classes().copy()
+    letters = np.flatnonzero(table & kernels.CLASS_MASK == LETTER).tolist()
+    table[[point for point in letters if chr(point).isdecimal()]] |= kernels.DIGIT
+    table[list(map(ord, APOSTROPHES))] = kernels.APOSTROPHE
+    table[list(map(ord, NUMBER_SEPARATORS))] = kernels.NUMBER_SEPARATOR
+    return frozen(table)
+
+
 def rewritten(rows: TextRows, reading: Reading) -> TextRows:
     """Return `rows` with `Reading.text` of each text."""
     if not reading.by_words:
@@ -54,8 +71,8 @@ def rewritten(rows: TextRows, reading: Reading) -> TextRows:
             return rows
         rows = _compact(rows)
         return _replaced(rows, _beyond_ascii(rows), rows, reading.text)
-    spaced = _spaced(rows)
-    if reading.stemmed is None and not reading.ignore_accents:
+    spaced = _spaced(rows, reading.joins)
+    if not reading.joins:
         return spaced
     return _completed(*WORD_TABLE.replaced(spaced, reading), spaced, reading.words)
 
@@ -69,15 +86,16 @@ def warm_up_words() -> None:
     )
 
 
-def _spaced(rows: TextRows) -> TextRows:
+def _spaced(rows: TextRows, joins: bool) -> TextRows:
+    classes = _joining_classes() if joins else character_classes()
     # For one event, NumPy's sum would take longer than the kernel.
     size_bytes = sum(rows.stop.tolist()) - sum(rows.start.tolist()) + len(rows.start)
     out, offsets = np.empty(2 * size_bytes, np.uint8), np.empty(len(rows.start) + 1, np.int64)
-    left_count = _space_texts.call(rows.data, rows.start, rows.stop, character_classes(), out, offsets)
+    left_count = _space_texts.call(rows.data, rows.start, rows.stop, classes, out, offsets)
     out.setflags(write=False)
     offsets.setflags(write=False)
     spaced = TextRows(rows.event, rows.group, offsets[:-1], offsets[1:], out[: offsets.item(-1)])
-    return _completed(spaced, left_count, rows, spaced_words)
+    return _completed(spaced, left_count, rows, partial(spaced_words, joins=joins))
 
 
 def _completed(rows: TextRows, left_count: int, source: TextRows, rewrite: Callable[[str], str]) -> TextRows:

@@ -29,7 +29,7 @@ from pubsub_cluster.base.limits import (
 )
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.accents import unaccented
-from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_of
+from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_for, reading_of
 from pubsub_cluster.language.values import fold
 
 TextTest: TypeAlias = Callable[[str], bool]
@@ -103,7 +103,7 @@ def compile_operator(
     ExpressionError, LimitError
         As `compile_text`.
     """
-    reading = Reading(operator == "contains words", ignore_accents, stemmed)
+    reading = reading_for(operator, pattern, ignore_accents, stemmed)
     return _after_rewriting(reading, _compile_operator(operator, pattern, ignore_case, reading))
 
 

@@ -3,20 +3,31 @@
 Stems and accents conflict. A stemmer needs the accents to recognise the ending of "meublée", yet "securite",
 which lacks them, gets another stem than "sécurité". With both modifiers a text is therefore written twice,
 stemmed before and after removing accents, and so is the phrase. Adding one of the two never loses a match.
+
+The two versions also hold the two meanings of a word such as "women's", which is "womens" in the first and
+"women" in the second.
 """
 
 from __future__ import annotations
 
+import re
 from functools import cache, lru_cache
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.accents import unaccented, unaccented_like, unaccented_regex
+from pubsub_cluster.language.strings.spellings import (
+    LEGAL_SIGNS,
+    parts_of,
+    unaccented_word,
+    without_apostrophes,
+)
 from pubsub_cluster.language.strings.stems import stem
 from pubsub_cluster.language.strings.words import GAP, spaced_words, with_optional_gaps
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
+_LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
 
 
 class Reading(NamedTuple):
@@ -26,10 +37,15 @@ class Reading(NamedTuple):
     ignore_accents: bool = False
     stemmed: str | None = None
 
+    @property
+    def joins(self) -> bool:
+        """Whether words are joined at apostrophes and within numbers."""
+        return self.ignore_accents or self.stemmed is not None
+
     def text(self, text: str) -> str:
         """Return a text as it is searched."""
         if self.by_words:
-            return self.words(spaced_words(text))
+            return self.words(spaced_words(text, self.joins))
         return unaccented(text) if self.ignore_accents else text
 
     def words(self, spaced: str) -> str:
@@ -38,7 +54,7 @@ class Reading(NamedTuple):
 
     def phrases(self, phrase: str) -> tuple[str, ...]:
         """Return the substrings that stand for a phrase; raises `ExpressionError` if it has no word."""
-        versions = self._versions(spaced_words(phrase))
+        versions = self._versions(spaced_words(phrase, self.joins))
         if " " in versions:
             raise ExpressionError(
                 "the phrase has no word", seen=phrase, remedy="Use `contains` for punctuation."
@@ -54,16 +70,23 @@ class Reading(NamedTuple):
         return {"like": unaccented_like, "matches": unaccented_regex}.get(operator, unaccented)(pattern)
 
     def versions_of(self, word: str) -> tuple[str, str]:
-        """Return what a word becomes in the two versions, with its space; nothing if it had only accents."""
-        first = second = word if self.stemmed is None else stem(word, self.stemmed)
-        if self.ignore_accents:
-            first = second = unaccented(first)
-            if self.stemmed is not None and (not word.isascii() or "I" in word):  # dotless in Turkish
-                second = unaccented(stem(unaccented(word).replace("I", "i"), self.stemmed))
-        return first and f"{first} ", second and f"{second} "
+        """Return what a word becomes in the two versions, with its space; nothing if it is left out."""
+        firsts, seconds = [], []
+        for closed, base in parts_of(word):
+            first = closed if self.stemmed is None else stem(closed, self.stemmed)
+            if self.ignore_accents:
+                first, base = unaccented_word(first), unaccented_word(base)
+                base = base if self.stemmed is None else base.replace("I", "i")  # dotless in Turkish
+            second = first
+            if base != closed:
+                second = without_apostrophes(base if self.stemmed is None else stem(base, self.stemmed))
+                second = unaccented_word(second) if self.ignore_accents else second
+            firsts.append(first and f"{first} ")
+            seconds.append(second and f"{second} ")
+        return "".join(firsts), "".join(seconds)
 
     def _versions(self, spaced: str) -> tuple[str, ...]:
-        if self.stemmed is None and (not self.ignore_accents or spaced.isascii()):
+        if not self.joins or (self.stemmed is None and spaced.isascii() and "'" not in spaced):
             return (spaced,)
         pairs = [
             _kept_versions(self, word) if len(word) <= KEPT_LENGTH_MAX else self.versions_of(word)
@@ -78,7 +101,20 @@ AS_WRITTEN = Reading()
 
 def reading_of(predicate: Predicate) -> Reading:
     """Return the reading of a text predicate."""
-    return _reading(predicate.text_operator == "contains words", predicate.ignore_accents, predicate.stemmed)
+    operator, ignore_accents, stemmed = predicate.text_operator, predicate.ignore_accents, predicate.stemmed
+    if operator == "contains words" and (ignore_accents or stemmed):
+        phrase = predicate.constants[0][1]
+        if isinstance(phrase, bytes) and not phrase.isascii():
+            return reading_for(operator, phrase.decode(), ignore_accents, stemmed)
+    return _reading(operator == "contains words", ignore_accents, stemmed)
+
+
+def reading_for(operator: str, pattern: str, ignore_accents: bool, stemmed: str | None) -> Reading:
+    """Return the reading of a text operator. A phrase such as "™" needs one that keeps those signs."""
+    reading = _reading(operator == "contains words", ignore_accents, stemmed)
+    if reading.by_words and _LEGAL_SIGN.search(pattern) and reading.text(pattern).isspace():
+        return _reading(True, False, None)
+    return reading
 
 
 _reading = cache(Reading)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import difflib
 import threading
 
 import Stemmer
 
+from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.language.values import fold
 
 LANGUAGES: tuple[str, ...] = tuple(Stemmer.algorithms())
@@ -14,6 +16,14 @@ STEMMED_LENGTH_MAX = 100
 """Longer words are only folded, which bounds the time for one word."""
 
 _of_thread = threading.local()  # a stemmer has state
+
+
+def check_language(language: object) -> None:
+    """Raise `ExpressionError` unless there is a stemmer of this name."""
+    if language not in LANGUAGES:
+        near = difflib.get_close_matches(str(language)[:32].lower(), LANGUAGES, 1)
+        advice = f"Did you mean {near[0]!r}?" if near else f"Languages: {', '.join(LANGUAGES)}."
+        raise ExpressionError("there is no stemmer for this language", seen=language, remedy=advice)
 
 
 def stem(word: str, language: str) -> str:

@@ -3,6 +3,9 @@
 Both the text and the phrase are rewritten with one space around each word, which turns the search for a
 phrase into the search for a substring. In scripts that are read character by character, `GAP` stands between
 two that were not adjacent.
+
+With stems or without accents, words are *joined*: "women's" and "2.5" are one word each, as in Unicode's
+rules for word boundaries (UAX #29). Without these modifiers they are two.
 """
 
 from __future__ import annotations
@@ -14,6 +17,9 @@ from itertools import chain, product
 SEPARATOR, LETTER, SINGLE, UNSPACED, MARK, IGNORED = range(6)
 """Classes of characters: between words; part of a word; a word by itself; the same, but sensitive to
 separators; part of the preceding word; invisible."""
+
+APOSTROPHES = "'\u2018\u2019\uff07"
+NUMBER_SEPARATORS = ".,\u066b\u066c\uff0e\uff0c"
 
 GAP = "."
 OPTIONAL_GAPS_MAX = 4
@@ -36,6 +42,10 @@ _SIGNS = "#%&@\uff03\uff05\uff06\uff20"
 _TEMPLATES = (" ", "{}", " {}\n", "\v{}\f", "\0{}", "")
 _MARKS_AFTER_WORD = re.compile("([\n\f])((?:\0.)++)")
 _SEPARATED = re.compile("\f ++\v")
+_JOINERS = APOSTROPHES + NUMBER_SEPARATORS
+_LOOSE_JOINERS = re.compile(
+    rf"[{APOSTROPHES}](?:(?<![^\s{_JOINERS}].)|(?![^\s\0{_JOINERS}]))|[{NUMBER_SEPARATORS}](?:(?<!\d.)|(?!\d))"
+)
 
 
 def class_of(code_point: int) -> int:
@@ -66,15 +76,20 @@ class _ByClass(dict[int, str]):
 
 
 _SPACING = _ByClass(_TEMPLATES)
+_JOINING = _ByClass(_TEMPLATES)
+_JOINING.update({ord(char): char for char in _JOINERS})
 _VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 
-def spaced_words(text: str) -> str:
+def spaced_words(text: str, joins: bool = False) -> str:
     """Return the words of `text` in NFC, with one space before, between and after them."""
+    spacing = _JOINING if joins else _SPACING
     if text.isascii():
-        return spaced(text.translate(_SPACING).split())
-    marked = unicodedata.normalize("NFC", text.translate(_VISIBLE)).translate(_SPACING)
-    marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked).replace("\0", "")
+        marked = text.translate(spacing)
+        return spaced((_LOOSE_JOINERS.sub(" ", marked) if joins else marked).split())
+    marked = unicodedata.normalize("NFC", text.translate(_VISIBLE)).translate(spacing)
+    marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked)
+    marked = (_LOOSE_JOINERS.sub(" ", marked) if joins else marked).replace("\0", "")
     return spaced(_SEPARATED.sub(f" {GAP} ", marked).split())
 
 

@@ -6,7 +6,6 @@ operand types, 64-bit integers, NaN, Unicode, names and size limits. The compile
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final
@@ -43,7 +42,7 @@ from pubsub_cluster.language.expression import (
     paths_of,
 )
 from pubsub_cluster.language.names import check_name, utf8_size_bytes
-from pubsub_cluster.language.strings.stems import LANGUAGES
+from pubsub_cluster.language.strings.stems import check_language
 
 WITHOUT_CONSTANT: Final = frozenset({Operator.EXISTS, Operator.NOT_EXISTS})
 WITH_LIST: Final = frozenset({Operator.IN, Operator.NOT_IN})
@@ -175,10 +174,7 @@ def _ignored(atom: Atom) -> str:
 def _check_stemmed(atom: Atom) -> None:
     if atom.operator is not Operator.WORDS:
         raise ExpressionError(f"`{atom.operator}` cannot be stemmed", remedy="Use `contains words`.")
-    if atom.stemmed not in LANGUAGES:
-        near = difflib.get_close_matches(str(atom.stemmed)[:32].lower(), LANGUAGES, 1)
-        advice = f"Did you mean {near[0]!r}?" if near else f"Languages: {', '.join(LANGUAGES)}."
-        raise ExpressionError("there is no stemmer for this language", seen=atom.stemmed, remedy=advice)
+    check_language(atom.stemmed)
 
 
 def check_computed(node: Computed, limits: Limits = DEFAULT_LIMITS, depth: int = 0) -> int:

@@ -31,7 +31,15 @@ def rewritten_texts(texts, how):
 
 
 @pytest.mark.parametrize(
-    "how", [WORDS, Reading(False, True), Reading(True, True), Reading(True, True, "french")], ids=str
+    "how",
+    [
+        WORDS,
+        Reading(False, True),
+        Reading(True, True),
+        Reading(True, True, "french"),
+        Reading(True, False, "english"),
+    ],
+    ids=str,
 )
 def test_batches_are_rewritten_like_single_texts(how):
     random = Random(1)

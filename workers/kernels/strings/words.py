@@ -1,20 +1,22 @@
 """`language.strings.words.spaced_words` on UTF-8 bytes, for text that is already in NFC.
 
-The table of characters has the class in its low bits, two flags, and the canonical combining class in its
+The table of characters has the class in its low bits, three flags, and the canonical combining class in its
 high byte. With these the kernel notices text that may not be in NFC, which Python then rewrites.
+Only the table for joined words has the classes `APOSTROPHE` and `NUMBER_SEPARATOR`, and the flag `DIGIT`.
 """
 
 from __future__ import annotations
 
 from pubsub_cluster.base.arrays import I8, U1, U2
 from pubsub_cluster.language.strings import words
-from pubsub_cluster.workers.kernels._jit import kernel, routine
+from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.scalars import int64
 from pubsub_cluster.workers.kernels.tables import Index
 
 CLASS_MASK, COMBINING_SHIFT = 7, 8
 JOINS_NEXT, JOINS_PREVIOUS = 8, 16
 """Two adjacent characters with these flags may compose."""
+APOSTROPHE, NUMBER_SEPARATOR, DIGIT = 6, 7, 32
 UNSTABLE = 255
 """In place of the combining class: NFC may change this character whatever stands before it."""
 GAP = ord(words.GAP)
@@ -23,6 +25,35 @@ _SEPARATOR, _LETTER, _UNSPACED = words.SEPARATOR, words.LETTER, words.UNSPACED
 _MARK, _IGNORED = words.MARK, words.IGNORED
 _TAGS_START, _TAGS_STOP = words.TAGS.start, words.TAGS.stop
 _SPACE = 32
+
+
+@leaf
+def entry_at(data: U1, at: int, classes: U2) -> tuple[int, int]:
+    """Return the table's entry for the character at `at`, and the character's size."""
+    point, size = int64(data[at]), int64(1)
+    if point >= 0x80:
+        size = 2 + int(point >= 0xE0) + int(point >= 0xF0)
+        point &= 0x7F >> size
+        for step in range(1, size):
+            point = point << 6 | int64(data[at + step]) & 0x3F
+    entry = int64(_IGNORED if _TAGS_START <= point < _TAGS_STOP else _SEPARATOR)
+    if point < len(classes):
+        entry = int64(classes[Index(point)])
+    return entry, size
+
+
+@leaf
+def is_joining(kind: int, data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> bool:
+    """Return whether a character of this kind joins the word that ends at `to` with what is at `at`."""
+    following = int64(_IGNORED)
+    while at < stop and following & CLASS_MASK == _IGNORED:
+        following, size = entry_at(data, at, classes)
+        at += size
+    last = to - 1
+    while out[last] & 0xC0 == 0x80:
+        last -= 1
+    preceding, _ = entry_at(out, last, classes)
+    return following & CLASS_MASK == _LETTER and (kind == APOSTROPHE or preceding & following & DIGIT != 0)
 
 
 @routine
@@ -37,28 +68,24 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
     # Where the last one-character word ends in `data`, and where the last unspaced one ends in `out`.
     single_stop, unspaced_end = int64(-1), int64(-1)
     while at < stop:
-        point, size = int64(data[Index(at)]), 1
+        point = int64(data[Index(at)])
         if point < 0x80:
-            kind = int64(classes[Index(point)])
+            kind = int64(classes[Index(point)]) & CLASS_MASK
             if kind <= _LETTER:  # without branches, which would be mispredicted at every word
                 out[Index(to)] = point if kind == _LETTER else _SPACE
                 to += int((kind == _LETTER) | in_word)
                 in_word = kind == _LETTER
                 at += 1
                 continue
-        else:
-            size = 2 + int(point >= 0xE0) + int(point >= 0xF0)
-            point &= 0x7F >> size
-            for step in range(1, size):
-                point = point << 6 | int64(data[at + step]) & 0x3F
-        entry = int64(_IGNORED if _TAGS_START <= point < _TAGS_STOP else _SEPARATOR)
-        if point < len(classes):
-            entry = int64(classes[Index(point)])
+        entry, size = entry_at(data, at, classes)
         kind, is_adjacent = entry & CLASS_MASK, at == single_stop
         at += size
         if kind == _IGNORED:
             single_stop = at if is_adjacent else single_stop
             continue
+        if kind >= APOSTROPHE:
+            joins = in_word and is_joining(kind, data, at, stop, classes, out, to)
+            kind = int64(_LETTER if joins else _SEPARATOR)
         if entry >= JOINS_PREVIOUS:
             combining = entry >> COMBINING_SHIFT
             is_normal &= combining != UNSTABLE and not 0 < combining < previous >> COMBINING_SHIFT
