@@ -150,7 +150,8 @@ def _with_options(command: _Command, options: dict[str, tuple[str, dict[str, Any
 dialect_option = click.option(
     "--dialect",
     type=click.Choice(DIALECTS),
-    help="Read expressions as EventBridge patterns, SNS policies, JMS selectors or Service Bus filters.",
+    help="Read expressions as EventBridge patterns, SNS policies, JMS selectors, Service Bus filters"
+    " or the text of a search box.",
 )
 SCHEMA_TYPE = FileOrJson(click.Path(path_type=Path, exists=True, dir_okay=False))
 schema_option = click.option(

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from pubsub_cluster.language.dialects.sns_messages import sns_event
     from pubsub_cluster.language.lint.findings import Finding
     from pubsub_cluster.language.schema import Attribute, Schema
-    from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point
+    from pubsub_cluster.language.syntax.python_form import any_attribute, attr, point, search
     from pubsub_cluster.preview.report import Preview
     from pubsub_cluster.readers import read_batches, read_events, read_subscriptions
 
@@ -108,6 +108,7 @@ __all__ = [
     "read_batches",
     "read_events",
     "read_subscriptions",
+    "search",
     "sns_event",
 ]
 
@@ -163,6 +164,7 @@ _HOMES = {
     "read_subscriptions": "readers",
     "sns_event": "language.dialects.sns_messages",
     "point": "language.syntax.python_form",
+    "search": "language.syntax.python_form",
 }
 
 

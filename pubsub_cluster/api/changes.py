@@ -143,11 +143,10 @@ def expression_json(expression: Any) -> bytes:
             if dialect_of(expression):  # otherwise another operand may have an infinity, which is valid
                 raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
     # Imported here: most clients send text and JSON, and the import costs more than the rest of this module.
-    from pubsub_cluster.language.syntax.json_form import expression_to_json
-    from pubsub_cluster.language.syntax.python_form import to_expression
+    from pubsub_cluster.language.syntax.python_form import to_json
 
     # Not orjson: it stops at 254 levels, and a connective takes two.
-    return msgspec.json.encode(expression_to_json(to_expression(expression)))
+    return msgspec.json.encode(to_json(expression))
 
 
 def _decoded_fragment(value: Any) -> Any:

@@ -133,7 +133,7 @@ def _any_item(
     keeps_set: bool = False,
 ) -> dict[str, Any] | None:
     starts_with_name = dialect in SQL_DIALECTS and line[:1] != b"{" and not _JSON_STRING.fullmatch(line)
-    if starts_with_name or line[:1] not in (b"{", b'"', b"["):
+    if starts_with_name or (dialect == "search" and line[:1] != b"{") or line[:1] not in (b"{", b'"', b"["):
         return {"expr": _text(line)}
     item = _json(line)
     if isinstance(item, str):

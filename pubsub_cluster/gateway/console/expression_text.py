@@ -26,7 +26,9 @@ def parse(text: str, dialect: str) -> Any:
 
 def editable(expression: Any, limits: Limits) -> dict[str, str]:
     """Return ``text`` and ``dialect``. The native JSON form becomes the text form."""
-    if dialect := dialect_of(expression):
+    dialect = dialect_of(expression)
+    # A search with settings is edited as JSON: in its dialect, all of the editor's text is searched for.
+    if dialect and (dialect != "search" or isinstance(expression["filter"], str)):
         written = expression["filter"]
         text = written if isinstance(written, str) else json.dumps(written, indent=2, ensure_ascii=False)
         return {"text": text, "dialect": dialect}

@@ -1,4 +1,4 @@
-"""Front ends for the filter languages of other systems. Start at `translate`.
+"""Front ends for the filter languages of other systems, and for a search box. Start at `translate`.
 
 A filter is sent and stored as ``{"dialect": ..., "filter": ...}``, a shape of the JSON form, so whatever
 reads expressions reads filters too. This module has only that wrapper, and is cheap to import.
@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from pubsub_cluster.base.errors import ExpressionError
 
-DIALECTS: Final = ("eventbridge", "sns", "sql", "servicebus")
-SQL_DIALECTS: Final = DIALECTS[2:]
+DIALECTS: Final = ("eventbridge", "sns", "sql", "servicebus", "search")
+SQL_DIALECTS: Final = ("sql", "servicebus")
 
 
 def check_dialect(dialect: Any) -> None:

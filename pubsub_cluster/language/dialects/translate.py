@@ -8,6 +8,7 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.lambda_filters import translate_pattern_or_criteria
+from pubsub_cluster.language.dialects.search_box import translate_search
 from pubsub_cluster.language.dialects.service_bus import translate_filter
 from pubsub_cluster.language.dialects.sns import translate_policy
 from pubsub_cluster.language.dialects.sql import translate_selector
@@ -18,6 +19,7 @@ _FRONT_ENDS = {
     "sns": translate_policy,
     "sql": translate_selector,
     "servicebus": translate_filter,
+    "search": translate_search,
 }
 
 

@@ -44,7 +44,7 @@ from pubsub_cluster.language.expression import (
     at_path,
 )
 from pubsub_cluster.language.syntax.comparisons import compare
-from pubsub_cluster.language.syntax.json_form import expression_from_any
+from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_tree
 from pubsub_cluster.language.timestamps import iso_text
@@ -59,28 +59,30 @@ class Condition:
     Attributes
     ----------
     expression : Expression
+    written : dict or None
+        Its JSON form if it contains a `search`, whose typed text the tree does not have.
     """
 
-    __slots__ = ("expression",)
+    __slots__ = ("expression", "written")
 
-    def __init__(self, expression: Expression) -> None:
-        self.expression = expression
+    def __init__(self, expression: Expression, written: dict[str, Any] | None = None) -> None:
+        self.expression, self.written = expression, written
 
     def __and__(self, other: Condition) -> Condition:
         """Both hold; a chain of ``&`` makes one conjunction."""
         if not isinstance(other, Condition):
             return NotImplemented
-        return Condition(And((*_operands(self, And), *_operands(other, And))))
+        return Condition(And((*_operands(self, And), *_operands(other, And))), _written("and", self, other))
 
     def __or__(self, other: Condition) -> Condition:
         """At least one holds; a chain of ``|`` makes one disjunction."""
         if not isinstance(other, Condition):
             return NotImplemented
-        return Condition(Or((*_operands(self, Or), *_operands(other, Or))))
+        return Condition(Or((*_operands(self, Or), *_operands(other, Or))), _written("or", self, other))
 
     def __invert__(self) -> Condition:
         """Plain negation: true wherever the condition is false, also where the attribute is missing."""
-        return Condition(Not(self.expression))
+        return Condition(Not(self.expression), self.written and {"not": self.written})
 
     def __bool__(self) -> bool:
         raise TypeError(
@@ -286,11 +288,11 @@ class NamedAttribute(Operand, AnyAttribute):
 
     def any(self, condition: Condition) -> Condition:
         """Some element satisfies `condition`, whose names are relative; ``attr("@")`` is the element."""
-        return _checked(Quantified(self._path, to_expression(condition)))
+        return self._quantify(condition, every=False)
 
     def all(self, condition: Condition) -> Condition:
         """Every element satisfies `condition`; true if there is none."""
-        return _checked(Quantified(self._path, to_expression(condition), every=True))
+        return self._quantify(condition, every=True)
 
     def is_null(self) -> Condition:
         """The attribute is missing, null or an empty array."""
@@ -334,6 +336,12 @@ class NamedAttribute(Operand, AnyAttribute):
     def _apply(self, atom: Atom) -> Condition:
         return _checked(at_path(self._path, atom))
 
+    def _quantify(self, condition: Condition, every: bool) -> Condition:
+        whole = _checked(Quantified(self._path, to_expression(condition), every))
+        if isinstance(condition, Condition) and condition.written:
+            whole.written = expression_to_json(whole.expression) | {"where": condition.written}
+        return whole
+
 
 class Point:
     """An event's position on the earth; made by `point`."""
@@ -362,6 +370,31 @@ def attr(name: str) -> NamedAttribute:
     An invalid name raises `ExpressionError` when the first condition is built.
     """
     return NamedAttribute(name)
+
+
+def search(
+    text: str, fields: Iterable[str] | None = None, stemmed: str | None = None, ignore_accents: bool = True
+) -> Condition:
+    """The condition for what someone has typed into a search box: ``road bike -kids "carbon frame"``.
+
+    Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
+    """
+    from pubsub_cluster.language.dialects.search_box import encodable
+
+    given = {
+        "text": encodable(text) if isinstance(text, str) else text,
+        "fields": fields if fields is None or isinstance(fields, str) else list(fields),
+        "stemmed": stemmed,
+        "ignore_accents": ignore_accents,
+    }
+    written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
+    return Condition(expression_from_any(written), written)
+
+
+def to_json(obj: Any) -> dict[str, Any]:
+    """Return the JSON form of what `to_expression` takes; a `search` keeps its text."""
+    tree = to_expression(obj)
+    return obj.written if isinstance(obj, Condition) and obj.written else expression_to_json(tree)
 
 
 def to_expression(obj: Any, limits: Limits = DEFAULT_LIMITS) -> Expression:
@@ -403,6 +436,13 @@ def _term(value: Any) -> Any:
 def _operands(condition: Condition, connective: type[And] | type[Or]) -> tuple[Expression, ...]:
     expression = condition.expression
     return expression.children if isinstance(expression, connective) else (expression,)
+
+
+def _written(connective: str, *conditions: Condition) -> dict[str, Any] | None:
+    if not any(each.written for each in conditions):
+        return None
+    forms = [each.written or expression_to_json(each.expression) for each in conditions]
+    return {connective: [operand for form in forms for operand in form.get(connective, [form])]}
 
 
 def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:

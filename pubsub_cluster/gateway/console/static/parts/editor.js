@@ -24,6 +24,7 @@ const DIALECTS = {
   servicebus: "Service Bus filter",
   eventbridge: "EventBridge pattern",
   sns: "SNS filter policy",
+  search: "Search box",
 };
 const EXAMPLES = {
   "": 'origin = "JFK" AND delay > 60',
@@ -31,6 +32,7 @@ const EXAMPLES = {
   servicebus: "sys.Label = 'late' AND user.delay > 60",
   eventbridge: '{"detail": {"origin": ["JFK"]}}',
   sns: '{"delay": [{"numeric": [">", 60]}]}',
+  search: 'road bike -kids "carbon frame"',
 };
 
 const STATES = {
