@@ -171,7 +171,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
-PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota
+PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
@@ -192,6 +192,7 @@ FIGURES_webhooks = benchmarks.webhooks
 FIGURES_webhook-delay = benchmarks.webhook_delay
 FIGURES_queues = benchmarks.queues
 FIGURES_quota = benchmarks.queues quota
+FIGURES_keyed-queues = benchmarks.keyed_queues
 
 # A part that fails does not stop the others.
 .PHONY: figures

@@ -51,6 +51,7 @@ from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
+from pubsub_cluster.coordinator.subscriptions.rule_facts import RuleFacts
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.coordinator.transport.backend import TUNER, Backend
 from pubsub_cluster.coordinator.transport.command_replies import CommandReplies
@@ -126,7 +127,7 @@ class Components:
         clock = Clock(config.injected_clock, self.store.marks)
         self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self._open_queues(outbox)
+        self._open_queues(outbox, clock)
         self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)
@@ -182,16 +183,19 @@ class Components:
             report_restore(self._jobs, summary)
         return outbox
 
-    def _open_queues(self, outbox: OutboxStore) -> None:
+    def _open_queues(self, outbox: OutboxStore, clock: Clock) -> None:
         config, frontend = self.config, self.frontend
+        texts = RuleTextCache(self.resources, self.registry, self.store)
         self.durable = DurableService(
             outbox,
             OutboxQuotas.of(config),
-            RuleTextCache(self.resources, self.registry, self.store).of,
+            texts.of,
             self.delivery.pushed,
             frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
             self.commands.offer,
+            RuleFacts(self.resources, self.registry, self.store, texts),
+            clock.peek_us,
         )
         self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
         self.webhook_feed = WebhookFeed(self.durable.outbox.queues, frontend.send)
@@ -346,6 +350,7 @@ class Components:
             "notifications_missed": self.listen_handler.missed_count,
             "durable_dropped": self.durable.outbox.dropped.total(),
             "queue_refused": self.durable.refused.total(),
+            "not_remembered": sum(one["not_remembered"] for one in self.durable.memory.totals.values()),
             "dead_letters": self.durable.outbox.died_count,
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
             "retained_lost": self.retained.lost,

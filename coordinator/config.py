@@ -36,6 +36,7 @@ MINIMUMS: dict[str, float] = {
     "broadcast_ring_bytes": 1 << 16,
     "durable_receivers_max": 0,
     "queues_max": 0,
+    "remembered_max": 0,
 }
 MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # checks delay the tuner's other work
 DURABILITIES = ("full", "normal")
@@ -101,6 +102,8 @@ class ClusterConfig:
         dropped first, except from queues that refuse publications instead.
     queues_max : int
         Maximum number of queues across all tenants.
+    remembered_max : int
+        Pairs of a key and a subscription that all queues remember. Beyond it they repeat notifications.
     broadcast_ring_bytes : int
         Size in bytes of the shared-memory ring for multicast. A listener that falls further behind than this
         loses notifications.
@@ -161,6 +164,7 @@ class ClusterConfig:
     queues_max: int = 100_000
     webhook_allow: Sequence[str] = ()
     cors_allow: Sequence[str] = ()
+    remembered_max: int = 50_000_000
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:

@@ -117,6 +117,7 @@ def _queues(totals: dict[str, Any]) -> str:
     if totals["oldest_age_s"] is not None:
         parts.append(f"oldest {age(totals['oldest_age_s'])}")
     troubles = {"dead_letters": "dead", "dropped": "dropped", "refused": "refused", "suspended": "suspended"}
+    troubles["suppressed"] = "suppressed"
     parts += [f"{totals[name]:,} {word}" for name, word in troubles.items() if totals.get(name)]
     return f"{totals['count']:,} ({', '.join(parts)})"
 

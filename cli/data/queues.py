@@ -101,11 +101,19 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
         help="Refuse publications or drop notifications [default: refuse; webhook: drop_oldest].",
     ),
     click.option("--digest", "digest_s", **_SECONDS, help="Hold each owner's notifications this long."),
+    click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
+    click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
+    click.option("--key", metavar="ATTRIBUTE", help="Notify only when a thing starts to match."),
+    click.option("--key-ttl", "key_ttl_s", **_SECONDS, help="Forget unseen keys [default: 30 days]."),
+    click.option(
+        "--cooldown", "cooldown_s", **_SECONDS, help="Notify once per subscription and key in this time."
+    ),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
     ),
     click.option("--batch-max", type=int, metavar="N", help="Above 1, post arrays of up to N [default: 1]."),
+    click.option("--digest-max", type=int, metavar="N", help="Post a larger digest in parts of up to N."),
     click.option(
         "--header", "headers", multiple=True, metavar="'NAME: VALUE'|@FILE",
         help="Send this header, or those in a file; repeatable.",
@@ -126,6 +134,7 @@ def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any)
     \b
     Example:
       pubsub-cluster queue put mail --owner-prefix user: --digest 3600 --include metadata
+      pubsub-cluster queue put daily --key listing.id --digest-at 08:00 --time-zone Europe/Berlin
       pubsub-cluster queue put orders --owner billing --webhook https://example.com/hook
     """
     settings = {key: value for key, value in options.items() if value not in (None, ())}
@@ -134,11 +143,11 @@ def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any)
     if "headers" in settings:
         settings["headers"] = dict(_headers(settings["headers"]))
     names = ("url", "body", "batch_max", "headers", "timeout_s", "concurrency", "dead_letter_statuses")
-    webhook = {key: settings.pop(key) for key in names if key in settings}
+    webhook = {key: settings.pop(key) for key in (*names, "digest_max") if key in settings}
     if webhook and "url" not in webhook:
         raise click.UsageError(
-            "--body, --batch-max, --header, --webhook-timeout, --concurrency and --dead-letter-status "
-            "require --webhook."
+            "--body, --batch-max, --digest-max, --header, --webhook-timeout, --concurrency and "
+            "--dead-letter-status require --webhook."
         )
     with connect() as client:
         stored = client.queue_put(name, webhook=webhook or None, **settings)

@@ -208,6 +208,7 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
 @click.option("--file", "files", type=click.File("rb"), multiple=True,
               help="File with one id per line; repeatable, - is standard input.")  # fmt: skip
 @click.option("--all-of", "owner", metavar="OWNER", help="Remove all subscriptions of this owner instead.")
+@click.option("--discard", is_flag=True, help="With --all-of, also delete their notifications in queues.")
 @cluster_options
 @json_option
 def unsubscribe(
@@ -216,6 +217,7 @@ def unsubscribe(
     files: tuple[BinaryIO, ...],
     owner: str | None,
     as_json: bool,
+    discard: bool = False,
 ) -> None:
     """Remove subscriptions by their ids.
 
@@ -232,12 +234,14 @@ def unsubscribe(
         if ids or files:
             raise click.UsageError("--all-of cannot be combined with ids.")
         with connect() as client:
-            count = client.unsubscribe_owner(owner)
+            count = client.unsubscribe_owner(owner, discard=discard)
         if as_json:
             emit_json({"removed_count": count})
         else:
             click.echo(f"Removed {counted(count, 'subscription')} of {printable(owner)}.")
         return
+    if discard:
+        raise click.UsageError("--discard requires --all-of.")
     if not ids and not files:
         raise click.UsageError("Specify an ID or --file.")
     for file in files:

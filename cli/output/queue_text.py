@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.cli.output.render import counted, fields, number, size, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
+from pubsub_cluster.protocol.queues import RECEIVE_MAX
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import QueueItem
@@ -62,6 +63,10 @@ def page(queue: dict[str, Any]) -> str:
         "since_the_start": ", ".join(f"{queue[key]:,} {key}" for key in totals)
         + f", {counted(queue['refused'], 'publication')} refused",
     }
+    if queue.get("key") or queue.get("cooldown_s"):
+        counts = ("suppressed", "withdrawn", "without_key", "not_remembered")
+        shown["filtered"] = ", ".join(f"{queue[key]:,} {key.replace('_', ' ')}" for key in counts)
+        shown["remembered"] = counted(queue["remembered"], "pair")
     if error := queue["last_error"]:
         shown["last_error"] = f"{_second(error['at'])}  {error['message']}"
     return fields(shown)
@@ -94,6 +99,12 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         "attempts": queue["attempts_max"],
         "when_full": f"{when_full}, at {counted(queue['backlog_max'], 'notification')}",
     }
+    if queue.get("digest_at"):  # a cluster of an earlier release has none of these
+        shown["digest"] = f"daily at {queue['digest_at']} {queue['time_zone']}"
+    if queue.get("key"):
+        shown["key"] = f"{queue['key']}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
+    if queue.get("cooldown_s"):
+        shown["cooldown"] = f"{number(queue['cooldown_s'])} s"
     if hook := queue["webhook"]:
         unit = f"arrays of up to {hook['batch_max']:,} {hook['body']}s"
         shown["webhook"] = hook["url"]
@@ -101,6 +112,8 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
             f"{unit if hook['batch_max'] > 1 else 'one ' + hook['body'] + ' each'}, "
             f"{hook['concurrency']} at a time, within {hook['timeout_s']:g} s"
         )
+        if hook.get("digest_max", RECEIVE_MAX) < RECEIVE_MAX:
+            shown["digest"] += f", in parts of up to {hook['digest_max']:,}"
         shown["headers"] = hook["headers"]
         if statuses := hook.get("dead_letter_statuses"):  # a cluster of an earlier release has none
             shown["not_retried"] = "HTTP " + ", ".join(map(str, statuses))

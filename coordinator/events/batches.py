@@ -12,6 +12,7 @@ from functools import partial
 import msgspec
 import orjson
 
+from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import BusyError, LimitError, PubSubError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
@@ -19,6 +20,7 @@ from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
+from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.publish_queue import (
     BUSY_RETRY_AFTER_S,
@@ -169,9 +171,12 @@ class BatchService:
         json_of = partial(events_as_json, publication.form.batch, publication.buffers)
         if self._durable.active:  # first, because a refused batch must notify nobody
             origin = publisher, batch_id, publication.fingerprint, batch.now_us
+            keys_of = partial(_keys_of, batch, publication, span)
             try:
                 record = self._durable.keep(
-                    Matched(*origin, merged, batch.catalogue, batch.counts.owners, json_of)
+                    Matched(
+                        *origin, merged, batch.catalogue, batch.counts.owners, json_of, batch.version, keys_of
+                    )
                 )
             except PubSubError as error:
                 return Reply({}, error=error)
@@ -211,6 +216,10 @@ class BatchService:
             notifier.notify(merged.offsets, refused, unqualified(publisher), batch_id, json_of, now_s)
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
+
+
+def _keys_of(batch: OpenBatch, publication: Publication, span: tuple[int, int], attribute: str) -> U8:
+    return event_keys(publication.form.batch, publication.buffers, batch.refused_between(*span), attribute)
 
 
 def _replies(batch: OpenBatch) -> Answered:

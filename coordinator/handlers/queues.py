@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -170,6 +171,8 @@ class QueueHandler:
                 result = {"count": search.count, "next": search.next, "through": search.through}
                 durable.when_settled(partial(respond, result))
 
+        if action == "discard" and queue.filters:  # the owner may have left
+            durable.sweeper.request()
         durable.searches.start(durable.consumers.of(queue).leases, action, options, done, now_s)
 
     def _wake(self, queue: Queue) -> None:
@@ -263,6 +266,7 @@ class QueueHandler:
                 settings = self._settings(header, scope)
                 sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
                 kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
+                kept = replace(kept, key_changes=before.key_changes + (settings.key != before.settings.key))
                 if settings.webhook is None or self.accounts.takes_over(before, kept, account):
                     kept = replace(kept, secret=None, previous_secret=None, previous_until=0.0)
                 elif self.accounts.changes_hands(before, kept, account):
@@ -308,10 +312,8 @@ class QueueHandler:
                 respond({}, error)
                 return
             consumed, now = self.durable.consumers.of(queue), definition.settings
-            has_new_timing = (now.digest_s, now.webhook) != (
-                before.settings.digest_s,
-                before.settings.webhook,
-            )
+            timing = attrgetter("digest_s", "digest_at", "time_zone", "webhook")
+            has_new_timing = timing(now) != timing(before.settings)
             if action == "resume" or has_new_timing:
                 consumed.leases.end_delays(time.monotonic())
             if definition.sole_owner != before.sole_owner:  # their rights must be checked again

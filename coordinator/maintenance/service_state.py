@@ -202,6 +202,11 @@ def install(
         for reason, remedy in remedies.items()
         if reason in reasons
     ]
+    if filtering := sum(one.definition is not None and one.definition.settings.filters for one in added):
+        warnings.append(
+            f"Queues with a key or a cooldown ({filtering:,}) do not know what they have told before, so "
+            "each thing that matches is news once more."
+        )
     return {
         "queues_added": len(added),
         "queues_kept": 0 if state is None else len(state.queues) - len(added),

@@ -39,7 +39,7 @@ class RuleTextCache:
             The change log cannot be read.
         """
         if catalogue is not self._resources.catalogue_reader:
-            raise _compacted()
+            raise compacted()
         versions, texts = self._registry.row_versions.versions_of(rows).tolist(), self._texts
         found = {version: texts.get(version) for version in versions}
         if missing := [version for version, known in found.items() if known is None]:
@@ -50,7 +50,7 @@ class RuleTextCache:
                         found[change.version] = change.metadata, change.expression
         known = [one for version in versions if (one := found[version]) is not None]
         if len(known) < len(versions):
-            raise _compacted()
+            raise compacted()
         return known
 
     def _put(self, version: int, texts: Texts) -> None:
@@ -65,7 +65,8 @@ def _size(texts: Texts) -> int:
     return ENTRY_SIZE_BYTES + len(texts[0] or b"") + len(texts[1] or b"")
 
 
-def _compacted() -> BusyError:
+def compacted() -> BusyError:
+    """Return the error for a batch whose rows can no longer be looked up."""
     return BusyError(
         "the subscriptions were compacted while the batch was matched", remedy="Retry.", retry_after_s=0.01
     )

@@ -27,6 +27,7 @@ REQUIRED = (
     "aiohttp>=3.12",
     "yarl>=1.17",
     "pyyaml>=6",
+    "tzdata>=2024.1",
     *(("backports.zstd>=1.0",) if sys.version_info < (3, 14) else ()),
 )
 _HTTP = ("fastapi>=0.168", "uvicorn>=0.58", "httptools>=0.9", "uvloop>=0.24")

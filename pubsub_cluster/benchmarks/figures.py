@@ -333,6 +333,18 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
+    "keyed-queues": Table(
+        "keyed_queues",
+        _part("keyed-queues"),
+        {
+            "plain": "plain queue, CPU µs per event",
+            "keyed / plain, all news": "keyed / plain, if every match is news",
+            "keyed / plain, no news": "keyed / plain, if none is",
+            "restart": "restart of the coordinator, CPU s",
+            "memory": "memory, bytes per pair",
+        },
+        is_part=True,
+    ),
     "quota": Table(
         "queues",
         _part("quota"),

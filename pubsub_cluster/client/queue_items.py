@@ -59,7 +59,7 @@ class QueueItems(list[QueueItem]):
     """The items of one `queue_receive`. Each owner's are in order."""
 
     def by_owner(self) -> dict[str, list[QueueItem]]:
-        """Group the items by owner; from a queue with ``digest_s``, each group is one digest."""
+        """Group the items by owner; from a queue with digests, each group is one digest."""
         groups: dict[str, list[QueueItem]] = {}
         for item in self:
             groups.setdefault(item.owner, []).append(item)

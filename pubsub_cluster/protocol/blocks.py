@@ -34,6 +34,8 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     nonce : int
         Random for each stored publication, and part of its webhook ids; 0 if an earlier release stored it.
         Sequences alone repeat after a copy of the data directory is put back, and so may the clock.
+    version : int
+        Of the catalogue that the events were matched against. Like the nonce, it is only stored.
     """
 
     publisher: str
@@ -44,6 +46,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     metadata: dict[str, bytes] = {}
     expr: dict[str, bytes] = {}
     nonce: int = 0
+    version: int = 0
 
     def with_rows(self, rows: list[Row], include: Sequence[str] = ()) -> Block:
         """Return a block with some of the rows, and only what they refer to."""

@@ -18,6 +18,7 @@ INCIDENTS = {
     "notifications_missed": "notifications that listeners have missed",
     "durable_dropped": "durable notifications dropped",
     "queue_refused": "publications refused by a full queue",
+    "not_remembered": "matches that queues could not remember at remembered_max, and will repeat",
     "dead_letters": "new dead letters",
     "write_failures": "failed writes",
     "retained_lost": "retained events lost",

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import re
 import secrets
+import zoneinfo
 from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
@@ -20,6 +22,8 @@ OWNERS_MAX = 100_000
 BACKLOG_DEFAULT = 10_000_000
 ATTEMPTS_DEFAULT, WEBHOOK_ATTEMPTS_DEFAULT, ATTEMPTS_MAX = 10, 13, 10_000
 ERROR_LENGTH_MAX = 200
+KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
+TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
 _Fields = TypeVar("_Fields", bound=msgspec.Struct)
 
 
@@ -35,6 +39,8 @@ class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         Requests in flight.
     dead_letter_statuses : list of int
         A notification that is answered with one of these becomes a dead letter without a retry.
+    digest_max : int
+        A digest with more notifications than this is posted in several requests.
     """
 
     url: Annotated[str, Meta(max_length=8_192)]
@@ -46,6 +52,7 @@ class Webhook(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     dead_letter_statuses: Annotated[
         tuple[Annotated[int, Meta(ge=400, le=599)], ...], Meta(max_length=200)
     ] = ()
+    digest_max: Annotated[int, Meta(ge=1, le=RECEIVE_MAX)] = RECEIVE_MAX
 
 
 class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -59,6 +66,21 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     backlog_max: Annotated[int, Meta(ge=1, le=1 << 40)] = BACKLOG_DEFAULT
     digest_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
     webhook: Webhook | None = None
+    key: Annotated[str, Meta(min_length=1, max_length=1_024)] | None = None
+    key_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] = KEY_TTL_S_DEFAULT
+    cooldown_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] = 0.0
+    digest_at: Annotated[str, Meta(pattern=TIME_OF_DAY, max_length=8)] | None = None
+    time_zone: Annotated[str, Meta(max_length=100)] = "UTC"
+
+    @property
+    def is_digest(self) -> bool:
+        """Whether an owner's notifications are held, and handed out together."""
+        return self.digest_s > 0 or self.digest_at is not None
+
+    @property
+    def filters(self) -> bool:
+        """Whether it takes only the matches that are news."""
+        return self.key is not None or self.cooldown_s > 0
 
 
 class Receive(msgspec.Struct, frozen=True):
@@ -123,7 +145,29 @@ def read_settings(given: Any) -> QueueSettings:
         given = {name: value for name, value in given.items() if value is not None}
         if "webhook" in given:
             given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
+        if not re.fullmatch(TIME_OF_DAY, str(given.get("digest_at", "00:00"))):
+            raise CallerError(
+                "`digest_at` is not a time of day",
+                seen=given["digest_at"],
+                remedy='Write it as "08:00" or "17:30". In YAML, put it in quotes.',
+            )
     settings = read_fields(given, QueueSettings, "queue settings")
+    _check_digest_time(settings)
     if settings.owners is not None and settings.owner_prefix is not None:
         raise CallerError("a queue cannot have both `owners` and `owner_prefix`", remedy="Give one of them.")
     return settings
+
+
+def _check_digest_time(settings: QueueSettings) -> None:
+    if settings.digest_at is not None and settings.digest_s:
+        raise CallerError("a queue cannot have both `digest_s` and `digest_at`", remedy="Give one of them.")
+    if settings.time_zone == "UTC":
+        return
+    if settings.digest_at is None:
+        raise CallerError("`time_zone` has no effect without `digest_at`", remedy="Add it, or omit the zone.")
+    try:
+        zoneinfo.ZoneInfo(settings.time_zone)
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        raise CallerError(
+            "unknown time zone", seen=settings.time_zone, remedy="Give an IANA name, such as Europe/Berlin."
+        ) from None

@@ -69,7 +69,7 @@ def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("a
 class OutboxDriver:
     """A started service; each owner has one receiver. Use it as a context manager."""
 
-    def __init__(self, data_dir: Path, quotas: OutboxQuotas | None = None) -> None:
+    def __init__(self, data_dir: Path, quotas: OutboxQuotas | None = None, **options: Any) -> None:
         self.store = OutboxStore(data_dir, "full")
         self._pushes: list[dict[str, Any]] = []
         self._replies: list[dict[str, Any]] = []
@@ -84,6 +84,7 @@ class OutboxDriver:
                 lambda *_: None,
                 self._send,
                 self._kept.__setitem__,
+                **options,
             )
             self.receivers = ReceiverHandler(
                 self.service, lambda *_: None, lambda _, frames: self._replies.append(orjson.loads(frames[1]))

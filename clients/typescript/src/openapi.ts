@@ -876,7 +876,7 @@ export interface components {
         ExplainRequest: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /** Event */
@@ -1022,15 +1022,21 @@ export interface components {
             backlog_max: number;
             /** @description Connections, or HTTP tokens, active in the last minute. */
             consumers: number;
+            cooldown_s: number;
             dead_letters: number;
             delivered: number;
+            digest_at: string | null;
             digest_s: number;
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
+            key: string | null;
+            key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
+            /** @description Matches beyond `remembered_max`, which will repeat. */
+            not_remembered: number;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1040,11 +1046,20 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
+            /** @description Pairs of a key and a subscription. */
+            remembered: number;
             size_bytes: number;
+            /** @description Matches that were no news, or came during a cooldown. */
+            suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
             tenant: string;
+            time_zone: string;
             webhook: components["schemas"]["ShownWebhook"] | null;
+            /** @description Notifications that left a digest as out of date. */
+            withdrawn: number;
+            /** @description Matches of events that lack the key. */
+            without_key: number;
         };
         /**
          * Loaded
@@ -1181,7 +1196,7 @@ export interface components {
         Patched: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /** Enabled */
@@ -1336,7 +1351,7 @@ export interface components {
         PreviewRequest: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /**
@@ -1429,15 +1444,21 @@ export interface components {
             backlog_max: number;
             /** @description Connections, or HTTP tokens, active in the last minute. */
             consumers: number;
+            cooldown_s: number;
             dead_letters: number;
             delivered: number;
+            digest_at: string | null;
             digest_s: number;
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
+            key: string | null;
+            key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
+            /** @description Matches beyond `remembered_max`, which will repeat. */
+            not_remembered: number;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1447,11 +1468,20 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
+            /** @description Pairs of a key and a subscription. */
+            remembered: number;
             size_bytes: number;
+            /** @description Matches that were no news, or came during a cooldown. */
+            suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
             tenant: string;
+            time_zone: string;
             webhook: components["schemas"]["ShownWebhook"] | null;
+            /** @description Notifications that left a digest as out of date. */
+            withdrawn: number;
+            /** @description Matches of events that lack the key. */
+            without_key: number;
         };
         /**
          * QueueChange
@@ -1514,9 +1544,17 @@ export interface components {
             /** @default 10000000 */
             backlog_max?: number;
             /** @default 0 */
+            cooldown_s?: number;
+            /** @default null */
+            digest_at?: string | null;
+            /** @default 0 */
             digest_s?: number;
             /** @default [] */
             include?: ("expr" | "metadata")[];
+            /** @default null */
+            key?: string | null;
+            /** @default 2592000 */
+            key_ttl_s?: number;
             /**
              * @default refuse
              * @enum {unknown}
@@ -1526,6 +1564,8 @@ export interface components {
             owner_prefix?: string | null;
             /** @default null */
             owners?: string[] | null;
+            /** @default UTC */
+            time_zone?: string;
             /** @default null */
             webhook?: components["schemas"]["Webhook"] | null;
         };
@@ -1754,6 +1794,7 @@ export interface components {
             body: "event" | "notification";
             concurrency: number;
             dead_letter_statuses: number[];
+            digest_max: number;
             headers: string[];
             timeout_s: number;
             url: string;
@@ -1808,16 +1849,22 @@ export interface components {
             backlog_max: number;
             /** @description Connections, or HTTP tokens, active in the last minute. */
             consumers: number;
+            cooldown_s: number;
             created: boolean;
             dead_letters: number;
             delivered: number;
+            digest_at: string | null;
             digest_s: number;
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
+            key: string | null;
+            key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
+            /** @description Matches beyond `remembered_max`, which will repeat. */
+            not_remembered: number;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1827,16 +1874,25 @@ export interface components {
             queued_per_s: number;
             /** @description Publications refused because it was full. */
             refused: number;
+            /** @description Pairs of a key and a subscription. */
+            remembered: number;
             /**
              * @description Of a new webhook. It cannot be shown again.
              * @default
              */
             secret?: string;
             size_bytes: number;
+            /** @description Matches that were no news, or came during a cooldown. */
+            suppressed: number;
             /** @description Why the webhook gets no requests. */
             suspended: string | null;
             tenant: string;
+            time_zone: string;
             webhook: components["schemas"]["ShownWebhook"] | null;
+            /** @description Notifications that left a digest as out of date. */
+            withdrawn: number;
+            /** @description Matches of events that lack the key. */
+            without_key: number;
         };
         /**
          * Subscription
@@ -1845,7 +1901,7 @@ export interface components {
         Subscription: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /** Enabled */
@@ -1912,7 +1968,7 @@ export interface components {
         SubscriptionItem: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /**
@@ -2005,7 +2061,7 @@ export interface components {
         SubscriptionPatch: {
             /**
              * Dialect
-             * @description The language of `expr`: eventbridge, sns, sql, servicebus.
+             * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
              */
             dialect?: string | null;
             /**
@@ -2188,6 +2244,8 @@ export interface components {
          *         Requests in flight.
          *     dead_letter_statuses : list of int
          *         A notification that is answered with one of these becomes a dead letter without a retry.
+         *     digest_max : int
+         *         A digest with more notifications than this is posted in several requests.
          */
         Webhook: {
             /** @default 1 */
@@ -2201,6 +2259,8 @@ export interface components {
             concurrency?: number;
             /** @default [] */
             dead_letter_statuses?: number[];
+            /** @default 10000 */
+            digest_max?: number;
             /** @default {} */
             headers?: {
                 [key: string]: string;
@@ -3867,6 +3927,8 @@ export interface operations {
     delete_subscriptions: {
         parameters: {
             query: {
+                /** @description Also delete the owner's waiting notifications. */
+                discard?: boolean;
                 owner: string;
             };
             header?: {

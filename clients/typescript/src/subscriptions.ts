@@ -70,9 +70,10 @@ export class Subscriptions {
     }
   }
 
-  /** Removes all subscriptions of an owner, and returns their number. */
-  async deleteByOwner(owner: string, options: ChangeOptions = {}): Promise<number> {
-    const call = { ...options, query: { owner } };
+  /** Removes all subscriptions of an owner, and returns their number. `discard` also empties their queues. */
+  async deleteByOwner(owner: string, options: ChangeOptions & { discard?: boolean } = {}): Promise<number> {
+    const { discard, ...rest } = options;
+    const call = { ...rest, query: discard ? { owner, discard } : { owner } };
     return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
   }
 

@@ -38,6 +38,7 @@ class _Undecoded(msgspec.Struct, array_like=True, gc=False):
     metadata: dict[str, bytes]
     expr: dict[str, bytes]
     nonce: int = 0
+    version: int = 0
 
 
 class _Indexed(msgspec.Struct, gc=False):
@@ -97,6 +98,7 @@ class ChunkCache:
                 split.metadata,
                 split.expr,
                 split.nonce,
+                split.version,
             )
             entry = _Indexed(
                 head, b"".join(split.rows), array("I", accumulate(map(len, split.rows), initial=0))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import compress, groupby
 from operator import attrgetter
 from typing import Any
 
@@ -19,7 +19,7 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.shares import Record
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.protocol.blocks import Block, encode_blocks
+from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
 
@@ -122,12 +122,18 @@ class Consumers:
     cache : ChunkCache
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
+    current : callable
+        ``current(queue, block, rows)``: a keyed digest's rows, with the subscriptions that still match.
     """
 
     def __init__(
-        self, outbox: Outbox, cache: ChunkCache, send: Callable[[bytes, list[Buffer]], bool]
+        self,
+        outbox: Outbox,
+        cache: ChunkCache,
+        send: Callable[[bytes, list[Buffer]], bool],
+        current: Callable[[Queue, Block, Sequence[Row]], list[Row]],
     ) -> None:
-        self._outbox, self._cache, self._send = outbox, cache, send
+        self._outbox, self._cache, self._send, self._current = outbox, cache, send, current
         self._consumed: dict[Queue, Consumed] = {}
         self._active: dict[Consumed, None] = {}  # with waiters or leases
         self._ready: dict[Consumed, None] = {}
@@ -275,7 +281,7 @@ class Consumers:
     def _index(self, consumed: Consumed, waiter: Waiter, now_s: float) -> bool:
         """Index what a waiter needs; return False if that continues later."""
         leases, count = consumed.leases, waiter.options.max
-        is_digest, left = leases.queue.defined.settings.digest_s > 0, INDEXED_PER_TURN
+        is_digest, left = leases.queue.defined.settings.is_digest, INDEXED_PER_TURN
         leases.wake(count, now_s)
         while (is_digest or leases.ready_count < count) and (found := leases.unindexed()) is not None:
             if left <= 0:
@@ -307,7 +313,8 @@ class Consumers:
         self._continue(_Gathering(consumed, identity, request, lease, missing, fields=fields), {})
 
     def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
-        missing, include = gathering.missing, gathering.consumed.leases.queue.defined.settings.include
+        missing, leases = gathering.missing, gathering.consumed.leases
+        settings = leases.queue.defined.settings
         while missing:
             record, chunk, items = missing[0]
             key, rows = (record.number, chunk), [item.row for item in items]
@@ -326,13 +333,27 @@ class Consumers:
             if selected is None:  # settled meanwhile, or damaged and dropped
                 self._release(gathering, items)
                 continue
-            gathering.blocks.append(selected[0].with_rows(selected[1], include))
-            gathering.items += items
+            block, found_rows = selected
+            if gathering.lease is not None and settings.is_digest and settings.key is not None:
+                found_rows, items = self._without_stale(gathering.lease, leases, block, found_rows, items)
+            if items:
+                gathering.blocks.append(block.with_rows(found_rows, settings.include))
+                gathering.items += items
         if self._answer(gathering, more=not gathering.items):
             gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0
         else:
             gathering.consumed.seen_s.pop(gathering.identity, None)
             self._release(gathering, gathering.items)
+
+    def _without_stale(
+        self, lease: int, leases: Leases, block: Block, rows: list[Row], items: list[Item]
+    ) -> tuple[list[Row], list[Item]]:
+        """Settle the leased notifications that have no subscription left, and return the others."""
+        rows = self._current(leases.queue, block, rows)
+        for row, item in zip(rows, items, strict=True):
+            if not row.ids:
+                leases.ack(lease, item.sequence, time.monotonic())
+        return [row for row in rows if row.ids], list(compress(items, [row.ids for row in rows]))
 
     def _answer(self, gathering: _Gathering, more: bool) -> bool:
         items, definition = gathering.items, gathering.consumed.leases.queue.defined
@@ -344,7 +365,7 @@ class Consumers:
         else:
             prefix = f"{definition.token}-{gathering.lease:x}-"
             others["receipts"] = [f"{prefix}{sequence}" for sequence in sequences]
-            others |= {"digests": definition.settings.digest_s > 0, "more": more}
+            others |= {"digests": definition.settings.is_digest, "more": more}
             if definition.settings.webhook is not None:
                 others |= _for_webhook_sender(gathering.consumed.leases)
                 others["nonces"] = [block.nonce for block in gathering.blocks for _ in block.rows]
@@ -387,7 +408,7 @@ def _for_webhook_sender(leases: Leases) -> dict[str, Any]:
 def _lacks_digest_parts(leases: Leases, waiter: Waiter) -> bool:
     """Return whether notifications that belong in a waiter's digests may not be indexed yet."""
     is_behind = leases.indexed <= waiter.through or leases.is_replaying
-    return is_behind and leases.queue.defined.settings.digest_s > 0
+    return is_behind and leases.queue.defined.settings.is_digest
 
 
 def _read_receipts(queue: Queue, receipts: list[str]) -> list[tuple[int, int]]:

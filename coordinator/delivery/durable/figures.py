@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import heapq
+from collections import Counter
 from typing import Any
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_s
+from pubsub_cluster.coordinator.delivery.durable.news.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 
 SHOWN_MAX = 100
+_NONE: Counter[str] = Counter()
 
 
 def describe(
@@ -37,6 +41,8 @@ def describe(
         "dropped": queue.dropped,
         **consumed.totals(),
         "refused": consumed.refused,
+        **{name: durable.memory.figures.get(queue.number, _NONE)[name] for name in FIGURES},
+        "remembered": durable.memory.table.counts[queue.number],
         "queued_per_s": round(consumed.queued.per_s(now_s), 2),
         "acknowledged_per_s": round(consumed.acknowledged.per_s(now_s), 2),
         "last_error": consumed.last_error,
@@ -49,7 +55,11 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
     queues = [one for one in chosen if one.is_open and one.definition is not None]
     waiting = [one for one in queues if one.waiting_count > one.dead_count]
     ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in waiting]
-    late = [age_s - one.defined.settings.digest_s for one, age_s in zip(waiting, ages, strict=True)]
+    late = [
+        now_s - digest_due_s(one.defined.settings, now_s - age_s)
+        for one, age_s in zip(waiting, ages, strict=True)
+    ]
+    filtered = [one for name, one in durable.memory.totals.items() if tenant in (None, name)]
     largest = heapq.nlargest(SHOWN_MAX, queues, lambda one: (bool(one.defined.suspended), one.waiting_count))
     consumed = [durable.consumers.of(one) for one in queues]
     # Deleted queues count too: a total that falls would look like a restart to Prometheus.
@@ -66,6 +76,8 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "dead_letters": sum(one.dead_count for one in queues),
         "dropped": sum(one.dropped for one in queues),
         "refused": durable.refused.total() if tenant is None else durable.refused[tenant],
+        **{name: sum(one[name] for one in filtered) for name in FIGURES},
+        "remembered": sum(durable.memory.table.counts[one.number] for one in queues),
         "oldest_age_s": max(ages, default=None),
         "overdue_s": round(max([0.0, *late]), 3),
         "queues": [describe(durable, one, now_s) for one in largest],

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
@@ -25,9 +26,7 @@ CHUNK_SIZE_BYTES = 8 << 10  # what reading one notification costs, and what a de
 MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
-_UNKNOWN, _NO_QUEUE = -1, 0
 _INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
-_MIX = np.uint64(0x9E3779B97F4A7C15)
 RuleTexts = Callable[[CatalogueReader, I4], Sequence[tuple[bytes | None, bytes | None]]]
 """Returns the metadata and the expression of catalogue rows."""
 
@@ -45,6 +44,10 @@ class Matched(NamedTuple):
         Of the catalogue.
     events_json : callable
         Returns the JSON of events by their indices.
+    version : int
+        Of the catalogue.
+    keys_of : callable
+        Returns a hash of each event's value of an attribute, or 0.
     """
 
     publisher: str
@@ -55,61 +58,113 @@ class Matched(NamedTuple):
     catalogue: CatalogueReader
     owner_count: int
     events_json: Callable[[list[int]], list[bytes]]
+    version: int = 0
+    keys_of: Callable[[str], U8] = lambda _: np.zeros(0, np.uint64)
+
+
+class QueueMatches(NamedTuple):
+    """Indices of a publication's matches, ascending, each with the number of a queue that takes only news."""
+
+    match: I8
+    queue: U4
 
 
 class Routed(NamedTuple):
     """The notifications of a publication that some queue takes, and each queue's part.
 
-    The parts in `left_out` are too large to store, and count as dropped.
+    The parts in `left_out` are too large to store, and count as dropped. `news_offsets` has, for each match
+    of the news, the place of its notification in its queue's part.
     """
 
     blocks: list[Block]
     shares: list[StoredShare]
     left_out: Sequence[StoredShare] = ()
+    news_offsets: I8 = np.zeros(0, np.int64)
 
 
 class QueueIntake:
-    """Routes matches to queues. Owners that are selected by the same queues have the same *route*."""
+    """Routes matches to queues.
+
+    Queues that take every match share one row for each event and owner. A queue that takes only news has rows
+    of its own, because they list fewer subscriptions.
+    """
 
     def __init__(self, queues: Queues, rule_texts: RuleTexts) -> None:
         self._queues, self._rule_texts = queues, rule_texts
-        self._route_of_owner = np.zeros(0, np.int32)  # filled lazily; valid for one epoch and revision
-        self._routes: list[tuple[Queue, ...]] = []
-        self._route_numbers: dict[tuple[Queue, ...], int] = {}
-        self._catalogue: Callable[[], CatalogueReader | None] = lambda: None
-        self._revision = -1
+        self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
+        self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
-    def route(self, matched: Matched) -> Routed | None:
+    def offered(self, matched: Matched) -> QueueMatches:
+        """Return the matches that concern the queues which take only news."""
+        tenant, rows = tenant_of(matched.publisher), matched.matches.rows
+        of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
+        match, queue = np.arange(len(rows)).repeat(len(of_all)), np.tile(of_all, len(rows))
+        if len(rows) and self._queues.filtering_count(tenant) > len(of_all):
+            owner = matched.catalogue.columns.owner.take(rows)
+            selected = self._filtering.expand(
+                self._filtering.of_owners(owner, matched.catalogue, matched.owner_count)
+            )
+            match, queue = np.append(match, selected[0]), np.append(queue, selected[1])
+            order = match.argsort(kind="stable")
+            match, queue = match[order], queue[order]
+        return QueueMatches(match, queue)
+
+    def route(self, matched: Matched, news: QueueMatches | None = None) -> Routed | None:
         """Return what is to be stored, if anything; raises `LimitError` if it is too much."""
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
-        queue_count = len(self._queues.of_tenant(tenant))
-        if not (queue_count and len(matches.rows)):
+        queues = self._queues
+        plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
+        news = news if news is not None and len(news.match) else None
+        if not ((plain_count or news) and len(matches.rows)):
             return None
-        of_all = [queue for queue in self._queues.taking_all(tenant) if queue.is_open]
-        owner = catalogue.columns.owner.take(matches.rows)
-        route = self._route(owner, matched) if queue_count > len(of_all) else None
-        chosen = np.arange(len(owner)) if of_all or route is None else np.flatnonzero(route)
+        of_all = [queue for queue in queues.taking_all(tenant) if queue.is_open and not queue.filters]
+        owner, route = catalogue.columns.owner.take(matches.rows), None
+        if plain_count > len(of_all):
+            route = self._routes.of_owners(owner, catalogue, matched.owner_count)
+        if of_all or route is None:
+            chosen = np.arange(len(owner) if of_all else 0)
+        else:
+            chosen = np.flatnonzero(route)
+        plain_size = len(chosen)
+        if news is not None:
+            chosen = np.append(chosen, news.match)
         if not len(chosen):
             return None
         event = np.searchsorted(matches.offsets, chosen, side="right") - 1
         key = (event << 32) + owner[chosen]
-        order = np.argsort(key, kind="stable")  # so that handles stay ascending
-        chosen, first = chosen[order], _starts(key[order])
-        event, offsets, rows = event[first], np.append(first, len(chosen)), matches.rows[chosen]
+        if news is None:
+            order = np.argsort(key, kind="stable")  # so that handles stay ascending
+            first = run_starts(key[order])
+        else:
+            queue_of = np.append(np.zeros(plain_size, np.uint32), news.queue)  # 0 for the shared rows
+            order = np.lexsort((queue_of, key))
+            first = run_starts(key[order], queue_of[order])
+        chosen, event = chosen[order], event[order[first]]
+        offsets, rows = np.append(first, len(chosen)), matches.rows[chosen]
         check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
 
-        starts = _starts(event)
+        starts = run_starts(event)
         indices, counts = event[starts].tolist(), np.diff(starts, append=len(event))
         texts = matched.events_json(indices)
         event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
         row_bytes = MATCH_SIZE_BYTES * np.diff(offsets)
         totals = event_bytes + np.add.reduceat(row_bytes, starts)
-        hashes = _mixed(event.astype(np.uint64) + np.add.reduceat(_mixed(matches.handles[chosen]), first))
+        hashes = mixed(event.astype(np.uint64) + np.add.reduceat(mixed(matches.handles[chosen]), first))
         size_bytes, digest = int(totals.sum()), int(hashes.sum())
         shares = [StoredShare(queue.number, len(event), size_bytes, None, digest) for queue in of_all]
-        if route is not None:
+        news_offsets = np.zeros(0, np.int64)
+        if route is not None or news is not None:
             sizes = np.repeat(event_bytes, counts) + row_bytes
-            shares += self._selected(route[chosen[first]], sizes, hashes, size_bytes)
+            route = np.zeros(len(first), np.int32) if route is None else route[chosen[first]]
+        if news is not None:
+            row_queue = queue_of[order[first]]
+            assert route is not None
+            route[row_queue > 0] = 0
+            shares, row_offsets = _shares_by_queue(row_queue, of_all, sizes, hashes, size_bytes)
+            news_offsets = np.empty(len(order), np.int64)
+            news_offsets[order] = row_offsets.repeat(np.diff(offsets))
+        if route is not None and route.any():
+            shares += self._selected(route, sizes, hashes, size_bytes)
         if not shares:
             return None
 
@@ -118,38 +173,21 @@ class QueueIntake:
         built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
         origin = unqualified(matched.publisher), matched.batch_id, matched.matched_at
         blocks = [
-            Block(*origin, dict(zip(indices[events], texts[events], strict=True)), built[own])
+            Block(
+                *origin,
+                dict(zip(indices[events], texts[events], strict=True)),
+                built[own],
+                version=matched.version,
+            )
             for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
         left_out = self._include(blocks, shares, catalogue, rows, offsets)
-        return Routed(blocks, shares, left_out)
-
-    def _route(self, owner: I4, matched: Matched) -> I4:
-        catalogue, queues = matched.catalogue, self._queues
-        is_stale = catalogue is not self._catalogue() or self._revision != queues.revision
-        if is_stale or len(self._route_of_owner) < matched.owner_count:
-            # Over-allocate, so that each new owner does not reset the cache.
-            self._route_of_owner = np.full(2 * matched.owner_count, _UNKNOWN, np.int32)
-            self._catalogue, self._revision = weakref.ref(catalogue), queues.revision
-            self._routes, self._route_numbers = [()], {(): _NO_QUEUE}
-        route: I4 = self._route_of_owner.take(owner)
-        if route.min() == _UNKNOWN:
-            unknown = np.unique(owner[route == _UNKNOWN])
-            taking = map(queues.taking, owner_names(catalogue, unknown))
-            self._route_of_owner[unknown] = list(map(self._number_of, taking))
-            route = self._route_of_owner.take(owner)
-        return route
-
-    def _number_of(self, queues: tuple[Queue, ...]) -> int:
-        number = self._route_numbers.setdefault(queues, len(self._routes))
-        if number == len(self._routes):
-            self._routes.append(queues)
-        return number
+        return Routed(blocks, shares, left_out, news_offsets[plain_size:])
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
         """Return the shares of the queues that select owners, given each notification's route."""
         order = np.argsort(route, kind="stable")
-        starts = _starts(route[order])
+        starts = run_starts(route[order])
         places = order.astype(np.uint32).tobytes()
         by_queue: dict[Queue, list[tuple[bytes, int, int]]] = {}
         for number, (start, stop), size_bytes, digest in zip(
@@ -258,6 +296,28 @@ class QueueIntake:
         return np.array(added, np.int64)
 
 
+def _shares_by_queue(
+    row_queue: U4, of_all: Sequence[Queue], sizes: I8, hashes: U8, size_bytes_max: int
+) -> tuple[list[StoredShare], I8]:
+    """Return the shares of rows by their queue, where 0 is `of_all`; and each row's place in its share."""
+    order = np.argsort(row_queue, kind="stable")
+    starts = run_starts(row_queue[order])
+    places, shares = order.astype(np.uint32), []
+    for number, (start, stop), size_bytes, digest in zip(
+        row_queue[order[starts]].tolist(),
+        pairwise([*starts.tolist(), len(order)]),
+        np.minimum(np.add.reduceat(sizes[order], starts), size_bytes_max).tolist(),
+        np.add.reduceat(hashes[order], starts).tolist(),
+        strict=True,
+    ):
+        own = places[start:stop].tobytes() if len(starts) > 1 else None
+        for queue in [number] if number else [queue.number for queue in of_all]:
+            shares.append(StoredShare(queue, stop - start, size_bytes, own, digest))
+    offsets = np.empty(len(order), np.int64)
+    offsets[order] = np.arange(len(order)) - starts.repeat(np.diff(starts, append=len(order)))
+    return shares, offsets
+
+
 def _places(share: StoredShare) -> slice | np.ndarray:
     """Return the index of a share's notifications among those of its record."""
     return slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
@@ -265,7 +325,7 @@ def _places(share: StoredShare) -> slice | np.ndarray:
 
 def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:
     """Yield the events and rows of each chunk, given each event's first row, row count and sizes."""
-    cuts = [*_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
+    cuts = [*run_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
     bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
     for first, stop in pairwise(cuts):
         last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk
@@ -274,21 +334,6 @@ def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tup
             yield slice(first, stop), slice(start, cut)
             first, start = last, cut
         yield slice(first, stop), slice(start, end)
-
-
-def _mixed(values: np.ndarray) -> np.ndarray:
-    """Scramble 64-bit values, so that different sets of them have different sums."""
-    values = values * _MIX
-    values = (values ^ values >> np.uint64(32)) * _MIX
-    mixed: np.ndarray = values ^ values >> np.uint64(32)
-    return mixed
-
-
-def _starts(values: np.ndarray) -> I8:
-    """Return where each run of equal values starts."""
-    is_first = np.ones(len(values), np.bool_)
-    np.not_equal(values[1:], values[:-1], out=is_first[1:])
-    return np.flatnonzero(is_first)
 
 
 def check_record_size(size_bytes: int) -> None:

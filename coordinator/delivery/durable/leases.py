@@ -14,6 +14,7 @@ Leases and delays are not stored; after a restart every unsettled notification i
 
 from __future__ import annotations
 
+import copy
 import heapq
 import itertools
 import math
@@ -24,6 +25,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_s
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Share
@@ -36,6 +38,7 @@ REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed to
 # After this many retries have succeeded in a row, a receive may hold one more. Otherwise the backlog of a
 # consumer that was down would drain one notification at a time.
 SUCCESSES_PER_SHARED_RETRY = 128
+SAME_TIME_S = 1e-3
 EXPIRED = "the lease expired"
 SKIPPED = "skipped on request"
 
@@ -55,6 +58,10 @@ class Lane(msgspec.Struct, gc=False):
         It is ready for a first attempt, and counts towards `Leases.ready_count`.
     was_singled_out : bool
         Its last failure was reported for that notification only.
+    since_s : float
+        The earliest time that a notification has taken over from one that it replaces in a digest.
+    tidy_at : int
+        The length of `pending` at which the replaced notifications are taken out.
     """
 
     owner: str
@@ -65,6 +72,8 @@ class Lane(msgspec.Struct, gc=False):
     due_s: float = 0.0
     is_ready: bool = False
     was_singled_out: bool = False
+    since_s: float = math.inf
+    tidy_at: int = 64
 
 
 class Item(msgspec.Struct, gc=False):
@@ -157,7 +166,7 @@ class Leases:
         else:
             self.indexed = first + len(owners)
         lanes, states, head = self._lanes, share.states, self.queue.head
-        due_s = share.record.queued_s + self.queue.defined.settings.digest_s
+        due_s = digest_due_s(self.queue.defined.settings, share.record.queued_s)
         for sequence, owner in enumerate(owners, first):
             if states is not None and states[sequence - share.first] >= DEAD:
                 continue
@@ -173,6 +182,25 @@ class Leases:
             elif pending[lane.start] < head:  # a stuck lane must not collect what the queue has dropped
                 lane.start += 1
                 _compact(lane)
+        if share.held_s is not None:
+            for sequence, owner in enumerate(owners, first):
+                if (lane := lanes.get(owner)) is not None:
+                    self._take_successor(lane, share.since_s(sequence), now_s)
+
+    def _take_successor(self, lane: Lane, since_s: float, now_s: float) -> None:
+        """Keep the digest's time, or a thing that is updated often would put it off for ever."""
+        is_earlier, lane.since_s = since_s < lane.since_s - SAME_TIME_S, min(lane.since_s, since_s)
+        is_untidy = len(lane.pending) >= lane.tidy_at
+        if (is_earlier or is_untidy) and not (lane.leased or lane.is_ready):
+            kept = lane.pending[lane.start :]
+            if is_untidy:
+                kept = array("q", filter(self.deliverable, kept))
+                lane.tidy_at = 2 * len(kept) + 64
+            lane.pending, lane.start = kept, 0
+            if is_earlier:  # as in `_withdraw`, an empty lane stays in the old place
+                moved = self._lanes[lane.owner] = copy.copy(lane)
+                lane.pending = array("q")
+                self._schedule(moved, now_s)
 
     def _enter(self, lane: Lane, due_s: float, now_s: float, attempts_made: int) -> None:
         if due_s > now_s:
@@ -196,7 +224,7 @@ class Leases:
         The first attempt may have failed because of another owner, so the second is always whole.
         """
         settings = self.queue.defined.settings
-        return max(settings.attempts_max, 2) if settings.digest_s and settings.webhook is None else math.inf
+        return max(settings.attempts_max, 2) if settings.is_digest and settings.webhook is None else math.inf
 
     def _schedule(self, lane: Lane, now_s: float) -> None:
         """Make a lane that is not leased ready, hold it, or delete it."""
@@ -204,9 +232,10 @@ class Leases:
         while lane.start < len(pending):
             if (share := self.deliverable(pending[lane.start])) is not None:
                 _compact(lane)
-                digest_due_s = share.record.queued_s + self.queue.defined.settings.digest_s
+                since_s = min(lane.since_s, share.since_s(pending[lane.start]))
+                due_s = max(lane.due_s, digest_due_s(self.queue.defined.settings, since_s))
                 made = 0 if share.states is None else share.states[pending[lane.start] - share.first]
-                self._enter(lane, max(lane.due_s, digest_due_s), now_s, made)
+                self._enter(lane, due_s, now_s, made)
                 return
             lane.start += 1
         if self._lanes.get(lane.owner) is lane:  # see `_withdraw`
@@ -243,7 +272,7 @@ class Leases:
         return min((heap[0][0] for heap in (self._held, self._deadlines) if heap), default=math.inf)
 
     def end_delays(self, now_s: float) -> None:
-        """End all retry delays, and apply the current `digest_s`."""
+        """End all retry delays, and apply the current time of digests."""
         held, self._held = sorted(self._held), []
         for _, _, lane in held:
             lane.due_s = 0.0
@@ -260,7 +289,7 @@ class Leases:
         lanes = self._retries if is_retry else self._ready
         if is_retry:
             count_max = min(count_max, 1 + self._retry_success_count // SUCCESSES_PER_SHARED_RETRY)
-        is_digest = self.queue.defined.settings.digest_s > 0
+        is_digest = self.queue.defined.settings.is_digest
         items: list[Item] = []
         sizes, is_open = _Sizes(), True
         while lanes and is_open and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
@@ -286,7 +315,7 @@ class Leases:
     ) -> bool:
         """Add a lane's next notifications to `items`; return whether those of other lanes may follow."""
         pending, settings = lane.pending, self.queue.defined.settings
-        is_digest = settings.digest_s > 0
+        is_digest = settings.is_digest
         bytes_max = DIGEST_SIZE_BYTES_MAX if is_digest else LEASE_SIZE_BYTES_MAX
         count_max = len(items) + RECEIVE_MAX if is_digest else count_max
         is_open, last_whole = True, self._last_whole_attempt()
@@ -417,6 +446,9 @@ class Leases:
         lane.leased -= 1
         if lane.leased:
             return
+        if lane.since_s < math.inf and not lane.returned:  # this digest is over
+            times = (self.since_s(one) for one in lane.pending[lane.start :] if self.deliverable(one))
+            lane.since_s = min(times, default=math.inf)
         if lane.returned:
             returned, lane.returned = array("q", sorted(lane.returned)), None
             start = max(0, lane.start - len(returned))
@@ -448,6 +480,24 @@ class Leases:
             self._withdraw(owner, own.__contains__, now_s)
         return count
 
+    def can_withdraw(self, sequence: int) -> bool:
+        """Return whether a notification is waiting, and not leased."""
+        if (share := self.deliverable(sequence)) is None:
+            return False
+        was_tried = share.states is not None and share.states[sequence - share.first] > 0
+        return not (was_tried and any(sequence in items for items in self._leases.values()))
+
+    def withdraw(self, sequence: int) -> bool:
+        """Settle a notification that is out of date, if `can_withdraw`."""
+        share = self.deliverable(sequence) if self.can_withdraw(sequence) else None
+        return share is not None and self._outbox.settle(self.queue, share, sequence)
+
+    def since_s(self, sequence: int) -> float:
+        """Return since when a waiting notification counts as queued."""
+        share = self.queue.shares.find(sequence)
+        assert share is not None
+        return share.since_s(sequence)
+
     def discard_share(self, share: Share) -> int:
         """Delete a share's waiting notifications; return how many. Lanes keep them until `tidy`."""
         return self._outbox.settle_waiting(self.queue, share)
@@ -478,7 +528,7 @@ class Leases:
             # Finding its place among the held or ready lanes would be slow, so an empty lane stays there.
             self._ready_count -= len(pending) * lane.is_ready
             lane.pending, lane.start, lane.is_ready = array("q"), 0, False
-            self._lanes[owner] = lane = Lane(owner, kept, due_s=due_s)
+            self._lanes[owner] = lane = Lane(owner, kept, due_s=due_s, since_s=lane.since_s)
             self._schedule(lane, now_s)
 
     # ---- dead letters, and figures -------------------------------------------------------------

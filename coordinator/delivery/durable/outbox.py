@@ -136,6 +136,7 @@ class Outbox:
         queue.kept = last = stored.first + stored.count - 1
         start = max(0, queue.head - stored.first)
         share = Share(record, stored.first, last, stored.size_bytes, stored.places, stored.count - start)
+        share.held_s = stored.held_s
         if progress is not None and progress.states is None:
             return
         if progress is not None and progress.states is not None:
@@ -219,7 +220,9 @@ class Outbox:
         for one in header.shares:
             queue = self.queues[one.queue]
             one.first, queue.next = queue.next, queue.next + one.count
-            self._add(queue, Share(record, one.first, queue.next - 1, one.size_bytes, one.places, one.count))
+            share = Share(record, one.first, queue.next - 1, one.size_bytes, one.places, one.count)
+            share.held_s = one.held_s
+            self._add(queue, share)
         return header
 
     def committed(self, number: int) -> list[tuple[Queue, int]]:

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
 
-OUTBOX_FORMAT = "3"
+OUTBOX_FORMAT = "4"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
 TABLES = {
     "meta": META_TABLE,
@@ -29,6 +30,7 @@ TABLES = {
     "chunks": f"CREATE TABLE chunks ({_ROW})",
     "progress": "CREATE TABLE progress (record INTEGER NOT NULL, queue INTEGER NOT NULL, "
     "checksum INTEGER NOT NULL, value BLOB NOT NULL, PRIMARY KEY (record, queue))",
+    "pair_log": pair_log.TABLE,
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
@@ -51,6 +53,8 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
         Rows in each table.
     forgotten_dropped : dict of str to int
         By tenant, the dropped notifications of queues that no longer exist.
+    pairs : LogRange
+        Of ``pair_log``.
     """
 
     commit: int = 1
@@ -59,13 +63,15 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
     record_count: int = 0
     forgotten_dropped: dict[str, int] = {}
     chunk_count: int = 0
+    pairs: pair_log.LogRange = pair_log.LogRange()
 
 
 class StoredRecord(NamedTuple):
-    """A record as it is stored: its header, and an encoded `Block` for each chunk."""
+    """A record as it is stored: its header, an encoded `Block` for each chunk, and its changes of pairs."""
 
     header: RecordHeader
     chunks: list[bytes]
+    pairs: pair_log.Entry | None = None
 
 
 def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:
@@ -94,7 +100,7 @@ def put_progress(connection: sqlite3.Connection, progress: Iterable[Progress]) -
 def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:
     """Store new records; return the rows added to ``chunks``."""
     rows, others = [], []
-    for header, (first, *rest) in records:
+    for header, (first, *rest), _ in records:
         rows.append((*_columns(header._replace(body_crc=zlib.crc32(first))), first))
         for number, chunk in enumerate(rest, (header.number << CHUNK_BITS) + 1):
             others.append((number, _chunk_crc(number, chunk), chunk))

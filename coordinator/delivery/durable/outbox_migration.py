@@ -2,7 +2,7 @@
 
 Format 1 has plain columns, and format 2 checksummed values. In both, a record has one body with the entries
 of each owner. Records move in small transactions, which need little free space, and the next start resumes
-after a crash.
+after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields.
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     read_state,
     table_definitions,
     transaction,
+    write_meta,
 )
 from pubsub_cluster.protocol.blocks import Block, Row
 
-READABLE_FORMATS = ("1", "2", OUTBOX_FORMAT)
+READABLE_FORMATS = ("1", "2", "3", OUTBOX_FORMAT)
 MIGRATION_STEP_SIZE_BYTES = 4 << 20
 _OLDEST_OF_1 = """
 SELECT record, publisher, batch_id, crc, CAST(shares AS BLOB), CAST(body AS BLOB) FROM old_records
@@ -73,6 +74,8 @@ def last_commit(connection: sqlite3.Connection) -> int:
         return 0
     if (found := _format(connection)) == OUTBOX_FORMAT:
         check_tables(connection, TABLES)
+    elif found == "3":
+        check_tables(connection, {name: sql for name, sql in TABLES.items() if name != "pair_log"})
     return read_number(connection, "commit") if found == "1" else read_state(connection, OutboxState).commit
 
 
@@ -81,7 +84,11 @@ def prepare(connection: sqlite3.Connection) -> None:
     if not table_definitions(connection):
         with transaction(connection):
             create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
-    elif (found := _format(connection)) != OUTBOX_FORMAT:
+    elif (found := _format(connection)) == "3":
+        with transaction(connection):
+            connection.execute(TABLES["pair_log"])
+            write_meta(connection, "format", OUTBOX_FORMAT)
+    elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage
         with transaction(connection):
             _begin(connection, found)

@@ -25,6 +25,7 @@ from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_migration
+from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, Settled, StoredQueue
@@ -224,6 +225,17 @@ class OutboxStore:
                 with connection:
                     outbox_format.delete_orphans(connection, self.state)
 
+    def pair_entries(self) -> Iterator[pair_log.Entry | None]:
+        """Yield what `pair_log.scan` does; raises `StoreError` if the file is too damaged to be written."""
+        with self._file.explained("read"):
+            connection, is_checked = self._own_connection(), False
+            for entry in pair_log.scan(connection, self.state.pairs):
+                if entry is None and not is_checked:
+                    check_structure(connection)
+                    is_checked = True
+                    self.health.damaged_records += 1
+                yield entry
+
     def _discard(self, connection: sqlite3.Connection, damaged: list[int], intact_count: int) -> None:
         lost_count = max(len(damaged), abs(self.state.record_count - intact_count))
         try:
@@ -281,6 +293,7 @@ class OutboxStore:
         add_error = delete_error = None
         if additions:
             size_bytes = sum(sum(record.header.chunk_sizes) for record in records)
+            size_bytes += sum(sum(map(len, record.pairs.columns)) for record in records if record.pairs)
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -401,6 +414,9 @@ def _write(
     with connection:
         if records:
             state.chunk_count += outbox_format.insert_records(connection, records)
+            state.pairs = pair_log.append(
+                connection, filter(None, [one.pairs for one in records]), state.pairs
+            )
         for job in jobs:
             match job:
                 case AddQueue(queue, definition):

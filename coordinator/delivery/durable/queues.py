@@ -57,6 +57,8 @@ class Definition(msgspec.Struct, frozen=True):
         The only owner that it has ever taken, whose accounts may therefore use it.
     url_account, secret_account : str or None
         Who chose the webhook's URL, and who was shown its secret. None if an earlier release stored them.
+    key_changes : int
+        How often the setting ``key`` has changed. What was remembered before a change must not count again.
     """
 
     number: int
@@ -71,6 +73,7 @@ class Definition(msgspec.Struct, frozen=True):
     url_account: str | None = None
     secret_account: str | None = None
     last_command: LastCommand | None = None
+    key_changes: int = 0
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets
@@ -167,6 +170,11 @@ class Queue:
         return self.definition is not None and self.definition.settings.on_full == "refuse"
 
     @property
+    def filters(self) -> bool:
+        """Whether it takes only the matches that are news."""
+        return self.definition is not None and self.definition.settings.filters
+
+    @property
     def sole_owner(self) -> str | None:
         """The only owner that it has ever taken, qualified."""
         if self.definition is None:
@@ -193,6 +201,8 @@ class Queues:
     ----------
     revision : int
         Changes whenever `taking` may give another answer.
+    filter_revision : int
+        Changes whenever one of the `filtering` queues does.
     named_count : int
     """
 
@@ -208,7 +218,8 @@ class Queues:
         self._prefix_lengths: set[int] = set()
         self._of_all: dict[str, dict[Queue, None]] = {}
         self._by_identity: dict[bytes, dict[Queue, None]] = {}
-        self.revision = self.named_count = 0
+        self._filtering: dict[str, dict[Queue, None]] = {}
+        self.revision = self.filter_revision = self.named_count = 0
 
     def __len__(self) -> int:
         return len(self._by_number)
@@ -265,6 +276,14 @@ class Queues:
         """Return the queues that take every owner of a tenant."""
         return self._of_all.get(tenant, ())
 
+    def filtering(self) -> Iterator[Queue]:
+        """Yield the queues of all tenants that take only news."""
+        return (queue for own in self._filtering.values() for queue in own)
+
+    def filtering_count(self, tenant: str) -> int:
+        """Return how many of a tenant's queues take only news."""
+        return len(self._filtering.get(tenant, ()))
+
     def taking(self, owner: str) -> tuple[Queue, ...]:
         """Return the queues that select a qualified owner by its name or a prefix."""
         found = tuple(self._by_owner.get(owner, ()))
@@ -318,6 +337,9 @@ class Queues:
             change(self._by_owner, queue.owner, queue)
             return
         settings, prefix = queue.definition.settings, prefix_of(queue.tenant)
+        if settings.filters:
+            change(self._filtering, queue.tenant, queue)
+            self.filter_revision += 1
         if settings.owners is not None:
             for owner in set(settings.owners):
                 change(self._by_owner, prefix + owner, queue)

@@ -39,6 +39,8 @@ class OutboxQuotas(NamedTuple):
         Per receiver; the oldest are dropped first. One publication is kept regardless of size.
     shares_max, all_size_bytes_max : int
         Across all queues.
+    remembered_max : int
+        Pairs of a key and a subscription, across all queues.
     """
 
     receivers_max: int = 1_000
@@ -47,6 +49,7 @@ class OutboxQuotas(NamedTuple):
     shares_max: int = 1_000_000
     all_size_bytes_max: int = 4 << 30
     queues_max: int = 100_000
+    remembered_max: int = 50_000_000
 
     @classmethod
     def of(cls, config: ClusterConfig) -> OutboxQuotas:
@@ -57,6 +60,7 @@ class OutboxQuotas(NamedTuple):
             config.durable_bytes_max,
             all_size_bytes_max=config.durable_all_bytes_max,
             queues_max=config.queues_max,
+            remembered_max=config.remembered_max,
         )
 
     def check_new(self, queues: Queues, queue: Queue) -> None:

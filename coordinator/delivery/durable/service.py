@@ -14,9 +14,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import accumulate, islice
+from typing import Protocol
 
+from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
-from pubsub_cluster.base.tenants import unqualified
+from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
@@ -27,6 +29,8 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     RuleTexts,
     check_record_size,
 )
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, Plan
+from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
@@ -43,7 +47,9 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
+from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.log_setup import event
 
 OUTSTANDING_MAX = 4_096
@@ -53,8 +59,22 @@ SETTLE_S = 0.05
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
 LOG_S, LOGGED_QUEUES_MAX = 10.0, 5
+_NO_ROWS = Block("", "", 0, {}, [])  # the chunk of a record that only changes what queues remember
 Done = Callable[[StoreError | None], None]
 log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class Rules(Protocol):
+    """What queues with a key or a cooldown need to know; see `RuleFacts`."""
+
+    def identities(self, catalogue: CatalogueReader, rows: I4) -> U8:
+        """Identify the subscriptions of catalogue rows."""
+
+    def removed(self) -> RemovedTest:
+        """Return a test for removed subscriptions."""
+
+    def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
+        """Return notifications with only the subscriptions that still match."""
 
 
 class DurableService:
@@ -73,6 +93,10 @@ class DurableService:
         ``on_kept(record, error)``: a record of `keep` is durable, or refused.
     reply : callable, optional
         As `send`, for the replies to consumers; by default `send`.
+    rules : Rules, optional
+        Needed if any queue has a key or a cooldown.
+    now_us : callable, optional
+        The clock of the publications.
 
     Attributes
     ----------
@@ -91,8 +115,10 @@ class DurableService:
         send: Callable[[bytes, list[Buffer]], bool],
         on_kept: Callable[[int, StoreError | None], None],
         reply: Callable[[bytes, list[Buffer]], bool] | None = None,
+        rules: Rules | None = None,
+        now_us: Callable[[], int] = lambda: time.time_ns() // 1_000,
     ) -> None:
-        self._store, self._on_kept = store, on_kept
+        self._store, self._on_kept, self._given_rules = store, on_kept, rules
         self.health = store.health
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.refused: Counter[str] = Counter()
@@ -105,14 +131,31 @@ class DurableService:
         self._intake = QueueIntake(self.outbox.queues, rule_texts)
         self._cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
-        self.consumers = Consumers(self.outbox, self._cache, reply or send)
+        self.consumers = Consumers(self.outbox, self._cache, reply or send, self._current)
         self.searches = Searches(self._cache)
+        self.memory = Memory(
+            self.outbox.queues,
+            lambda queue: self.consumers.of(queue).leases,
+            lambda catalogue, rows: self._rules.identities(catalogue, rows),
+            bounds.remembered_max,
+        )
+        if not self.memory.restore(store.pair_entries()):
+            log.warning("what queues remember of keys is damaged: things that match are news once more")
+        self.sweeper = Sweeper(
+            self.memory, self._store_change, self.when_settled, lambda: self._rules.removed(), now_us
+        )
+        self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
         self._when_settled: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
+
+    @property
+    def _rules(self) -> Rules:
+        assert self._given_rules is not None
+        return self._given_rules
 
     @property
     def wake_fd(self) -> int:
@@ -165,6 +208,8 @@ class DurableService:
         def finish(error: StoreError | None) -> None:
             if error is None:
                 self.outbox.redefine(queue, definition)
+                if not queue.filters and queue.number in self.memory.table.counts:
+                    self.sweeper.request()
             done(error)
 
         self._submit(definition, finish)
@@ -179,6 +224,9 @@ class DurableService:
         def finish(error: StoreError | None) -> None:
             if error is None and queue in self.outbox.queues:
                 identity = self.outbox.forget(queue)
+                self.memory.figures.pop(queue.number, None)
+                if queue.number in self.memory.table.counts:
+                    self.sweeper.request()
                 if identity is not None:
                     self.sender.end(queue, identity, "forgotten")
             done(error)
@@ -205,41 +253,69 @@ class DurableService:
         LimitError
             The record is too large.
         """
-        routed = self._intake.route(matched)
-        if routed is None:
+        plan = None
+        if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
+            plan = self.memory.plan(matched, self._intake.offered(matched))
+        routed = self._intake.route(matched, plan and plan.news)
+        if routed is None and plan is None:
             return 0
-        number = self.store_routed(*matched[:3], routed)
+        routed = routed or Routed([], [])
+        number = self.store_routed(*matched[:3], routed, plan)
         for share in routed.left_out:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
         return number
 
-    def store_routed(self, publisher: str, batch_id: str, fingerprint: int, routed: Routed) -> int:
+    def store_routed(
+        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: Plan | None = None
+    ) -> int:
         """Do what `keep` does once the notifications are built."""
-        nonce = 1 << 62 | secrets.randbits(62)
+        nonce, blocks = 1 << 62 | secrets.randbits(62), routed.blocks or [_NO_ROWS]
         for block in routed.blocks:
             block.nonce = nonce
-        chunks = list(map(outbox_format.encode, routed.blocks))
-        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in routed.blocks))
+        chunks = list(map(outbox_format.encode, blocks))
+        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in blocks))
         size_bytes = sum(sizes)
         check_record_size(size_bytes)
         self._check_write_queue(size_bytes)
         header = RecordHeader(0, publisher, batch_id, fingerprint, routed.shares, ends, sizes, time.time())
-        header = self.outbox.without_known(header)
-        if not header.shares:
+        header, now_s = self.outbox.without_known(header), time.monotonic()
+        change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
+        if not (header.shares or (plan and self.memory.needs_record(plan))):
+            if change is not None:
+                self.memory.count(change)
             return 0
         if self.outbox.queues.named_count:
             self._check_room(header, size_bytes)
-        header = self.outbox.stage(header, time.monotonic())
+        number = self._write(header, chunks, change, now_s)
+        for chunk, block in enumerate(routed.blocks):
+            self._cache.put((number, chunk), block, sizes[chunk])
+        return number
+
+    def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
+        header = self.outbox.stage(header, now_s)
         try:
-            self._store.put(StoredRecord(header, chunks))
+            self._store.put(StoredRecord(header, chunks, change and change.entry))
         except StoreError:
             self.outbox.failed(header.number)
             raise
+        size_bytes = sum(header.chunk_sizes)
+        if change is not None:
+            self.memory.stage(header.number, change)
+            size_bytes += sum(map(len, change.entry.columns))
         self._outstanding[header.number] = size_bytes
         self._outstanding_bytes += size_bytes
-        for chunk, block in enumerate(routed.blocks):
-            self._cache.put((header.number, chunk), block, sizes[chunk])
         return header.number
+
+    def _store_change(self, change: Change, done: Done) -> None:
+        """Write a sweep's change as an empty record, so that it fails if an earlier publication does."""
+        chunk = outbox_format.encode(_NO_ROWS)
+        header = RecordHeader(0, "", "", None, [], [0], [len(chunk)], time.time())
+        self._when_committed[self._write(header, [chunk], change, time.monotonic())] = done
+
+    def _current(self, queue: Queue, block: Block, rows: Sequence[Row]) -> list[Row]:
+        current = self._rules.current(queue.tenant, block, rows)
+        self.memory.add_figure("withdrawn", queue.number, sum(not row.ids for row in current))
+        return current
 
     def _check_write_queue(self, size_bytes: int) -> None:
         if len(self._outstanding) >= OUTSTANDING_MAX or (
@@ -304,12 +380,17 @@ class DurableService:
                 self.consumers.wake(queue)
                 if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
                     self.on_backlog(queue)
+            self.memory.committed(number)
         else:
+            self.memory.failed(number)
             self.outbox.failed(number)
             self._cache.forget(number)
             if not self._outstanding:
                 self._store.resume()
-        self._on_kept(number, error)
+        if (done := self._when_committed.pop(number, None)) is not None:
+            done(error)
+        else:
+            self._on_kept(number, error)
 
     def _on_read(self, job: ReadChunks, done: JobResult) -> None:
         self._cache.done(job)
@@ -333,6 +414,7 @@ class DurableService:
         if not self._settling and now_s - self._settled_at_s >= SETTLE_S:
             self._settled_at_s = now_s
             self._settle()
+            self.sweeper.tick(now_s)
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
             self.sender.try_again()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
@@ -68,6 +69,8 @@ class Share:
         sequences below the queue's head.
     errors : dict of int to str, or None
         Of dead letters, by sequence.
+    held_s : bytes or None
+        For each notification, as float64, how long the one that it replaces had been held for a digest.
     """
 
     record: Record
@@ -79,6 +82,14 @@ class Share:
     dead_count: int = 0
     states: array[int] | None = None
     errors: dict[int, str] | None = None
+    held_s: bytes | None = None
+
+    def since_s(self, sequence: int) -> float:
+        """Return since when a notification counts as queued, on the monotonic clock."""
+        if self.held_s is None:
+            return self.record.queued_s
+        held_s: float = struct.unpack_from("<d", self.held_s, 8 * (sequence - self.first))[0]
+        return self.record.queued_s - held_s
 
     def own_states(self) -> array[int]:
         """Return `states`, creating it if needed."""

@@ -32,7 +32,7 @@ class StoredQueue(NamedTuple):
     is_bound: bool = False
 
 
-class StoredShare(msgspec.Struct, array_like=True, gc=False):
+class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True):
     """One queue's part of a record; see `Share`.
 
     Attributes
@@ -49,6 +49,7 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False):
     places: bytes | None
     digest: int = 0
     first: int = 0
+    held_s: bytes | None = None
 
 
 class RecordHeader(NamedTuple):

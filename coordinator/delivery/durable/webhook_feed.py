@@ -82,6 +82,7 @@ class WebhookFeed:
             "previous_until": found.previous_until,
             "attempts_max": found.settings.attempts_max,
             "digest_s": found.settings.digest_s,
+            "digest_at": found.settings.digest_at,
             "suspended": found.suspended,
         }
 

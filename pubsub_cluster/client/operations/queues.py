@@ -37,6 +37,11 @@ class QueueCalls:
         backlog_max: int | None = None,
         digest_s: float | None = None,
         webhook: Mapping[str, Any] | None = None,
+        key: str | None = None,
+        key_ttl_s: float | None = None,
+        cooldown_s: float | None = None,
+        digest_at: str | None = None,
+        time_zone: str | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -59,8 +64,17 @@ class QueueCalls:
         digest_s : float, optional
             Hold an owner's notifications this long from the first, then hand them out together.
         webhook : mapping, optional
-            ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``
-            and ``dead_letter_statuses``.
+            ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``,
+            ``dead_letter_statuses`` and ``digest_max``.
+        key : str, optional
+            The attribute that identifies the thing an event describes. The queue then notifies only when a
+            thing starts to match, and its digests have each thing once, with its latest event.
+        key_ttl_s : float, optional
+            Forget a key that has not been seen for this long: 30 days.
+        cooldown_s : float, optional
+            At most one notification per subscription in this time, and per key if there is one.
+        digest_at, time_zone : str, optional
+            Hand out digests daily at a time such as ``"08:00"`` in ``"Europe/Berlin"``, or else UTC.
         """
         settings = {
             "owners": _listed(owners),
@@ -71,9 +85,14 @@ class QueueCalls:
             "backlog_max": backlog_max,
             "digest_s": digest_s,
             "webhook": dict(webhook) if isinstance(webhook, Mapping) else webhook,
+            "key": key,
+            "key_ttl_s": key_ttl_s,
+            "cooldown_s": cooldown_s,
+            "digest_at": digest_at,
+            "time_zone": time_zone,
         }
-        for field in ("attempts_max", "backlog_max", "digest_s"):
-            if isinstance(value := settings[field], float) and not math.isfinite(value):  # null in JSON
+        for field, value in settings.items():
+            if isinstance(value, float) and not math.isfinite(value):  # null in JSON
                 raise CallerError(f"`{field}` must be finite", seen=str(value))
         return await self._queue_request("put", name, settings=settings)
 

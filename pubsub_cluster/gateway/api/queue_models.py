@@ -84,6 +84,7 @@ class ShownWebhook(Struct):
     timeout_s: float
     concurrency: int
     dead_letter_statuses: list[int]
+    digest_max: int
 
 
 class QueueSummary(Struct, kw_only=True):
@@ -97,6 +98,11 @@ class QueueSummary(Struct, kw_only=True):
     on_full: Literal["refuse", "drop_oldest"]
     backlog_max: int
     digest_s: float
+    digest_at: str | None
+    time_zone: str
+    key: str | None
+    key_ttl_s: float
+    cooldown_s: float
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
@@ -111,6 +117,11 @@ class QueueSummary(Struct, kw_only=True):
     acknowledged: int
     failed: int
     refused: Annotated[int, Meta(description="Publications refused because it was full.")]
+    suppressed: Annotated[int, Meta(description="Matches that were no news, or came during a cooldown.")]
+    withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
+    without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
+    not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
+    remembered: Annotated[int, Meta(description="Pairs of a key and a subscription.")]
     queued_per_s: float
     acknowledged_per_s: float
     last_error: LastError | None

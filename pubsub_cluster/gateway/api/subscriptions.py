@@ -76,10 +76,13 @@ async def list_subscriptions(
 
 @router.delete("", response_model=Removed)
 async def delete_subscriptions(
-    caller: CurrentCaller, owner: Annotated[str, Query(min_length=1)], idempotency_key: IdempotencyKey = ""
+    caller: CurrentCaller,
+    owner: Annotated[str, Query(min_length=1)],
+    discard: Annotated[bool, Query(description="Also delete the owner's waiting notifications.")] = False,
+    idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Remove all subscriptions of an owner. After an error, some may be left: repeat the request."""
-    return json_response({"removed": await caller.client.unsubscribe_owner(owner)})
+    return json_response({"removed": await caller.client.unsubscribe_owner(owner, discard=discard)})
 
 
 @router.post(

@@ -16,15 +16,15 @@ Lane: TypeAlias = list[Batch]
 PARTS = 4  # finds a bad notification with as few requests as halving does, in half as many rounds
 
 
-def lanes_of(items: QueueItems, batch_max: int, is_digest: bool, attempts_max: int) -> list[Lane]:
-    """Arrange the items of one receive.
+def lanes_of(items: QueueItems, batch_max: int, digest_max: int, attempts_max: int) -> list[Lane]:
+    """Arrange the items of one receive. `digest_max` is 0 unless they are digests.
 
     Outside digests, a batch holds notifications of one attempt, so that new ones do not join a retry. A last
     retry shares no batch with other owners.
     """
     groups = items.by_owner().values()
-    if is_digest:
-        return [[group] for group in groups]
+    if digest_max:
+        return [[one[at : at + digest_max] for at in range(0, len(one), digest_max)] for one in groups]
     if batch_max == 1:
         return [[[item] for item in group] for group in groups]
     lanes: list[Lane] = []

@@ -45,11 +45,17 @@ class WatchedQueue(msgspec.Struct, frozen=True):
     attempts_max: int = 1
     digest_s: float = 0.0
     suspended: str | None = None
+    digest_at: str | None = None
 
     @property
-    def destination(self) -> tuple[str, Webhook | None, float]:
+    def is_digest(self) -> bool:
+        """Whether an owner's notifications come together."""
+        return self.digest_s > 0 or self.digest_at is not None
+
+    @property
+    def destination(self) -> tuple[str, Webhook | None, float, str | None]:
         """What cannot change while a `Sender` runs."""
-        return self.token, self.webhook, self.digest_s
+        return self.token, self.webhook, self.digest_s, self.digest_at
 
 
 class Sender:
@@ -137,7 +143,8 @@ class Sender:
 
     def _take(self, items: QueueItems) -> None:
         batch_max = 1 if self._breaker.is_probing else self._webhook.batch_max
-        lanes = lanes_of(items, batch_max, self._queue.digest_s > 0, self._queue.attempts_max)
+        digest_max = self._webhook.digest_max if self._queue.is_digest else 0
+        lanes = lanes_of(items, batch_max, digest_max, self._queue.attempts_max)
         self._waiting += lanes
         self._refill_at = len(lanes) // 2
         if not self._may_post():
@@ -211,7 +218,7 @@ class Sender:
 
     def _body(self, batch: Batch) -> bytes:
         values = [item.event if self._webhook.body == "event" else _public(item) for item in batch]
-        is_array = self._webhook.batch_max > 1 or self._queue.digest_s > 0
+        is_array = self._webhook.batch_max > 1 or self._queue.is_digest
         return msgspec.json.encode(values if is_array else values[0])
 
     def _succeeded(self, batch: Batch) -> None:
@@ -246,7 +253,7 @@ class Sender:
             )
         # An owner should get one digest, so it is split only if it would otherwise never arrive.
         is_hopeless = (is_last and not is_down) or failure.status == TOO_LARGE
-        if len(batch) > 1 and (is_hopeless or not self._queue.digest_s):
+        if len(batch) > 1 and (is_hopeless or not self._queue.is_digest):
             if not (is_down and failure.retry_after_s):
                 return "split"
             # The parts could not be sent during the pause. One failure is enough for the queue to show why.

@@ -125,7 +125,7 @@ def test_each_owner_stays_in_one_lane(batch_max, is_digest, expected):
         QueueItem(owner.lower(), (), (), None, 0, 2 if owner.isupper() else 1, sequence, "", "", 0)
         for sequence, owner in enumerate("abacaDdEf")  # capitals are retries
     )
-    lanes = lanes_of(items, batch_max, is_digest, attempts_max=3)
+    lanes = lanes_of(items, batch_max, 10_000 * is_digest, attempts_max=3)
     assert [[[item.sequence for item in batch] for batch in lane] for lane in lanes] == expected
 
 

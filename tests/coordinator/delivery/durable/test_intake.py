@@ -71,7 +71,7 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
         else:
             takes[add(queues, tenant, owner_prefix=prefix)] = {one for one in NAMES if one.startswith(prefix)}
         events = [sorted(draw.sample(range(30), draw.choice([0, 1, 9]))) for _ in range(12)]
-        blocks, shares, _ = router.route(catalogue.matched(tenant, events)) or ([], [], [])
+        blocks, shares, *_ = router.route(catalogue.matched(tenant, events)) or ([], [], [])
         rows, found = [(block, row) for block in blocks for row in block.rows], {}
         for share in shares:
             places = range(len(rows)) if share.places is None else memoryview(share.places).cast("I")
@@ -107,7 +107,7 @@ def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
     numbers = [add(queues, "default", owner, owners=(owner,), **personal) for owner in ("a", "a", "ab")]
     everyone = add(queues, "default")
     router = QueueIntake(queues, lambda _, rows: [(b"1" * (10 if row % 6 else 900), None) for row in rows])
-    blocks, shares, left_out = router.route(Catalogue("default").matched("default", [range(30)]))
+    blocks, shares, left_out, *_ = router.route(Catalogue("default").matched("default", [range(30)]))
     assert [share.queue for share in left_out] == numbers[:2]
     assert {share.queue for share in shares} == {numbers[2], everyone}
     assert {name for block in blocks for name in block.metadata} == {f"s{row}" for row in range(1, 30, 6)}

@@ -172,7 +172,16 @@ function factsOf(queue) {
   return {
     Owners: queue.owner_count ? queue.first_owner + others : byPrefix,
     Webhook: queue.webhook?.url,
-    Digests: queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
+    Digests: queue.digest_at
+      ? `Daily at ${queue.digest_at} ${queue.time_zone}`
+      : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
+    Key: queue.key && `${queue.key}, forgotten after ${duration(queue.key_ttl_s)}`,
+    Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s),
+    Filtered:
+      (queue.key || queue.cooldown_s > 0) &&
+      ["suppressed", "withdrawn", "without_key", "not_remembered"]
+        .map((key) => `${integer(queue[key])} ${key.replace("_", " ")}`)
+        .join(", "),
     Attempts: `Up to ${integer(queue.attempts_max)}`,
     "When full": `${whenFull} at ${integer(queue.backlog_max)}`,
     Backlog: `${integer(queue.backlog)} (${integer(queue.leased)} leased, ${bytes(queue.size_bytes)})`,

@@ -1,0 +1,130 @@
+"""What a queue with a key costs beside a plain one: ``python -m benchmarks.keyed_queues``.
+
+Times are CPU time of the client and all cluster processes together. Each event matches at most one rule, and
+half of them do. The number of queued notifications is checked after every run.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Iterable, Iterator
+from functools import partial
+
+import orjson
+import psutil
+
+from benchmarks.queues import BATCH_EVENTS
+from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option, positive
+from pubsub_cluster.client import Client
+from pubsub_cluster.cluster import Cluster
+
+SHOPS, TIMED_EVENTS, PAIRS_PER_KEY = 1_000, 100_000, 10
+BACKLOG = {"backlog_max": 10_000, "on_full": "drop_oldest"}  # so that the backlog takes little memory
+
+
+def batches(numbers: Iterable[int]) -> list[bytes]:
+    """Return listings, of which those with an even number match."""
+    events = [
+        orjson.dumps(
+            {"id": f"listing-{at}", "shop": at % SHOPS, "price": 50 + at % 2 * 100, "title": "A road bike"}
+        )
+        for at in numbers
+    ]
+    return [b"\n".join(events[at : at + BATCH_EVENTS]) for at in range(0, len(events), BATCH_EVENTS)]
+
+
+def publish(client: Client, events: list[bytes], expected: int) -> float:
+    """Return the CPU seconds of publishing, once the cluster is idle."""
+    before = client.queue_get("q")["queued"]
+    wait_until_idle(os.getpid())
+    watch = Stopwatch(tree=True)
+    for _ in client.publish_stream(iter(events), answer="none"):
+        pass
+    seconds = watch.cpu_s()
+    if (queued := client.queue_get("q")["queued"] - before) != expected:
+        raise SystemExit(f"{queued:,} notifications were queued, and not {expected:,}")
+    return seconds
+
+
+def open_tenant(cluster: Cluster, tenant: str, key: str | None, copies: int = 1) -> Client:
+    """Return a client whose tenant has `copies` rules for each shop, and the queue ``q``."""
+    client = Client(cluster.data_dir, tenant=tenant, timeout_s=300)
+    client.subscribe_many(
+        {"expr": f"shop = {shop} AND price < 100", "owner": f"user{shop}"}
+        for shop in range(SHOPS)
+        for _ in range(copies)
+    )
+    client.queue_put("q", key=key, **BACKLOG)  # type: ignore[arg-type]
+    return client
+
+
+def restart_s(cluster: Cluster, client: Client) -> float:
+    """Kill the coordinator, and return the CPU seconds of its successor until that answers."""
+    cluster.kill()
+    cluster.start()
+    times = psutil.Process(client.status()["pid"]).cpu_times()
+    return float(times.user + times.system)
+
+
+def speed(key_count: int, rounds: int) -> Results:
+    """Compare the two queues when the keyed one remembers `key_count` keys."""
+    results = Results("keyed queue", key_count, targets={"keyed / plain, all news": "<= 1.5"})
+    with (
+        Cluster() as cluster,
+        open_tenant(cluster, "plain", None) as plain,
+        open_tenant(cluster, "keyed", "id") as keyed,
+        cluster.client(timeout_s=300) as operator,
+    ):
+        publish(keyed, batches(range(0, 2 * key_count, 2)), key_count)
+        operator.tune_now()
+        restarts = [restart_s(cluster, operator) for _ in range(2)]
+        known, starts = batches(range(TIMED_EVENTS)), itertools.count(2 * key_count, TIMED_EVENTS)
+
+        def news(client: Client) -> float:
+            first = next(starts)
+            return publish(client, batches(range(first, first + TIMED_EVENTS)), TIMED_EVENTS // 2)
+
+        calls = {
+            "plain": partial(news, plain),
+            "keyed, all news": partial(news, keyed),
+            "keyed, no news": partial(publish, keyed, known, 0),
+        }
+        seconds = alternate(calls, rounds, warm_up=1)
+    for name, values in seconds.items():
+        results.add(name, "us per event", *(1e6 * one / TIMED_EVENTS for one in values))
+    for case in ("all news", "no news"):
+        results.add_ratio(f"keyed / plain, {case}", seconds[f"keyed, {case}"], seconds["plain"])
+    results.add("restart", "s", *restarts)
+    return results
+
+
+def memory(pair_count: int) -> Results:
+    """Return the growth of the coordinator's resident memory for each remembered pair."""
+    results, key_count = Results("remembered pairs", pair_count), pair_count // PAIRS_PER_KEY
+    with Cluster() as cluster, open_tenant(cluster, "keyed", "id", PAIRS_PER_KEY) as client:
+        with cluster.client() as operator:
+            coordinator = psutil.Process(operator.status()["pid"])
+        before = coordinator.memory_info()
+        publish(client, batches(range(0, 2 * key_count, 2)), key_count)
+        wait_until_idle(os.getpid())
+        after = coordinator.memory_info()
+        grown = after.rss - after.shared - (before.rss - before.shared)
+        results.add("memory", "bytes per pair", grown / client.queue_get("q")["remembered"])
+    return results
+
+
+@benchmark("keyed_queues", option("--keys", type=positive, default=1_000_000), rounds=5)
+def main(options: Options) -> Iterator[Results]:
+    """Measure at a tenth of the keys and at all of them."""
+    yield (small := speed(options.keys // 10, options.rounds))
+    large = speed(options.keys, options.rounds)
+    for name, unit in (("keyed, all news", "us per event"), ("restart", "s")):
+        large.add_ratio(f"ten times the keys: {name}", large.values[name, unit], small.values[name, unit])
+    yield large
+    yield memory(PAIRS_PER_KEY * options.keys)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,301 @@
+"""What queues with a key or a cooldown remember, and its changes between a decision and its commit.
+
+A publication is first planned, which changes nothing, because a full queue may still refuse it. When its
+record is staged, the plan is applied, so that the next publication sees it. A failed write takes it back.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.base.arrays import F8, I4, I8, U4, U8
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueMatches
+from pubsub_cluster.coordinator.delivery.durable.leases import Leases
+from pubsub_cluster.coordinator.delivery.durable.news.decision import (
+    NO_KEY,
+    NO_OFFER,
+    Decision,
+    Offers,
+    decide,
+)
+from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
+    Found,
+    Mask,
+    Pairs,
+    PairTable,
+    counts_by_queue,
+    joined,
+)
+from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Policies
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
+from pubsub_cluster.shm.catalogue import CatalogueReader
+
+ORIGINS_KEPT = 50_000
+ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
+REPLAYED_PAIRS = 1 << 18  # at a time
+OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
+FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered")
+RuleIdentities = Callable[[CatalogueReader, I4], U8]
+"""Returns `Pairs.rule` for catalogue rows."""
+
+
+class Plan(NamedTuple):
+    """A decision about a publication, and the matches that it lets through."""
+
+    news: QueueMatches
+    decision: Decision
+    origin: int
+    offered: U4
+    without_key: U4
+
+
+class Change(NamedTuple):
+    """A change of the pairs, with its entry in the log and what is needed to apply it or take it back."""
+
+    entry: Entry
+    found: Found
+    is_replaced: Mask
+    before: Pairs
+    after: Pairs
+    figures: Sequence[tuple[str, U4]] = ()
+
+
+class Memory:
+    """The pairs of all queues.
+
+    Attributes
+    ----------
+    figures : dict of int to Counter of str
+        The counts of `FIGURES` since the start, by queue number.
+    totals : dict of str to Counter of str
+        The same by tenant, including deleted queues.
+    log_weight : float
+        The work of replaying the log, in pairs.
+    """
+
+    def __init__(
+        self, queues: Queues, leases_of: Callable[[Queue], Leases], identities: RuleIdentities, size_max: int
+    ) -> None:
+        self._queues, self._leases_of, self._identities = queues, leases_of, identities
+        self._size_max = size_max
+        self.table = PairTable()
+        self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self.log_weight = 0.0
+        self._origins: dict[int, bool] = {}  # the oldest first; True if from before the start
+        self._staged: dict[int, Change] = {}  # by record
+        self._policies, self._revision = Policies(()), -1
+
+    @property
+    def policies(self) -> Policies:
+        """The present settings of the open queues."""
+        if self._revision != self._queues.filter_revision:
+            queues = list(self._queues.filtering())
+            self._policies = Policies(queue for queue in queues if queue.is_open)
+            self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
+        return self._policies
+
+    def recent_origins(self) -> list[int]:
+        """Return the origins that a rewrite of the log must keep."""
+        return list(self._origins)
+
+    def restore(self, entries: Iterable[Entry | None]) -> bool:
+        """Replay the log; return whether it was intact.
+
+        A lost entry may have ended a match, so all that precedes it is dropped: the queues then repeat
+        notifications, but miss none.
+        """
+        is_intact, waiting, waiting_count = True, list[Pairs](), 0
+        for entry in entries:
+            if entry is None:
+                self.table, is_intact, waiting, self.log_weight = PairTable(), False, [], math.inf
+                continue
+            waiting.append(pairs := entry.pairs())
+            waiting_count += pairs.size + ENTRY_WEIGHT
+            if waiting_count >= REPLAYED_PAIRS:
+                self.table.put(joined(waiting))
+                waiting, waiting_count = [], 0
+            self._note(entry, pairs.size, is_earlier=True)
+            for withdrawal in entry.withdrawals:  # the checkpoint after it may be missing
+                self._withdraw(withdrawal)
+        self.table.put(joined(waiting))
+        return is_intact
+
+    # ---- publications --------------------------------------------------------------------------
+
+    def plan(self, matched: Matched, offered: QueueMatches) -> Plan | None:
+        """Decide which of the offered matches are news; None if the publication cannot change anything."""
+        policies, tenant = self.policies, tenant_of(matched.publisher)
+        if tenant not in policies.sources or not (len(offered.match) or self.table.size or self._staged):
+            return None
+        text = msgspec.msgpack.encode(matched[:3])
+        origin = int.from_bytes(hashlib.blake2b(text, digest_size=8).digest())
+        if self._origins.get(origin):
+            return None
+        slots, matches = policies.slots(offered.queue), matched.matches
+        if not (is_open := slots < len(policies)).all():
+            offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
+        event_count = len(matches.offsets) - 1
+        keys = np.concatenate([_keys(matched, one, event_count) for one in policies.sources[tenant]])
+        event = np.arange(event_count).repeat(np.diff(matches.offsets))[offered.match]
+        event += policies.source[slots] * event_count
+        rules = self._identities(matched.catalogue, matches.rows[offered.match])
+        offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
+        decision = decide(self.table, policies, number, keys, offers, matched.matched_at, self._is_waiting)
+        news = QueueMatches(offered.match[decision.is_news], offered.queue[decision.is_news])
+        return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
+
+    def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
+        """Complete a plan for the shares that are about to be staged.
+
+        `offsets` has, for each match of the news, the place of its notification in its queue's share.
+        """
+        decision, after = plan.decision, plan.decision.after
+        withdrawals = []
+        if len(digested := np.flatnonzero(decision.digested != NO_OFFER)):
+            offset = offsets[decision.is_news.cumsum()[decision.digested[digested]] - 1]
+            nexts = {share.queue: self._queues[share.queue].next for share in shares}
+            numbers, at = np.unique(after.queue[digested], return_inverse=True)
+            first = np.array([nexts.get(number, 0) for number in numbers.tolist()])[at]
+            after.sequence[digested] = np.where(first > 0, first + offset, 0)
+        if decision.was_waiting.any():
+            withdrawals = self._withdrawals(decision, shares, now_s)
+        is_kept = self._within_limit(decision)
+        figures = [
+            ("suppressed", plan.offered[~decision.is_news]),
+            ("without_key", plan.without_key),
+            ("not_remembered", after.queue[~is_kept]),
+        ]
+        before = decision.before
+        if not is_kept.all():
+            before, after = before.take(is_kept), after.take(is_kept)
+        entry = Entry(encode_columns(after), [plan.origin], withdrawals)
+        return Change(entry, decision.found, decision.is_replaced, before, after, figures)
+
+    def needs_record(self, plan: Plan) -> bool:
+        """Return whether a publication without notifications must wait for a commit.
+
+        It must even if it changes nothing, while a change that it has seen may yet be taken back.
+        """
+        return bool(plan.decision.after.size or self._staged)
+
+    def stage(self, record: int, change: Change) -> None:
+        """Apply a change that is being written with a record."""
+        self.table.replace(change.found, change.is_replaced, change.after)
+        self._staged[record] = change._replace(found=Found(change.before, []))  # do not pin merged runs
+        self._note(change.entry, change.after.size, is_earlier=False)
+
+    def committed(self, record: int) -> None:
+        """Withdraw what a durable change takes out of digests."""
+        if (change := self._staged.pop(record, None)) is None:
+            return
+        self.count(change)
+        for one in change.entry.withdrawals:
+            if self._withdraw(one):
+                self.add_figure("withdrawn", one.queue, 1)
+            elif one.is_update and (queue := self._queues.get(one.queue)) is not None:
+                self._leases_of(queue).withdraw(one.successor)  # its digest has been leased meanwhile
+
+    def failed(self, record: int) -> None:
+        """Take back the changes of a record and of all later ones."""
+        while self._staged and next(reversed(self._staged)) >= record:
+            _, change = self._staged.popitem()
+            self.table.put(change.before)
+            for origin in () if change.entry.ends_rewrite else change.entry.origins:
+                self._origins.pop(origin, None)
+
+    def count(self, change: Change) -> None:
+        """Add a change's figures."""
+        for name, queues in change.figures:
+            for number, count in counts_by_queue(queues):
+                self.add_figure(name, number, count)
+
+    def add_figure(self, name: str, number: int, count: int) -> None:
+        """Add to one of `FIGURES` of a queue."""
+        queue = self._queues.get(number)
+        if queue is not None and (name != "without_key" or queue.defined.settings.key is not None):
+            self.figures[number][name] += count
+            self.totals[queue.tenant][name] += count
+
+    def _note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
+        self.log_weight += ENTRY_WEIGHT + pair_count + len(entry.withdrawals)
+        for origin in entry.origins:
+            self._origins.setdefault(origin, is_earlier)
+        if len(self._origins) > 2 * ORIGINS_KEPT:
+            self._origins = dict(islice(self._origins.items(), len(self._origins) - ORIGINS_KEPT, None))
+
+    def _within_limit(self, decision: Decision) -> Mask:
+        """Return which of the changed pairs may be stored. Those that are known already always may."""
+        table, queues = self.table, decision.after.queue
+        is_kept = np.ones(len(queues), np.bool_)
+        if table.size + len(queues) <= OPEN_SHARE * self._size_max:
+            return is_kept
+        is_new, size = decision.before.is_blank() & ~decision.after.is_blank(), table.size
+        for number, count in counts_by_queue(queues[is_new]):
+            own_room = self._size_max // len(self.policies) - table.counts[number]
+            room = min(self._size_max - size, max(int(OPEN_SHARE * self._size_max) - size, own_room), count)
+            is_kept[np.flatnonzero(is_new & (queues == number))[max(room, 0) :]] = False
+            size += max(room, 0)
+        return is_kept
+
+    # ---- digests -------------------------------------------------------------------------------
+
+    def _is_waiting(self, queues: U4, sequences: I8) -> Mask:
+        is_waiting = np.zeros(len(queues), np.bool_)
+        for number, _ in counts_by_queue(queues):
+            queue = self._queues[number]
+            own = np.flatnonzero((queues == number) & (sequences >= queue.head))
+            is_waiting[own] = list(map(self._leases_of(queue).can_withdraw, sequences[own].tolist()))
+        return is_waiting
+
+    def _withdrawals(
+        self, decision: Decision, shares: Sequence[StoredShare], now_s: float
+    ) -> list[Withdrawal]:
+        """Return the withdrawals, and let each successor count as held for as long as its predecessor."""
+        after, chosen = decision.after, np.flatnonzero(decision.was_waiting)
+        has_news = (after.sequence > 0) & decision.has_started
+        with_news = set(zip(after.queue[has_news].tolist(), after.sequence[has_news].tolist(), strict=True))
+        successors: dict[tuple[int, int], int] = {}
+        columns = after.queue[chosen], decision.before.sequence[chosen], after.sequence[chosen]
+        for number, sequence, successor in zip(*(column.tolist() for column in columns), strict=True):
+            successors[number, sequence] = successor or successors.get((number, sequence), 0)
+        share_of = {share.queue: share for share in shares}
+        held_s: dict[int, F8] = {}
+        for (number, sequence), successor in successors.items():
+            if successor:
+                queue = self._queues[number]
+                if number not in held_s:
+                    held_s[number] = np.zeros(share_of[number].count)
+                held_s[number][successor - queue.next] = now_s - self._leases_of(queue).since_s(sequence)
+        for number, seconds in held_s.items():
+            share_of[number].held_s = seconds.astype("<f8").tobytes()
+        return [
+            Withdrawal(number, sequence, successor, successor > 0 and (number, successor) not in with_news)
+            for (number, sequence), successor in successors.items()
+        ]
+
+    def _withdraw(self, withdrawal: Withdrawal) -> bool:
+        if (queue := self._queues.get(withdrawal.queue)) is None:
+            return False
+        leases = self._leases_of(queue)
+        has_lost_successor = withdrawal.successor and leases.deliverable(withdrawal.successor) is None
+        return not has_lost_successor and leases.withdraw(withdrawal.sequence)
+
+
+def _keys(matched: Matched, source: KeySource, event_count: int) -> U8:
+    if source.attribute is None:
+        return np.zeros(event_count, np.uint64)
+    keys = matched.keys_of(source.attribute)
+    return np.where(keys == NO_KEY, keys, mixed(keys ^ np.uint64(source.salt)))

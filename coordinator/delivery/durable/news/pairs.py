@@ -1,0 +1,208 @@
+"""What queues remember of each pair of a key and a subscription, in a few arrays that are sorted by key.
+
+New pairs form a *run* of their own, and runs of similar length are merged. So a lookup searches only a few
+runs, and a pair needs no memory beyond its columns. A change marks the old row as removed and adds a new one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
+from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
+
+RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
+RUN_LENGTH_MIN = 1_024
+REMOVED_SHARE_MAX = 0.125
+REMOVED = 0  # no queue has this number
+Mask = npt.NDArray[np.bool_]
+DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64)
+
+
+class Pairs(NamedTuple):
+    """Columns of pairs. A pair that neither matches nor cools down is *blank*, and is not kept.
+
+    Attributes
+    ----------
+    key : uint64[n]
+        A hash of the tenant, the key's name and its value.
+    rule : uint64[n]
+        The low half of the subscription's handle, above a checksum of its id and expression.
+    queue : uint32[n]
+    seen : uint32[n]
+        If the key's latest event matched, its time in seconds since the epoch, rounded up; otherwise 0.
+    told : int64[n]
+        When a cooldown began, in microseconds since the epoch; or 0.
+    sequence : int64[n]
+        Of the notification that has the pair in a digest; or 0.
+    """
+
+    key: U8
+    rule: U8
+    queue: U4
+    seen: U4
+    told: I8
+    sequence: I8
+
+    @classmethod
+    def zeros(cls, size: int) -> Pairs:
+        """Return blank pairs."""
+        columns: list[np.ndarray] = [np.zeros(size, dtype) for dtype in DTYPES]
+        return cls(*columns)
+
+    @property
+    def size(self) -> int:
+        """The number of pairs."""
+        return len(self.key)
+
+    def columns(self) -> list[np.ndarray]:
+        """Return all columns."""
+        return list(self)
+
+    def take(self, chosen: I8 | Mask) -> Pairs:
+        """Return some of the pairs."""
+        return Pairs._make(column[chosen] for column in self)
+
+    def is_blank(self) -> Mask:
+        """Return which pairs have nothing to remember."""
+        is_blank: Mask = (self.seen == 0) & (self.told == 0)
+        return is_blank
+
+    def blanked(self) -> Pairs:
+        """Return the same pairs with nothing to remember."""
+        return Pairs.zeros(self.size)._replace(key=self.key, rule=self.rule, queue=self.queue)
+
+    def identities(self) -> U8:
+        """Return a hash of each pair's key, subscription and queue."""
+        return pair_identities(self.key, self.rule, self.queue)
+
+
+NO_PAIRS = Pairs.zeros(0)
+
+
+def pair_identities(key: U8, rule: U8, queue: U4) -> U8:
+    """Return one number for each triple."""
+    return key ^ mixed(mixed(rule) + queue)
+
+
+def joined(parts: Sequence[Pairs]) -> Pairs:
+    """Concatenate pairs."""
+    parts = [part for part in parts if part.size] or [NO_PAIRS]
+    return parts[0] if len(parts) == 1 else Pairs._make(map(np.concatenate, zip(*parts, strict=True)))
+
+
+class Found(NamedTuple):
+    """Copies of some pairs, and their places in each run. It is valid until the table changes."""
+
+    pairs: Pairs
+    places: list[tuple[Pairs, I8]]
+
+
+class PairTable:
+    """The pairs of all queues.
+
+    Attributes
+    ----------
+    size : int
+    counts : Counter of int
+        By queue.
+    """
+
+    def __init__(self) -> None:
+        self._runs: list[Pairs] = []
+        self.size = 0
+        self.counts: Counter[int] = Counter()
+
+    def find(self, keys: U8) -> Found:
+        """Return the pairs of some keys, which are ascending and distinct."""
+        places = []
+        for run in self._runs:
+            start = run.key.searchsorted(keys)
+            hit = np.flatnonzero(run.key.take(start, mode="clip") == keys)
+            if len(hit):
+                start = start[hit]
+                places.append((run, expand_slices(start, run.key.searchsorted(keys[hit], "right") - start)))
+        return _found(places)
+
+    def between(self, low: int, high: int) -> Found:
+        """Return the pairs whose keys are from `low` to `high`, inclusive."""
+        first, last = np.uint64(low), np.uint64(high)
+        return _found(
+            [
+                (run, np.arange(run.key.searchsorted(first), run.key.searchsorted(last, "right")))
+                for run in self._runs
+            ]
+        )
+
+    def replace(self, found: Found, is_removed: Mask, added: Pairs) -> None:
+        """Remove some of the pairs that were just found, and add those of `added` that are not blank."""
+        first = 0
+        for run, places in found.places:
+            run.queue[places[is_removed[first : first + len(places)]]] = REMOVED
+            first += len(places)
+        self._count(found.pairs.queue[is_removed], -1)
+        kept = np.flatnonzero(~added.is_blank())
+        if len(kept):
+            self._runs.append(added.take(kept[added.key[kept].argsort()]))
+            self._count(self._runs[-1].queue, 1)
+        self._merge()
+
+    def put(self, pairs: Pairs) -> None:
+        """Add or replace pairs, and remove those that are blank. Of repeated pairs, the last counts."""
+        identities, last = np.unique(pairs.identities()[::-1], return_index=True)
+        keys = np.sort(pairs.key)
+        found = self.find(keys[run_starts(keys)])
+        known = found.pairs.identities()
+        is_replaced = identities.take(identities.searchsorted(known), mode="clip") == known
+        self.replace(found, is_replaced, pairs.take(pairs.size - 1 - last))
+
+    def _count(self, queues: U4, sign: int) -> None:
+        self.size += sign * len(queues)
+        for queue, count in counts_by_queue(queues):
+            self.counts[queue] += sign * count
+            if not self.counts[queue]:
+                del self.counts[queue]
+
+    def _merge(self) -> None:
+        runs, count = self._runs, 1
+        if (total := sum(run.size for run in runs)) - self.size > REMOVED_SHARE_MAX * total:
+            count = len(runs)
+        else:
+            merged = runs[-1].size if runs else 0
+            while count < len(runs) and runs[-count - 1].size < max(RUN_RATIO * merged, RUN_LENGTH_MIN):
+                count += 1
+                merged += runs[-count].size
+            if count == 1:
+                return
+        run = _merged(runs[-count:])
+        runs[-count:] = [run] if run.size else []
+
+
+def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
+    """Return each queue number with how often it occurs."""
+    if not len(queues):
+        return []
+    if (queues == queues[0]).all():
+        return [(queues.item(0), len(queues))]
+    numbers, counts = np.unique(queues, return_counts=True)
+    return list(zip(numbers.tolist(), counts.tolist(), strict=True))
+
+
+def _found(places: list[tuple[Pairs, I8]]) -> Found:
+    places = [(run, at[run.queue[at] != REMOVED]) for run, at in places]
+    return Found(joined([run.take(at) for run, at in places]), places)
+
+
+def _merged(runs: list[Pairs]) -> Pairs:
+    order = np.concatenate([run.key for run in runs]).argsort(kind="stable")  # linear for sorted runs
+    order = order[np.concatenate([run.queue for run in runs])[order] != REMOVED]
+    # A column that no queue uses stays in pages that were never written, which take no memory.
+    return Pairs._make(
+        np.concatenate(parts).take(order) if any(map(np.any, parts)) else np.zeros(len(order), parts[0].dtype)
+        for parts in zip(*runs, strict=True)
+    )

@@ -1,0 +1,95 @@
+"""The settings of the queues that have a key or a cooldown, as arrays."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.base.arrays import I8, U4
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+
+SECONDS_MAX = 2**32 - 1
+TTL_SLACK_RATIO = 100
+"""A key's time is rounded up by this part of its lifetime, so that most events need no write."""
+
+
+class KeySource(NamedTuple):
+    """A key that queues of one tenant share: its attribute, if any, and the salt of its hashes."""
+
+    attribute: str | None
+    salt: int
+
+
+class Policies:
+    """One *slot* for each queue, and a last one that stands for all others and remembers nothing.
+
+    Attributes
+    ----------
+    sources : dict of str to list of KeySource
+        By tenant. `source` is each slot's index in its tenant's list.
+    """
+
+    def __init__(self, queues: Iterable[Queue]) -> None:
+        ordered = sorted(queues, key=lambda queue: queue.number)
+        self.tenant_numbers: dict[str, int] = {}
+        indexes: dict[str, dict[tuple[str | None, int], int]] = {}
+        rows = []
+        for queue in ordered:
+            defined, settings = queue.defined, queue.defined.settings
+            own = indexes.setdefault(queue.tenant, {})
+            rows.append(
+                (
+                    queue.number,
+                    self.tenant_numbers.setdefault(queue.tenant, len(self.tenant_numbers)),
+                    own.setdefault((settings.key, defined.key_changes), len(own)),
+                    round(settings.cooldown_s * 1e6),
+                    math.ceil(settings.key_ttl_s),
+                    settings.is_digest,
+                )
+            )
+        columns = np.array([*rows, (2**32, -1, 0, 0, -SECONDS_MAX, 0)], np.int64).T.copy()
+        self._numbers, self.tenant, self.source, self.cooldown_us, self.ttl_s, is_digest = columns
+        self.is_digest: Mask = is_digest.astype(np.bool_)
+        self.sources = {
+            tenant: [KeySource(key, _salt(tenant, key, changes)) for key, changes in own]
+            for tenant, own in indexes.items()
+        }
+
+    def __len__(self) -> int:
+        return len(self._numbers) - 1
+
+    def slots(self, queues: U4) -> I8:
+        """Return the slot of each queue number."""
+        slots = self._numbers.searchsorted(queues)
+        return np.where(self._numbers[slots] == queues, slots, len(self))
+
+    def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
+        """Return which pairs matched at their key's latest event, and have not been forgotten."""
+        found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
+        return found
+
+    def is_cooling(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
+        """Return which pairs are in a cooldown."""
+        cooldown_us = self.cooldown_us[slots]
+        found: Mask = (pairs.told != 0) & (cooldown_us > 0) & (now_us < pairs.told + cooldown_us)
+        return found
+
+    def seen_now(self, slots: I8, now_us: int) -> I8:
+        """Return `Pairs.seen` for events at this time."""
+        seen: I8 = np.minimum(seconds_of(now_us) + self.ttl_s[slots] // TTL_SLACK_RATIO, SECONDS_MAX)
+        return seen
+
+
+def seconds_of(time_us: int) -> int:
+    """Round a time up to seconds, within the range of `Pairs.seen`."""
+    return min(max(-(-time_us // 1_000_000), 1), SECONDS_MAX)
+
+
+def _salt(*parts: object) -> int:
+    return int.from_bytes(hashlib.blake2b(msgspec.json.encode(parts), digest_size=8).digest())

@@ -1,0 +1,153 @@
+"""Reads one attribute of every event of a batch, and hashes it, for the queues that have it as their key.
+
+A key is a string, a number or a Boolean, alone or as the only value of an array. 7 and 7.0 are the same
+key, and "7" is another. The hashes are stored, so they must not change.
+"""
+
+from __future__ import annotations
+
+import functools
+import operator
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
+from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.values import encode_texts
+from pubsub_cluster.protocol.batch import Buffer, column_views
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
+from pubsub_cluster.protocol.batch.validation import ColumnView
+
+_INTEGER, _TEXT, _OTHER = map(np.uint64, (0x243F6A8885A308D3, 0x13198A2E03707344, 0xA4093822299F31D0))
+_WORD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
+_MSGPACK_ARRAY = b"\xdd"
+_first = operator.attrgetter("m0")
+
+
+def event_keys(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], attribute: str
+) -> U8:
+    """Return a hash of each event's key; 0 if it has none, or was refused."""
+    if header["format"] == "columns":
+        views = [view for view in column_views(header, buffers) if view.name == attribute]
+        keys = _of_column(views[0]) if views else np.zeros(header["event_count"], np.uint64)
+        keys[list(refused)] = 0
+        return keys
+    offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
+    values = None if refused else _all_at_once(header["format"], offsets, data, attribute)
+    if values is None:
+        decode = DECODERS[header["format"]]
+        values = [
+            None if at in refused else _only_value(decode(data[start:stop]), attribute)
+            for at, (start, stop) in enumerate(pairwise(offsets.tolist()))
+        ]
+    return _of_values(values)
+
+
+def _all_at_once(form: str, offsets: I8, data: memoryview, attribute: str) -> list[Any] | None:
+    """Decode only the members that can hold the key; None if the batch needs the general decoder."""
+    count, documents = len(offsets) - 1, data[offsets.item(0) : offsets.item(-1)]
+    try:
+        names, decode = _decoder(form, attribute)
+        events = decode(documents if form == "json" else _MSGPACK_ARRAY + count.to_bytes(4) + documents)
+    except (*DECODE_ERRORS, ValueError):  # msgspec refuses some names of fields
+        return None
+    if len(events) != count:
+        return None
+    if len(names) == 1:
+        values = list(map(_first, events))
+        if list not in (kinds := set(map(type, values))) and msgspec.msgpack.Ext not in kinds:
+            return values
+    members = (dict(zip(names, msgspec.structs.astuple(event), strict=True)) for event in events)
+    values = [_only_value(one, attribute) for one in members]
+    return None if msgspec.msgpack.Ext in set(map(type, values)) else values
+
+
+@functools.lru_cache(1_024)
+def _decoder(form: str, attribute: str) -> tuple[list[str], Callable[[Any], list[Any]]]:
+    names = [attribute, *(attribute[:at] for at, character in enumerate(attribute) if character == ".")]
+    rename = {f"m{at}": name for at, name in enumerate(names)}
+    event: Any = msgspec.defstruct("Keyed", [(field, Any, None) for field in rename], rename=rename, gc=False)
+    if form == "json":
+        return names, msgspec.json.Decoder(event).decode_lines
+    return names, msgspec.msgpack.Decoder(list[event]).decode
+
+
+def _only_value(event: Any, attribute: str) -> Any:
+    values = list(_values(event, attribute))
+    return values[0] if len(values) == 1 else None
+
+
+def _values(value: Any, path: str) -> Iterator[Any]:
+    """Yield the values at a path. As in rules, a dot is a step into an object, or part of a name."""
+    if isinstance(value, list):
+        for one in value:
+            yield from _values(one, path)
+    elif isinstance(value, dict):
+        for at, character in enumerate(f"{path}." if path else ""):
+            if character == "." and path[:at] in value:
+                yield from _values(value[path[:at]], path[at + 1 :])
+    elif value is not None and not path:
+        yield value
+
+
+def _of_column(view: ColumnView) -> U8:
+    if view.text_offsets is not None:
+        keys = _of_texts(view.text_offsets, view.values.tobytes(), _TEXT)
+    elif view.type in ("bool", "float64"):
+        keys = _of_values(view.values.astype(np.bool_ if view.type == "bool" else np.float64).tolist())
+    else:
+        keys = _of_integers(view.values.astype(np.int64))
+    if (offsets := view.list_offsets) is not None:
+        keys = np.append(keys, np.uint64(0))[offsets[:-1]] * (np.diff(offsets) == 1)
+    return keys if view.valid is None else keys * (view.valid != 0)
+
+
+def _of_values(values: list[Any]) -> U8:
+    kinds = set(map(type, values))
+    if kinds == {str}:
+        return _of_texts(*encode_texts(values), _TEXT)
+    if kinds == {int} and min(values) >= INT64_MIN and max(values) <= INT64_MAX:
+        return _of_integers(np.array(values, np.int64))
+    integers: dict[int, int] = {}
+    texts: dict[int, str] = {}
+    others: dict[int, str] = {}
+    for at, value in enumerate(values):
+        if type(value) is float and value.is_integer():
+            value = int(value)
+        if type(value) is str:
+            texts[at] = value
+        elif type(value) is int and INT64_MIN <= value <= INT64_MAX:
+            integers[at] = value
+        elif type(value) in (int, float, bool):
+            others[at] = hex(value) if type(value) is int else repr(value)
+    keys = np.zeros(len(values), np.uint64)
+    keys[list(integers)] = _of_integers(np.array(list(integers.values()), np.int64))
+    for found, kind in ((texts, _TEXT), (others, _OTHER)):
+        keys[list(found)] = _of_texts(*encode_texts(list(found.values())), kind)
+    return keys
+
+
+def _of_integers(values: I8) -> U8:
+    return mixed(values.view(np.uint64) + _INTEGER)
+
+
+def _of_texts(offsets: I8, data: bytes, kind: np.uint64) -> U8:
+    """Hash texts as the sum of their scrambled 8-byte words, each with its position."""
+    sizes = np.diff(offsets)
+    counts = (sizes + 7) >> 3
+    ends = np.zeros(len(counts) + 1, np.int64)
+    np.cumsum(counts, out=ends[1:])
+    position = np.arange(ends[-1]) - ends[:-1].repeat(counts)
+    start = offsets[:-1].repeat(counts) + 8 * position
+    words = np.ndarray(len(data) + 1, "<u8", data + bytes(8), strides=(1,))[start]
+    words &= _WORD_MASKS[np.minimum(offsets[1:].repeat(counts) - start, 8)]
+    sums = np.zeros(len(words) + 1, np.uint64)
+    np.cumsum(mixed(mixed(words) + mixed(position.view(np.uint64) + kind)), out=sums[1:])
+    return mixed(np.diff(sums[ends]) + mixed(sizes.view(np.uint64) + kind))

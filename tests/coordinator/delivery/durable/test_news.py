@@ -1,0 +1,246 @@
+"""Queues with a key or a cooldown agree with a plain model, across restarts, failed writes and sweeps."""
+
+import datetime
+import random
+import sqlite3
+import time
+import uuid
+from collections import defaultdict
+from contextlib import closing
+from functools import partial
+from zoneinfo import ZoneInfo
+
+import numpy as np
+import pytest
+
+from pubsub_cluster.coordinator.delivery.durable import outbox_store
+from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
+from pubsub_cluster.coordinator.delivery.durable.news import pairs, sweep
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
+from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
+from tests.support.news_model import NewsModel
+from tests.support.outbox_driver import OutboxDriver
+
+QUEUES = {
+    "plain": {},
+    "some": {"owners": ("a", "b")},
+    "keyed": {"key": "k", "key_ttl_s": 20},
+    "other": {"key": "j", "owner_prefix": "a"},
+    "cooled": {"cooldown_s": 5},
+    "both": {"key": "k", "cooldown_s": 5, "owners": ("a", "é")},
+    "digest": {"key": "k", "digest_s": 1e-3},
+    "cooled-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 9, "key_ttl_s": 30},
+}
+
+
+class Site(Catalogue):
+    """Publishes events that say which rows they match, and stands in for `RuleFacts`."""
+
+    def __init__(self, folder, quotas=None):
+        super().__init__("default")
+        self.folder, self.quotas, self.now_s = folder, quotas, 1_000
+        self.driver = None
+        self.restart()
+
+    def restart(self):
+        if self.driver is not None:
+            self.driver.service.close()
+        self.driver = OutboxDriver(self.folder, self.quotas, rules=self, now_us=lambda: self.now_s * 10**6)
+        self.memory = self.driver.service.memory
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.driver.service.close()
+
+    def identities(self, _, rows):
+        return self.columns.handle[rows] << np.uint64(32)
+
+    def removed(self):
+        return lambda handles: np.zeros(len(handles), bool)
+
+    def current(self, tenant, block, rows):
+        return list(rows)
+
+    def stage(self, events, batch_id=None):
+        header, buffers, _ = payload_from_dicts(events)
+        matched = self.matched("default", [event["rows"] for event in events])._replace(
+            batch_id=batch_id or uuid.uuid4().hex,
+            matched_at=self.now_s * 10**6,
+            events_json=partial(events_as_json, header, buffers),
+            keys_of=partial(event_keys, header, buffers, ()),
+        )
+        return self.driver.service.keep(matched)
+
+    def wait(self):
+        self.driver.until(lambda: not self.driver.service._outstanding)
+        self.driver._now_s = max(self.driver._now_s, time.monotonic() + 1)  # short digests are due
+
+    def publish(self, events, batch_id=None):
+        self.stage(events, batch_id)
+        self.wait()
+
+    def drain(self, name):
+        found = []
+        self.wait()
+        while items := self.driver.lease(name, max=1_000):
+            found += [(one.event["n"], handle - 1) for one in items for handle in one.handles]
+            self.driver.settle(name, "ack", items)
+        return sorted(found)
+
+
+def is_taken(settings, row):
+    owner = NAMES[row % len(NAMES)]
+    return owner in settings.get("owners", NAMES) and owner.startswith(settings.get("owner_prefix", ""))
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(pairs, "RUN_LENGTH_MIN", 2)
+    monkeypatch.setattr(sweep, "SLICE_PAIRS", 40)
+    monkeypatch.setattr(sweep, "LOG_WEIGHT_MIN", 100)
+    monkeypatch.setattr(sweep, "INTERVAL_S", 2)
+    draw, numbers, write = random.Random(seed), iter(range(10**6)), outbox_store._write
+    names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
+    models, liked = {name: NewsModel(**QUEUES[name]) for name in names}, defaultdict(list)
+
+    def batch():
+        events = []
+        for _ in range(draw.choice([1, 1, 4, 25])):
+            key = draw.choice([None, *range(6), "x", "a longer key"])
+            if draw.random() < 0.5:
+                liked[key] = sorted(draw.sample(range(9), draw.randrange(5)))
+            events.append({"n": next(numbers), "k": key, "j": draw.randrange(3), "rows": liked[key]})
+        return events
+
+    def failing(connection, jobs, state):
+        if any(isinstance(job, outbox_store.StoredRecord) for job in jobs):
+            raise sqlite3.OperationalError("disk I/O error")
+        return write(connection, jobs, state)
+
+    with Site(tmp_path) as site:
+        for name in names:
+            site.driver.create_queue(name, **QUEUES[name])
+        for step in range(60):
+            site.now_s += draw.choice([0, 0, 1, 3, 12])
+            batches, fails = [batch() for _ in range(draw.randint(1, 3))], draw.random() < 0.1
+            with monkeypatch.context() as patch:
+                if fails:
+                    patch.setattr(outbox_store, "_write", failing)
+                records = [site.stage(events, f"{step}-{at}") for at, events in enumerate(batches)]
+                site.wait()
+            for events, record in zip(batches, records, strict=True):
+                for event in () if fails and record else events:
+                    for name, model in models.items():
+                        rows = [row for row in event["rows"] if is_taken(QUEUES[name], row)]
+                        model.take(event, rows, site.now_s)
+            if draw.random() < 0.15:
+                site.restart()
+                if (
+                    not fails
+                    and records[0]
+                    and all(QUEUES[name].keys() & {"key", "cooldown_s"} for name in names)
+                ):
+                    assert not site.stage(batches[0], f"{step}-0")  # resent, because its reply was lost
+            for name in names:
+                if draw.random() < 0.3 or step == 59:
+                    assert site.drain(name) == models[name].drain(), (step, name)
+        site.now_s += 40 * 86_400
+        site.driver.until(lambda: not site.memory.table.size)
+        assert not site.memory.table.counts
+
+
+def event(n, key, *rows):
+    return {"n": n, "k": key, "rows": list(rows)}
+
+
+def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        assert site.stage([event(0, "x", 1)]) < site.stage([event(1, "x", 1)])
+        site.wait()
+        assert not site.stage([event(2, "x", 1)]) and site.memory.totals["default"]["suppressed"] == 2
+        assert site.stage([event(3, "x")]) < site.stage([event(4, "x")])
+
+
+def test_updates_do_not_put_a_digest_off(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1_000)
+        queue = site.driver.service.outbox.queues.named("default", "q")
+        site.publish([event(0, "x", 0)])
+        queue.shares.oldest.record.queued_s -= 900
+        site.publish([event(1, "y", 0)])
+        for n in range(2, 200):
+            site.publish([event(n, "x", 0)])
+        site.restart()
+        queue = site.driver.service.outbox.queues.named("default", "q")
+        assert queue.waiting_count == 2 and not site.drain("q")
+        site.driver._now_s += 100
+        assert site.drain("q") == [(1, 0), (199, 0)]
+
+
+def test_an_update_during_a_lease_is_not_news(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1e-3)
+        site.publish([event(0, "x", 0)])
+        items = site.driver.lease("q")
+        site.publish([event(1, "x", 0)])
+        site.driver.settle("q", "ack", items)
+        assert len(items) == 1 and not site.drain("q")
+
+
+def test_at_the_limit_a_queue_repeats_and_leaves_room_for_others(tmp_path):
+    with Site(tmp_path, OutboxQuotas(remembered_max=10)) as site:
+        site.driver.create_queue("large", key="k", owners=("a",))
+        site.driver.create_queue("small", key="k", owners=("ab",))
+        for _ in range(2):
+            site.publish([event(n, n, 0) for n in range(12)])
+            site.publish([event(0, "x", 1)])
+        assert len(site.drain("large")) == 12 + 4 and site.drain("small") == [(0, 1)]
+        assert site.memory.totals["default"]["not_remembered"] == 8
+
+
+@pytest.mark.parametrize("damage", ["DELETE FROM pair_log", "UPDATE pair_log SET value = x'00'"])
+def test_after_damage_a_queue_repeats_and_misses_nothing(tmp_path, damage):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        for events in ([event(0, "x", 0)], [event(1, "x")], [event(2, "y", 0)]):
+            site.publish(events)
+        site.drain("q")
+    with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
+        connection.execute(f"{damage} WHERE number = 2")
+    with Site(tmp_path) as site:
+        assert site.driver.store.health.damaged_records == 1
+        site.publish([event(3, "x", 0), event(4, "y", 0)])
+        assert site.drain("q") == [(3, 0)]
+        site.driver.until(lambda: site.driver.store.state.pairs.first > 2)
+        site.restart()
+        assert not site.driver.store.health.damaged_records and site.memory.table.size == 2
+
+
+def test_an_outbox_of_format_3_keeps_its_notifications(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("old")
+        site.publish([event(0, "x", 0)])
+    with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
+        connection.execute("DROP TABLE pair_log")
+        connection.execute("UPDATE meta SET value = '3' WHERE key = 'format'")
+    with Site(tmp_path) as site:
+        site.driver.create_queue("new", key="k")
+        site.publish([event(1, "x", 0), event(2, "x", 0)])
+        assert (len(site.drain("old")), site.drain("new")) == (3, [(1, 0)])
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"])
+@pytest.mark.parametrize("at", ["00:00", "02:15", "08:00:30", "23:30"])
+def test_a_daily_time_comes_once_a_day_all_year(zone, at):
+    instants = [datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC).timestamp()]
+    for _ in range(366):
+        instants.append(next_local_time(at, zone, int(instants[-1])))
+    local = [datetime.datetime.fromtimestamp(one, ZoneInfo(zone)) for one in instants[1:]]
+    assert len({one.date() for one in local}) == 366 == (local[-1].date() - local[0].date()).days + 1
+    assert sum(one.time() != datetime.time.fromisoformat(at) for one in local) <= 1

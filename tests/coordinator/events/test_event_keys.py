@@ -1,0 +1,53 @@
+"""A key has one hash, however its batch is encoded."""
+
+import json
+import random
+
+import pytest
+
+from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts, payload_from_json
+
+VALUES = [7, -1, 0, 2**63 - 1, 2**70, 1.5, True, False, "7", "", "\0", "é" * 4, "12345678", "x" * 300]
+
+
+def keys(payload, name="k", refused=()):
+    return event_keys(payload.header, payload.buffers, refused, name).tolist()
+
+
+def encodings(events):
+    return payload_from_dicts(events), payload_from_json(json.dumps(events))
+
+
+def test_equal_values_have_one_hash_and_others_differ():
+    known = {}
+    for at, value in enumerate(VALUES):
+        events = [{"k": value}, {"k": [value]}, {"k": None}, {}, {"k": [1, 2]}, {"k": {"a": 1}}]
+        (known[at],) = keys(payload_from_dicts(events[:1]))
+        for payload in encodings(events):
+            assert keys(payload) == [known[at], known[at], 0, 0, 0, 0]
+            assert keys(payload, refused={0}) == [0, known[at], 0, 0, 0, 0]
+        assert keys(payload_from_columns({"k": [value, None, value]})) == [known[at], 0, known[at]]
+    assert len(set(known.values()) - {0}) == len(VALUES)
+    assert keys(payload_from_dicts([{"k": one} for one in [*VALUES, 7.0]])) == [*known.values(), known[0]]
+
+
+@pytest.mark.parametrize("name", ["a.b.c", 'say "hi".b.c'])
+def test_a_dot_is_a_step_or_part_of_a_name(name):
+    first = name.partition(".")[0]
+    events = [
+        {name: 1},
+        {first: {"b": {"c": 1}}},
+        {f"{first}.b": {"c": 1}},
+        {first: [{"b.c": 1}]},
+        {first: 1},
+    ]
+    (one,) = keys(payload_from_dicts([{"k": 1}]))
+    for payload in encodings(events):
+        assert keys(payload, name) == [one, one, one, one, 0]
+
+
+def test_similar_texts_do_not_collide():
+    draw = random.Random(1)
+    texts = {"".join(draw.choices("ab\0", k=draw.randrange(26))) for _ in range(50_000)}
+    assert len(set(keys(payload_from_columns({"k": list(texts)})))) == len(texts)

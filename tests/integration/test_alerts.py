@@ -1,0 +1,212 @@
+"""Queues with a key or a cooldown in a running cluster."""
+
+import datetime
+import itertools
+import json
+import random
+import re
+import runpy
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster import Client, Cluster
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.cli.data.queues import queue as queue_command
+from pubsub_cluster.client.queue_items import QueueItem, QueueItems
+from pubsub_cluster.gateway.webhooks.batching import lanes_of
+from tests.support.clusters import WAIT_S_MAX, next_generation, wait_until
+from tests.support.news_model import NewsModel
+
+pytestmark = pytest.mark.cluster
+ROOT = Path(__file__).parents[2]
+_tenants = (f"t{number}" for number in itertools.count())
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(pin=False) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.data_dir, tenant=next(_tenants), timeout_s=WAIT_S_MAX) as client:
+        yield client
+
+
+def drain(client, name, wait_s=0):
+    found = []
+    while items := client.queue_receive(name, max=1_000, wait_s=wait_s):
+        found += items
+        client.queue_ack(name, items)
+    return found
+
+
+def test_a_model_agrees_across_kills_retries_expiry_and_changing_rules():
+    draw, settings = random.Random(27), {"key": "k", "key_ttl_s": 20, "cooldown_s": 3}
+    model, rules, now_s = NewsModel(**settings), {}, 1_000
+    with Cluster(pin=False, injected_clock=True) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.queue_put("q", **settings)
+        for step in range(80):
+            name, choice = f"r{draw.randrange(5)}", draw.random()
+            if name not in rules or choice < 0.1:
+                rules[name] = (name, step, limit := draw.randrange(8))
+                client.subscribe(f"v > {limit} AND v != {100 + step}", id=name, owner=name[-1], replace=True)
+            elif choice < 0.15:
+                client.unsubscribe(rules.pop(name)[0])
+            elif choice < 0.4:
+                client.update(name, metadata={"step": step})
+            now_s += draw.choice([0, 1, 1, 9])
+            events = [
+                {"n": 10 * step + at, "k": draw.choice([None, 1, 2, "x", "y"]), "v": draw.randrange(10)}
+                for at in range(draw.randint(1, 6))
+            ]
+            for event in events:
+                model.take(event, [rule for rule in rules.values() if event["v"] > rule[2]], now_s)
+            if step % 20 == 9:  # the client resends it, whether or not it was stored
+                pending = client.publish_soon(events, at=now_s * 10**6)
+                if step > 40:
+                    client.status()
+                cluster.kill()
+                cluster.start()
+                pending.result()
+            else:
+                client.publish(events, at=now_s * 10**6)
+            if step == 50:
+                next_generation(client)
+        received = [(one.event["n"], name) for one in drain(client, "q") for name in one.ids]
+    assert sorted(received) == [(n, rule[0]) for n, rule in model.drain()]
+
+
+def test_a_digest_is_current(client):
+    client.queue_put("daily", key="listing.id", digest_s=3_600)
+    for owner in ("ann", "bob", "eva"):
+        client.subscribe("price < 900 AND NOT sold = true", id=owner, owner=owner)
+    changes = [("edited", 850), ("dropped", 1200), ("edited", 840), ("dropped", 880), ("typo", 90)]
+    for id, price in [*changes, ("typo", 9000), ("sold", 700)]:
+        client.publish({"listing": {"id": id}, "price": price})
+    client.publish(json.dumps({"listing": {"id": "sold"}, "price": 700, "sold": True}))
+    client.unsubscribe_owner("eva")
+    client.update("bob", "price < 860")
+    client.update("ann", metadata={"name": "bikes"})
+    client.queue_put("daily", key="listing.id", digest_s=0.01)
+    told = [(one.owner, one.event["price"]) for one in drain(client, "daily", wait_s=0.5)]
+    assert sorted(told) == [("ann", 840), ("ann", 880), ("bob", 840)]
+    client.publish({"listing": {"id": "edited"}, "price": 870})
+    assert not drain(client, "daily", wait_s=0.2)
+    assert client.queue_get("daily")["withdrawn"] == 3 * 3 + 3
+
+
+def test_another_key_starts_afresh_and_tenants_are_apart(client, cluster):
+    with Client(cluster.data_dir, tenant=next(_tenants)) as other:
+        for one in (client, other):
+            one.subscribe("v > 0")
+            one.queue_put("q", key="k")
+            one.publish([{"k": 1, "v": 1}, {"v": 1}, {"k": 1, "v": 1}, {"k": 1, "v": float("nan")}])
+        other.publish({"k": 1, "v": 0})
+    client.dry_run([{"k": 1, "v": 0}])
+    client.publish({"k": 1, "v": 1})
+    figures = client.queue_get("q")
+    assert [figures[name] for name in ("backlog", "suppressed", "without_key", "remembered")] == [2, 2, 1, 1]
+    client.queue_put("q", key="j")
+    client.publish({"k": 1, "v": 0})
+    client.queue_put("q", key="k")
+    client.publish({"k": 1, "v": 1})
+    assert client.queue_get("q")["backlog"] == client.status()["delivery_queues"]["suppressed"] + 1 == 3
+
+
+def test_unsubscribing_can_discard_the_backlog_and_the_state(client):
+    client.queue_put("plain")
+    client.queue_put("keyed", key="k")
+    for owner in ("ann", "eva"):
+        client.subscribe("k > 0", owner=owner)
+    client.publish([{"k": 1}, {"k": 2}])
+    assert client.unsubscribe_owner("eva", discard=True) == 1
+    wait_until(lambda: client.queue_get("keyed")["remembered"] == 2, "eva's pairs are forgotten")
+    client.publish({"k": 1})
+    assert [[one.owner for one in drain(client, name)] for name in ("plain", "keyed")] == [
+        ["ann"] * 3,
+        ["ann"] * 2,
+    ]
+
+
+def test_a_digest_comes_at_its_local_time(client):
+    client.subscribe("k > 0")
+    now = datetime.datetime.now(ZoneInfo("Asia/Kathmandu"))
+    client.queue_put(
+        "q", digest_at=f"{now - datetime.timedelta(minutes=5):%H:%M}", time_zone="Asia/Kathmandu"
+    )
+    client.publish([{"k": 1}, {"k": 2}])
+    assert not client.queue_receive("q", wait_s=0.2)
+    soon = datetime.datetime.now(now.tzinfo) + datetime.timedelta(seconds=2)
+    client.queue_put("q", digest_at=f"{soon:%H:%M:%S}", time_zone="Asia/Kathmandu")
+    assert len(client.queue_receive("q", max=1, wait_s=30)) == 2
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"digest_at": "8 am"}, "not a time of day"),
+        ({"digest_at": "08:00", "digest_s": 5}, "both"),
+        ({"digest_at": "08:00", "time_zone": "Europe"}, "unknown time zone"),
+        ({"digest_at": "08:00", "time_zone": "../x"}, "unknown time zone"),
+        ({"time_zone": "Europe/Berlin"}, "without `digest_at`"),
+        ({"key": ""}, "key"),
+        ({"cooldown_s": float("inf")}, "finite"),
+    ],
+)
+def test_invalid_settings_are_refused(client, settings, text):
+    with pytest.raises(CallerError, match=text):
+        client.queue_put("q", **settings)
+
+
+def test_the_command_takes_and_shows_the_settings(cluster):
+    options = "--key id --key-ttl 86400 --cooldown 60 --digest-at 08:00 --time-zone Europe/Berlin"
+    for command in (f"put shown {options}", "show shown"):
+        done = CliRunner().invoke(queue_command, f"{command} --data {cluster.data_dir}")
+        assert "daily at 08:00 Europe/Berlin" in done.output and "id, forgotten after 1 day" in done.output
+    assert "0 suppressed" in done.output
+
+
+def test_a_large_digest_is_posted_in_parts():
+    fields = dict.fromkeys(QueueItem.__struct_fields__) | {"owner": "ann"}
+    items = QueueItems(QueueItem(**fields | {"sequence": at}) for at in range(5))
+    [lane] = lanes_of(items, 1, 2, 13)
+    assert [[one.sequence for one in part] for part in lane] == [[0, 1], [2, 3], [4]]
+
+
+def test_the_price_alert_example_makes_one_call(capsys):
+    runpy.run_path(str(ROOT / "examples/price_alerts.py"), run_name="__main__")
+    assert re.match(r"The webhook was called for \[100\.\d+\]; 49\d further", capsys.readouterr().out)
+
+
+def test_the_marketplace_example_sends_one_current_mail(capsys):
+    runpy.run_path(str(ROOT / "examples/marketplace.py"), run_name="__main__")
+    assert capsys.readouterr().out == "Day 1\n  to ann: edited at 840, reduced at 880\nDay 2\n"
+
+
+@pytest.mark.parametrize("name", ["marketplace", "price_alerts"])
+def test_the_examples_are_short(name):
+    assert len((ROOT / f"examples/{name}.py").read_text().splitlines()) < 80
+
+
+@pytest.mark.parametrize(
+    ("guide", "printed"),
+    [
+        ("alerts", "[101, 103]\n"),
+        ("saved-searches", """road bike -kids "carbon frame" 900.0\nann ['Road racing bike']\n"""),
+    ],
+)
+def test_the_guides_print_what_they_say(guide, printed, capsys):
+    code = "".join(
+        re.findall(r"```python\n(.*?)```", (ROOT / f"docs/guides/{guide}.md").read_text(), re.DOTALL)
+    )
+    code = code.replace('queue_receive("daily")', 'queue_receive("daily", wait_s=1)')
+    with Cluster(pin=False) as cluster, cluster.client() as client:
+        exec(
+            code.replace('digest_at="08:00", time_zone="Europe/Berlin"', "digest_s=1e-6"), {"client": client}
+        )
+    assert capsys.readouterr().out == printed
