@@ -9,6 +9,7 @@ import importlib.util
 import ipaddress
 import logging
 import os
+import signal
 import socket
 import subprocess
 import threading
@@ -54,7 +55,7 @@ class GatewayProcess:
         url = f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
         self.status: dict[str, Any] = {"url": url, "pid": None, "restarts": 0}
         self._stopping = threading.Event()
-        self._has_loaded = False
+        self._has_loaded = self._must_reload = False
         self._silent_s = 0.0
         self._first_attempt = threading.Event()
         self._thread = threading.Thread(target=self._supervise, name="gateway", daemon=True)
@@ -75,6 +76,10 @@ class GatewayProcess:
     def watched(self) -> Watched:
         """Describe the process to the watchdog."""
         return Watched("gateway", self.status["pid"], is_overdue=self._silent_s > SILENCE_S_MAX)
+
+    def reload_certificate(self) -> None:
+        """Have the gateway read its certificate and key again, at its next heartbeat."""
+        self._must_reload = True
 
     def stop(self) -> None:
         """Let the gateway finish its open requests and exit, without waiting for that."""
@@ -122,6 +127,9 @@ class GatewayProcess:
                 if pipe.read():
                     self._silent_s, self._has_loaded = 0.0, True
                     self._first_attempt.set()
+                    if self._must_reload:  # before its first heartbeat, the signal would end it
+                        self._must_reload = False
+                        process.send_signal(signal.SIGHUP)
             process.terminate()
             try:
                 return process.wait(STOP_GRACE_S)

@@ -12,7 +12,7 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.server import AGAIN, Coordinator
-from pubsub_cluster.system.process import SHORT_SLICE_US, on_stop, set_time_slice
+from pubsub_cluster.system.process import SHORT_SLICE_US, on_reload, on_stop, set_time_slice
 
 
 def run_coordinator(
@@ -48,6 +48,8 @@ def _run(
             life.stop()
 
     on_stop(stop)  # install once, so that no old coordinator is kept alive and no signal is missed
+    if gateway is not None and config.http_cert is not None:
+        on_reload(gateway.reload_certificate)
     jobs: dict[int, Job] = {}
     while True:
         lives = [Coordinator(config, on_ready, parent_pid, jobs, gateway)]

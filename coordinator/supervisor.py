@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import logging
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -22,7 +24,7 @@ from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
 from pubsub_cluster.system.liveness import CHECK_INTERVAL_S, LivenessCheck
 from pubsub_cluster.system.log_setup import configure_logging, event
-from pubsub_cluster.system.process import on_stop
+from pubsub_cluster.system.process import on_reload, on_stop
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 5.0
@@ -57,6 +59,8 @@ class Supervisor:
     def run(self) -> int:
         """Run until the cluster is stopped, or cannot even start once; return the exit status."""
         on_stop(self.stop)
+        if json.loads(self._settings).get("http_cert") is not None:
+            on_reload(self._reload)
         quick_ends = 0
         is_first = True
         while not self._stopping:
@@ -83,6 +87,10 @@ class Supervisor:
         self._stopping = True
         if self._process is not None:
             self._process.terminate()
+
+    def _reload(self) -> None:
+        if self._process is not None:
+            self._process.send_signal(signal.SIGHUP)
 
     def _run_once(self) -> int:
         arguments = ["--ready-fd", str(self._ready_fd), "--parent", str(os.getpid())]

@@ -72,9 +72,11 @@ LOG_TAIL_LINES = 8
     help="Also accept clients on this port. It is open to anyone until `account add`.",
 )
 @click.option(
-    "--http", metavar="HOST:PORT", help="Serve the HTTP API and web console, and print a login link."
+    "--http", metavar="HOST:PORT", help="Serve the HTTP API and web console. A terminal gets a login link."
 )
-@click.option("--http-cert", metavar="FILE", help="Serve HTTPS with this PEM certificate chain.")
+@click.option(
+    "--http-cert", metavar="FILE", help="Serve HTTPS with this PEM certificate chain; SIGHUP reloads it."
+)
 @click.option("--http-key", metavar="FILE", help="The certificate's private key, if it is in another file.")
 @click.option(
     "--cors-allow",
@@ -278,7 +280,10 @@ def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, h
     pids = process_ids(status)
     links = {}
     if gateway := status.get("http"):
-        links = {"http": gateway["url"], "login": new_login_link(config.data_dir, gateway["url"])}
+        links = {"http": gateway["url"], "login": f"run pubsub-cluster login --data {config.data_dir}"}
+        # A link grants all roles, so it stays out of logs. Even the terminal of a container is logged.
+        if as_json or (sys.stdout.isatty() and os.getpid() != 1):
+            links["login"] = new_login_link(config.data_dir, gateway["url"])
     if as_json:
         emit_json(
             {

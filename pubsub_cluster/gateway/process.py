@@ -8,6 +8,7 @@ import contextlib
 import gc
 import os
 import resource
+import signal
 import socket
 import sys
 import warnings
@@ -31,6 +32,7 @@ def serve(
     import uvicorn
 
     from pubsub_cluster.gateway.app import create_app
+    from pubsub_cluster.gateway.http.certificate import reload_certificate
     from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
     from pubsub_cluster.gateway.http.draining import SHUTDOWN_S_MAX
     from pubsub_cluster.system.memory import keep_memory
@@ -40,6 +42,9 @@ def serve(
 
     class Server(uvicorn.Server):
         async def main_loop(self) -> None:
+            if cert is not None and self.config.ssl is not None:
+                loop = asyncio.get_running_loop()
+                loop.add_signal_handler(signal.SIGHUP, reload_certificate, self.config.ssl, cert, key)
             _beat()
             await super().main_loop()
 

@@ -16,6 +16,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from types import FrameType
 from typing import NoReturn, TypeVar
 
 SHORT_SLICE_US = 100
@@ -60,6 +61,27 @@ def on_stop(stop: Callable[[], None]) -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda *_: stop())
+
+
+def on_reload(reload: Callable[[], None]) -> None:
+    """Call `reload` on SIGHUP, unless this process's terminal was closed: `on_stop` still handles that."""
+    previous, had_terminal = signal.getsignal(signal.SIGHUP), _has_terminal()
+
+    def handle(number: int, frame: FrameType | None) -> None:
+        if had_terminal and callable(previous) and not _has_terminal():
+            previous(number, frame)
+        else:
+            reload()
+
+    signal.signal(signal.SIGHUP, handle)
+
+
+def _has_terminal() -> bool:
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
+    except OSError:
+        return False
+    return True
 
 
 def pin_to(cpu: int | None) -> int | None:

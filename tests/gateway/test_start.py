@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import select
+import signal
 import socket
 import ssl
 import subprocess
 import sys
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +24,66 @@ from pubsub_cluster.cli.main import cli
 from pubsub_cluster.coordinator.config import ClusterConfig, http_address
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.gateway.login_links import FOLDER, new_login_link, redeem
+from tests.support.clusters import wait_until
 from tests.support.gateways import listening
+from tests.support.services import COMMAND, started
+
+
+def make_certificate(folder, kind="ec -pkeyopt ec_paramgen_curve:P-256"):
+    """Write the files `cert` and `key`, and return a context that trusts only them."""
+    command = (
+        f"openssl req -x509 -newkey {kind} -nodes -keyout key -out cert "
+        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
+    return ssl.create_default_context(cafile=folder / "cert")
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("more", [[], ["--supervise"]])
+def test_sighup_reloads_the_certificate(tmp_data_dir, tmp_path, more):
+    old, log = make_certificate(tmp_path), tmp_path / "log"
+    options = [
+        "--shards=1",
+        "--http=127.0.0.1:0",
+        f"--http-cert={tmp_path}/cert",
+        f"--http-key={tmp_path}/key",
+    ]
+    with started([*COMMAND, "start", f"--data={tmp_data_dir}", *options, *more], log) as process:
+        url = re.search(r"https://\S+", log.read_text())[0]
+        with httpx.Client(base_url=url, verify=old, trust_env=False, timeout=60) as kept:
+            (tmp_path / "key").write_text("half written")
+            process.send_signal(signal.SIGHUP)
+            wait_until(lambda: "was not reloaded" in log.read_text(), "the error is logged")
+            assert kept.get("/healthz").is_success
+            new = make_certificate(tmp_path, "rsa:2048")
+            process.send_signal(signal.SIGHUP)
+            wait_until(lambda: "reloaded the TLS" in log.read_text(), "the certificate is reloaded")
+        assert httpx.get(f"{url}/readyz", verify=new, trust_env=False, timeout=60).is_success
+    assert process.returncode == 0 and "restarting" not in log.read_text()
+
+
+@pytest.mark.cluster
+def test_a_terminal_gets_a_login_link_and_closing_it_stops_the_cluster(tmp_data_dir, tmp_path):
+    make_certificate(tmp_path)
+    options = [
+        "--shards=1",
+        "--http=127.0.0.1:0",
+        f"--http-cert={tmp_path}/cert",
+        f"--http-key={tmp_path}/key",
+    ]
+    ours, theirs = os.openpty()
+    command = ["setsid", "--ctty", *COMMAND, "start", f"--data={tmp_data_dir}", *options]
+    with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=subprocess.DEVNULL) as process:
+        try:
+            os.close(theirs)
+            with open(ours, "rb", buffering=0) as terminal:
+                assert any(
+                    b"/#login=" in line for line in takewhile(lambda one: b"next" not in one, terminal)
+                )
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
 
 
 @pytest.mark.cluster
@@ -31,12 +93,7 @@ def test_first_start_serves_over_tls(tmp_data_dir: Path, tmp_path: Path) -> None
         assert result.exit_code == 0, result.output
         return json.loads(result.stdout)
 
-    make_certificate = (
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out cert "
-        "-subj /CN=test -addext subjectAltName=IP:127.0.0.1"
-    )
-    subprocess.run(make_certificate.split(), cwd=tmp_path, check=True, capture_output=True)
-    trust = ssl.create_default_context(cafile=tmp_path / "cert")
+    trust = make_certificate(tmp_path)
     tls = f"--http-cert={tmp_path}/cert", f"--http-key={tmp_path}/key"
     origins = "--cors-allow=https://a.test", "--cors-allow=https://b.test"
     ready = command("start", "--detach", "--shards=1", "--http=127.0.0.1:0", *tls, *origins)
