@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pubsub_cluster.cli.cluster.status_summary import headline, summary
-from pubsub_cluster.cli.common import cluster_options, emit_json, json_option
+from pubsub_cluster.cli.common import EXIT_ERROR, cluster_options, emit_json, json_option
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -18,9 +18,14 @@ if TYPE_CHECKING:
 @click.command()
 @click.option("--all", "show_all", is_flag=True, help="Print every field, worker and segment.")
 @click.option("--prometheus", "as_metrics", is_flag=True, help="Print metrics in the Prometheus format.")
+@click.option(
+    "--check", is_flag=True, help="Exit with 1 if the cluster is UNHEALTHY, as a health check needs."
+)
 @cluster_options
 @json_option
-def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_json: bool) -> None:
+def status(
+    connect: Callable[[], Client], show_all: bool, as_metrics: bool, check: bool, as_json: bool
+) -> None:
     """Show the health and state of a running cluster.
 
     The first line says HEALTHY, DEGRADED or UNHEALTHY. The reasons and main counters follow on one screen.
@@ -32,10 +37,14 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
       pubsub-cluster status --json | jq .generation
       pubsub-cluster status --prometheus > /var/lib/node_exporter/pubsub_cluster.prom
     """
+    from pubsub_cluster.protocol.health import health
+
     if as_metrics and as_json:
         raise click.UsageError("--prometheus and --json are mutually exclusive: choose one")
     with connect() as client:
         found = client.status()
+    if check and "workers" not in found:
+        raise click.UsageError("--check needs the whole cluster's status, which a named tenant does not see")
     if as_metrics:
         from pubsub_cluster.gateway.prometheus import exposition
 
@@ -43,13 +52,13 @@ def status(connect: Callable[[], Client], show_all: bool, as_metrics: bool, as_j
     elif "workers" not in found:  # a named tenant sees only its own figures
         emit_json(found) if as_json else click.echo(page(found))
     elif as_json:
-        from pubsub_cluster.protocol.health import health
-
         emit_json({**found, "health": health(found)._asdict()})
     elif show_all:
         click.echo("\n".join([*headline(found), "", page(found)]))
     else:
         click.echo(summary(found))
+    if check and health(found).verdict == "unhealthy":
+        raise SystemExit(EXIT_ERROR)
 
 
 def page(found: dict[str, Any]) -> str:

@@ -1,0 +1,17 @@
+# Build it in the root of a checkout: docker build -f deploy/Dockerfile -t pubsub-cluster .
+FROM python:3.13-slim
+
+# The kernels are compiled for any x86-64 processor with AVX2. For others, pass --build-arg CPU=generic.
+ARG CPU=x86-64-v3
+ENV NUMBA_CPU_NAME=$CPU NUMBA_CPU_FEATURES="" PUBSUB_CLUSTER_CACHE=/opt/pubsub-cache PUBSUB_CLUSTER_DATA=/volume/data
+
+COPY . /src
+RUN pip install --no-cache-dir --constraint /src/constraints.txt "/src[http]" \
+    && pubsub-cluster precompile \
+    && install -d -o 10001 -g 10001 /volume
+
+USER 10001:10001
+VOLUME /volume
+EXPOSE 8080
+HEALTHCHECK --start-period=120s --timeout=30s CMD ["pubsub-cluster", "status", "--check"]
+CMD ["pubsub-cluster", "start", "--http", "0.0.0.0:8080", "--log-format", "json"]

@@ -1,0 +1,88 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: pubsub-cluster
+spec:
+  clusterIP: None
+  selector:
+    app: pubsub-cluster
+  ports:
+    - name: http
+      port: 8080
+      targetPort: http
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: pubsub-cluster
+spec:
+  serviceName: pubsub-cluster
+  replicas: 1 # a second pod would be another cluster, with other subscriptions
+  selector:
+    matchLabels:
+      app: pubsub-cluster
+  template:
+    metadata:
+      labels:
+        app: pubsub-cluster
+    spec:
+      terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: false
+      enableServiceLinks: false # their variables would begin with PUBSUB_CLUSTER_, like our own
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # Otherwise each mount opens the data directory to the group, and `start` refuses it.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: pubsub-cluster
+          image: pubsub-cluster # built from the Dockerfile beside this file
+          # Other pods share the node's CPUs, so the workers are not pinned.
+          args: [pubsub-cluster, start, --http, "0.0.0.0:8080", --log-format, json, --no-pin]
+          ports:
+            - name: http
+              containerPort: 8080
+          resources:
+            requests: { cpu: "2", memory: 4Gi }
+            limits: { cpu: "2", memory: 4Gi } # the CPU limit sets the number of workers
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          startupProbe: # ten minutes, for a large catalogue
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            timeoutSeconds: 5
+          # It asks the coordinator itself. It has no --check, because a restart does not repair a full disk.
+          livenessProbe:
+            exec:
+              command: [pubsub-cluster, status]
+            periodSeconds: 30
+            timeoutSeconds: 30
+            failureThreshold: 4
+          volumeMounts:
+            - { name: data, mountPath: /volume }
+            - { name: shm, mountPath: /dev/shm }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: shm
+          emptyDir: { medium: Memory, sizeLimit: 2Gi } # it counts towards the memory limit
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 10Gi

@@ -1,0 +1,67 @@
+"""The commands and probes of the files in `deploy/`, with a temporary data directory, on loopback."""
+
+import json
+import os
+import re
+import subprocess
+import tomllib
+from pathlib import Path
+
+import httpx
+import pytest
+import yaml
+
+from tests.support.services import COMMAND, started
+
+ROOT = Path(__file__).parents[2]
+DOCKERFILE = (ROOT / "deploy/Dockerfile").read_text()
+UNIT = (ROOT / "deploy/pubsub-cluster.service").read_text()
+_, STATEFUL_SET = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
+[CONTAINER] = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
+HEALTH_CHECK, DOCKER_START = map(json.loads, re.findall(r"CMD (\[.*\])", DOCKERFILE))
+PROBES = [CONTAINER[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")]
+
+SERVICES = {
+    "docker": (DOCKER_START, [{"exec": {"command": HEALTH_CHECK}}]),
+    "kubernetes": (CONTAINER["args"], PROBES),
+    "systemd": (re.search(r"ExecStart=(.+)", UNIT)[1].split(), []),
+}
+
+
+def local(command, data_dir):
+    program, *arguments = command
+    assert Path(program).name == "pubsub-cluster"
+    arguments = [re.sub(r".+:8080$", "127.0.0.1:0", one) for one in arguments]
+    return [*COMMAND, *(one.replace("/var/lib/alerts", str(data_dir)) for one in arguments)]
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", SERVICES)
+def test_the_service_serves_http_and_logs_no_login_link(name, tmp_data_dir, tmp_path):
+    (start, probes), log = SERVICES[name], tmp_path / "log"
+    env = os.environ | {"PUBSUB_CLUSTER_DATA": str(tmp_data_dir)}
+
+    def run(command):
+        return subprocess.run(
+            local(command, tmp_data_dir), env=env, capture_output=True, text=True, timeout=90
+        )
+
+    with started(local(start, tmp_data_dir), log, env) as process:
+        login = json.loads(run(["pubsub-cluster", "login", "--token", "--json"]).stdout)
+        headers = {"Authorization": f"Bearer {login['token']}"}
+        with httpx.Client(base_url=login["http"], headers=headers, trust_env=False, timeout=60) as http:
+            assert http.post("/v1/subscriptions", json={"expr": "price > 100"}).is_success
+            assert all(http.get(one["httpGet"]["path"]).is_success for one in probes if "httpGet" in one)
+        commands = [one["exec"]["command"] for one in probes if "exec" in one]
+        assert not any(run(command).returncode for command in commands)
+    assert process.returncode == 0 and "#login=" not in log.read_text()
+    assert all(run(command).returncode for command in commands)
+
+
+def test_the_image_gets_every_folder_of_the_package():
+    folders = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"][
+        "package-dir"
+    ].values()
+    assert {f"!{name}" for name in folders} <= set(
+        (ROOT / "deploy/Dockerfile.dockerignore").read_text().split()
+    )
