@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Mapping
 from functools import partial
+from typing import Any
 
 import msgspec
 import orjson
 
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import BusyError, LimitError, PubSubError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
@@ -172,11 +175,10 @@ class BatchService:
         if self._durable.active:  # first, because a refused batch must notify nobody
             origin = publisher, batch_id, publication.fingerprint, batch.now_us
             keys_of = partial(_keys_of, batch, publication, span)
+            version = INT64_MAX if _has_time_columns(publication.form.batch) else batch.version
             try:
                 record = self._durable.keep(
-                    Matched(
-                        *origin, merged, batch.catalogue, batch.counts.owners, json_of, batch.version, keys_of
-                    )
+                    Matched(*origin, merged, batch.catalogue, batch.counts.owners, json_of, version, keys_of)
                 )
             except PubSubError as error:
                 return Reply({}, error=error)
@@ -216,6 +218,11 @@ class BatchService:
             notifier.notify(merged.offsets, refused, unqualified(publisher), batch_id, json_of, now_s)
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
+
+
+def _has_time_columns(header: Mapping[str, Any]) -> bool:
+    """Return whether some values are stored as microseconds, so that the events cannot be matched again."""
+    return "times" in header or any("time" in column for column in header.get("columns", ()))
 
 
 def _keys_of(batch: OpenBatch, publication: Publication, span: tuple[int, int], attribute: str) -> U8:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import operator
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from datetime import datetime
 from itertools import pairwise
 from typing import Any
 
@@ -19,6 +20,7 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
 from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch import Buffer, column_views
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
@@ -121,6 +123,8 @@ def _of_values(values: list[Any]) -> U8:
     for at, value in enumerate(values):
         if type(value) is float and value.is_integer():
             value = int(value)
+        elif type(value) is datetime:
+            value = iso_text(value)
         if type(value) is str:
             texts[at] = value
         elif type(value) is int and INT64_MIN <= value <= INT64_MAX:

@@ -6,6 +6,7 @@ import contextlib
 import weakref
 import zlib
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import msgspec
 import numpy as np
@@ -15,6 +16,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest
+from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache, compacted
@@ -26,6 +28,8 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 _LOW_HALF = 0xFFFFFFFF
+_TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
+TESTS_KEPT = 64
 
 
 class RuleFacts:
@@ -37,6 +41,8 @@ class RuleFacts:
         self._resources, self._registry, self._store, self._texts = resources, registry, store, texts
         self._of_row: U8 = np.zeros(0, np.uint64)  # filled lazily; 0 is unknown
         self._catalogue: Callable[[], CatalogueReader | None] = lambda: None
+        self._schema = registry.schema
+        self._tests: dict[bytes, Callable[[Any], bool]] = {}  # of edited subscriptions, by expression
 
     def identities(self, catalogue: CatalogueReader, rows: I4) -> U8:
         """Return a number for each row that stays the same until its expression is edited.
@@ -113,7 +119,7 @@ class RuleFacts:
             with contextlib.suppress(PubSubError):  # a stale notification is better than a missing one
                 texts = self._texts.of(self._resources.catalogue_reader, places[edited])
                 for at, (_, expression) in zip(edited.tolist(), texts, strict=True):
-                    is_kept[at] = self._holds(expression or b"", events[at])
+                    is_kept[at] = _TAGGED_INFINITY in events[at] or self._holds(expression or b"", events[at])
         if is_kept.all():
             return list(rows)
         flags, result = iter(is_kept.tolist()), []
@@ -124,10 +130,20 @@ class RuleFacts:
         return result
 
     def _holds(self, expression: bytes, event: bytes) -> bool:
-        from pubsub_cluster.language.reference.naive import holds  # rarely needed, and slow to import
-        from pubsub_cluster.language.syntax.json_form import expression_from_any
-
         schema, limits = self._registry.schema, self._registry.limits
         header, buffers, _ = payload_from_documents("json", [event])
         (values,) = exact_values(header, buffers, [0], schema, limits)
-        return holds(expression_from_any(decode_json(expression), limits, schema), values, schema)
+        if schema is not self._schema or len(self._tests) >= TESTS_KEPT:
+            self._schema, self._tests = schema, {}
+        if expression not in self._tests:
+            from pubsub_cluster.language.reference.naive import compile_expression  # slow to import
+            from pubsub_cluster.language.syntax.json_form import expression_from_any
+
+            tree = expression_from_any(decode_json(expression), limits, schema)
+            self._tests[expression] = compile_expression(tree, schema)
+        return self._tests[expression](values)
+
+    def keys(self, events: Sequence[bytes], attribute: str) -> U8:
+        """Return the hashes of the keys of stored events."""
+        header, buffers, _ = payload_from_documents("json", list(events))
+        return event_keys(header, buffers, (), attribute)

@@ -36,6 +36,7 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         Sequences alone repeat after a copy of the data directory is put back, and so may the clock.
     version : int
         Of the catalogue that the events were matched against. Like the nonce, it is only stored.
+        It is the largest integer if their JSON cannot be matched again, as with time columns.
     """
 
     publisher: str

@@ -3,16 +3,18 @@
 import datetime
 import itertools
 import json
+import math
 import random
 import re
 import runpy
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
+import pyarrow
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Client, Cluster
+from pubsub_cluster import Client, Cluster, attr
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
@@ -98,6 +100,28 @@ def test_a_digest_is_current(client):
     client.publish({"listing": {"id": "edited"}, "price": 870})
     assert not drain(client, "daily", wait_s=0.2)
     assert client.queue_get("daily")["withdrawn"] == 3 * 3 + 3
+
+
+@pytest.mark.parametrize("as_table", [False, True])
+@pytest.mark.parametrize("value", [5, math.inf, datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)], ids=str)
+def test_editing_metadata_takes_nothing_out_of_a_digest(client, value, as_table):
+    client.queue_put("q", key="v", digest_s=1e-3)
+    client.subscribe(attr("v") >= value, id="a")
+    for _ in range(2):
+        client.publish(pyarrow.table({"v": [value]}) if as_table else [{"v": value}])
+    client.update("a", metadata={"name": "new"})
+    assert len(drain(client, "q", wait_s=0.2)) == 1
+
+
+def test_a_thing_that_an_edit_left_out_is_news_after_the_edit_is_undone(client):
+    client.queue_put("q", key="k", digest_s=1e-3)
+    client.subscribe("p < 900", id="a")
+    client.publish([{"k": 1, "p": 500}, {"k": 2, "p": 50}])
+    client.update("a", "p < 100")
+    assert [one.event["k"] for one in drain(client, "q", wait_s=0.2)] == [2]
+    client.update("a", "p < 900")
+    client.publish({"k": 1, "p": 500})
+    assert [one.event["k"] for one in drain(client, "q", wait_s=0.2)] == [1]
 
 
 def test_another_key_starts_afresh_and_tenants_are_apart(client, cluster):

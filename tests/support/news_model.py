@@ -12,8 +12,7 @@ class NewsModel:
     def take(self, event, rules, now_s):
         key = event.get(self.key)
         if key is None or now_s > self.seen.get(key, -math.inf) + self.ttl_s:
-            self.matching[key] = []
-            self.waiting += self.digest.pop(key, ())
+            self.matching[key] = [rule for _, rule in self.digest.get(key, ())]
         held = [rule for _, rule in self.digest.pop(key, ())]
         for rule in set(held) - set(rules):
             del self.told[key, rule]

@@ -123,7 +123,7 @@ class Consumers:
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
     current : callable
-        ``current(queue, block, rows)``: a keyed digest's rows, with the subscriptions that still match.
+        ``current(queue, block, rows, sequences)``: a keyed digest's rows, without stale subscriptions.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class Consumers:
         outbox: Outbox,
         cache: ChunkCache,
         send: Callable[[bytes, list[Buffer]], bool],
-        current: Callable[[Queue, Block, Sequence[Row]], list[Row]],
+        current: Callable[[Queue, Block, Sequence[Row], Sequence[int]], list[Row]],
     ) -> None:
         self._outbox, self._cache, self._send, self._current = outbox, cache, send, current
         self._consumed: dict[Queue, Consumed] = {}
@@ -349,7 +349,7 @@ class Consumers:
         self, lease: int, leases: Leases, block: Block, rows: list[Row], items: list[Item]
     ) -> tuple[list[Row], list[Item]]:
         """Settle the leased notifications that have no subscription left, and return the others."""
-        rows = self._current(leases.queue, block, rows)
+        rows = self._current(leases.queue, block, rows, [item.sequence for item in items])
         for row, item in zip(rows, items, strict=True):
             if not row.ids:
                 leases.ack(lease, item.sequence, time.monotonic())

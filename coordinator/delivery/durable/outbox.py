@@ -225,8 +225,11 @@ class Outbox:
             self._add(queue, share)
         return header
 
-    def committed(self, number: int) -> list[tuple[Queue, int]]:
-        """Mark a record durable; return its queues, each with the notifications it got."""
+    def committed(self, number: int, make_room: Callable[[], None] = lambda: None) -> list[tuple[Queue, int]]:
+        """Mark a record durable; return its queues, each with the notifications it got.
+
+        `make_room` may settle what the record replaces, before a full queue drops anything.
+        """
         record = self._records[number]
         record.is_committed = True
         if not record.shares:
@@ -237,6 +240,8 @@ class Outbox:
             queue.kept = share.last
             found.append((queue, share.open_count))
             self._count_committed(queue, share)
+        make_room()
+        for queue, _ in found:
             self._keep_within_bounds(queue)
         self._keep_all_within_bounds()
         return found

@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     check_record_size,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, Plan
+from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
@@ -72,6 +73,9 @@ class Rules(Protocol):
 
     def removed(self) -> RemovedTest:
         """Return a test for removed subscriptions."""
+
+    def keys(self, events: Sequence[bytes], attribute: str) -> U8:
+        """Return the hashes of the keys of stored events."""
 
     def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
         """Return notifications with only the subscriptions that still match."""
@@ -285,7 +289,7 @@ class DurableService:
                 self.memory.count(change)
             return 0
         if self.outbox.queues.named_count:
-            self._check_room(header, size_bytes)
+            self._check_room(header, size_bytes, change.entry.withdrawals if change else ())
         number = self._write(header, chunks, change, now_s)
         for chunk, block in enumerate(routed.blocks):
             self._cache.put((number, chunk), block, sizes[chunk])
@@ -312,8 +316,22 @@ class DurableService:
         header = RecordHeader(0, "", "", None, [], [0], [len(chunk)], time.time())
         self._when_committed[self._write(header, [chunk], change, time.monotonic())] = done
 
-    def _current(self, queue: Queue, block: Block, rows: Sequence[Row]) -> list[Row]:
+    def _current(
+        self, queue: Queue, block: Block, rows: Sequence[Row], sequences: Sequence[int]
+    ) -> list[Row]:
         current = self._rules.current(queue.tenant, block, rows)
+        left_out = [
+            (block.events[row.event_index], sequence, handle)
+            for row, now, sequence in zip(rows, current, sequences, strict=True)
+            if len(now.handles) < len(row.handles)
+            for handle in set(row.handles).difference(now.handles)
+        ]
+        if left_out:  # they were not told, so they must be news if an edit is undone
+            events, numbers, handles = zip(*left_out, strict=True)
+            keys = self._rules.keys(events, str(queue.defined.settings.key))
+            if (change := self.memory.forgetting(queue, keys, numbers, handles)).after.size:
+                with contextlib.suppress(StoreError):
+                    self._store_change(change, lambda _: None)
         self.memory.add_figure("withdrawn", queue.number, sum(not row.ids for row in current))
         return current
 
@@ -329,12 +347,13 @@ class DurableService:
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
 
-    def _check_room(self, header: RecordHeader, size_bytes: int) -> None:
-        outbox = self.outbox
+    def _check_room(self, header: RecordHeader, size_bytes: int, withdrawals: Sequence[Withdrawal]) -> None:
+        outbox, withdrawn = self.outbox, Counter(one.queue for one in withdrawals) if withdrawals else {}
         for share in header.shares:
             if (queue := outbox.queues[share.queue]).refuses:
+                count = share.count - withdrawn.get(share.queue, 0)
                 try:
-                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, share.count, size_bytes)
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
                 except BusyError:
                     self.consumers.of(queue).refused += 1
                     self.refused[queue.tenant] += 1
@@ -371,7 +390,7 @@ class DurableService:
         self._outstanding_bytes -= self._outstanding.pop(number)
         if error is None:
             now_s = time.monotonic()
-            for queue, count in self.outbox.committed(number):
+            for queue, count in self.outbox.committed(number, lambda: self.memory.committed(number)):
                 if queue.definition is None:
                     self.sender.wake(queue)
                     continue
@@ -380,7 +399,6 @@ class DurableService:
                 self.consumers.wake(queue)
                 if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
                     self.on_backlog(queue)
-            self.memory.committed(number)
         else:
             self.memory.failed(number)
             self.outbox.failed(number)

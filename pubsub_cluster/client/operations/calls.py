@@ -266,10 +266,16 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         and what those remember of the subscriptions. Dead letters stay.
         """
         count = await self._catalogue.remove_owner(owner)
+        is_forgetting = False  # a discard in one keyed queue has all of them forget removed subscriptions
         for queue in await self.queue_list() if discard else ():
-            if queue["backlog"] or queue.get("remembered"):
-                with contextlib.suppress(UnknownQueueError):  # deleted meanwhile
-                    await self.queue_discard(queue["name"], owner=owner)
+            name, remembers = queue["name"], bool(queue.get("remembered"))
+            with contextlib.suppress(UnknownQueueError):  # deleted meanwhile
+                # A discard waits for the disk, and looking does not.
+                if (remembers and not is_forgetting) or (
+                    queue["backlog"] and await self.queue_waiting(name, owner=owner, max=1, raw=True)
+                ):
+                    await self.queue_discard(name, owner=owner)
+                    is_forgetting |= remembers
         return count
 
     async def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:

@@ -111,9 +111,10 @@ def decide(
     slots = policies.slots(before.queue)
     was_matching = policies.is_matching(before, slots, now_us)
     is_cooling, has_cooldown = policies.is_cooling(before, slots, now_us), policies.cooldown_us[slots] > 0
-    was_waiting = was_matching & policies.is_digest[slots] & (before.sequence > 0)
+    was_waiting = (before.seen > 0) & policies.is_digest[slots] & (before.sequence > 0)
     if was_waiting.any():
         was_waiting[was_waiting] = is_waiting(before.queue[was_waiting], before.sequence[was_waiting])
+        was_matching |= was_waiting  # a key does not expire while it is in a digest
 
     continues = np.zeros(len(order), np.bool_)
     continues[1:] = previous[event[1:]] == event[:-1]

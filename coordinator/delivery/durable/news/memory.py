@@ -10,6 +10,7 @@ import hashlib
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from functools import cache
 from itertools import islice
 from typing import NamedTuple
 
@@ -148,14 +149,29 @@ class Memory:
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
         event_count = len(matches.offsets) - 1
-        keys = np.concatenate([_keys(matched, one, event_count) for one in policies.sources[tenant]])
+        keys = self._keys(matched, tenant, slots, event_count)
         event = np.arange(event_count).repeat(np.diff(matches.offsets))[offered.match]
         event += policies.source[slots] * event_count
         rules = self._identities(matched.catalogue, matches.rows[offered.match])
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
-        decision = decide(self.table, policies, number, keys, offers, matched.matched_at, self._is_waiting)
+        decision = decide(self.table, policies, number, keys, offers, matched.matched_at, self.is_waiting)
         news = QueueMatches(offered.match[decision.is_news], offered.queue[decision.is_news])
         return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
+
+    def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> U8:
+        """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
+        policies, keys_of = self.policies, cache(matched.keys_of)
+        sources, needed = policies.sources[tenant], {0}
+        if len(sources) > 1:  # one without matches or pairs has nothing to decide
+            slots = np.append(offered_slots, policies.slots(np.fromiter(self.table.counts, np.uint32)))
+            needed = set(
+                policies.source[slots[policies.tenant[slots] == policies.tenant_numbers[tenant]]].tolist()
+            )
+        keys = np.zeros((len(sources), event_count), np.uint64)
+        for at in needed:
+            if (attribute := sources[at].attribute) is not None:
+                keys[at] = _salted(keys_of(attribute), sources[at])
+        return keys.ravel()
 
     def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
         """Complete a plan for the shares that are about to be staged.
@@ -252,7 +268,21 @@ class Memory:
 
     # ---- digests -------------------------------------------------------------------------------
 
-    def _is_waiting(self, queues: U4, sequences: I8) -> Mask:
+    def forgetting(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Change:
+        """Return the change that forgets the pairs of some notifications, each with one subscription."""
+        policies = self.policies
+        slot = policies.slots(np.array([queue.number], np.uint32))[0]
+        source = policies.sources[queue.tenant][policies.source[slot]]
+        found = self.table.find(np.unique(_salted(keys, source)))
+        wanted = {(queue.number, one, handle % 2**32) for one, handle in zip(sequences, handles, strict=True)}
+        columns = found.pairs.queue, found.pairs.sequence, found.pairs.rule >> np.uint64(32)
+        known = zip(*(column.tolist() for column in columns), strict=True)
+        is_replaced = np.fromiter(map(wanted.__contains__, known), np.bool_)
+        before = found.pairs.take(is_replaced)
+        return Change(Entry(encode_columns(before.blanked())), found, is_replaced, before, before.blanked())
+
+    def is_waiting(self, queues: U4, sequences: I8) -> Mask:
+        """Return which notifications can still be withdrawn."""
         is_waiting = np.zeros(len(queues), np.bool_)
         for number, _ in counts_by_queue(queues):
             queue = self._queues[number]
@@ -294,8 +324,5 @@ class Memory:
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
 
 
-def _keys(matched: Matched, source: KeySource, event_count: int) -> U8:
-    if source.attribute is None:
-        return np.zeros(event_count, np.uint64)
-    keys = matched.keys_of(source.attribute)
+def _salted(keys: U8, source: KeySource) -> U8:
     return np.where(keys == NO_KEY, keys, mixed(keys ^ np.uint64(source.salt)))

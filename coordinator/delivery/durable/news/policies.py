@@ -15,8 +15,8 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 
 SECONDS_MAX = 2**32 - 1
-TTL_SLACK_RATIO = 100
-"""A key's time is rounded up by this part of its lifetime, so that most events need no write."""
+TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
+"""A key's time is rounded up by a part of its lifetime, so that frequent events need no write."""
 
 
 class KeySource(NamedTuple):
@@ -82,7 +82,8 @@ class Policies:
 
     def seen_now(self, slots: I8, now_us: int) -> I8:
         """Return `Pairs.seen` for events at this time."""
-        seen: I8 = np.minimum(seconds_of(now_us) + self.ttl_s[slots] // TTL_SLACK_RATIO, SECONDS_MAX)
+        slack_s = np.minimum(self.ttl_s[slots] // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
+        seen: I8 = np.minimum(seconds_of(now_us) + slack_s, SECONDS_MAX)
         return seen
 
 

@@ -97,6 +97,10 @@ class Sweeper:
         pairs, policies, now_us = found.pairs, self._memory.policies, self._now_us()
         slots = policies.slots(pairs.queue)
         is_needed = policies.is_matching(pairs, slots, now_us) | policies.is_cooling(pairs, slots, now_us)
+        held = np.flatnonzero(
+            ~is_needed & (pairs.seen > 0) & (pairs.sequence > 0) & policies.is_digest[slots]
+        )
+        is_needed[held] = self._memory.is_waiting(pairs.queue[held], pairs.sequence[held])
         # A digest does not need these pairs: it looks for removed subscriptions when it is leased.
         is_needed &= ~is_removed((pairs.rule >> np.uint64(32)).astype(np.uint32))
         before = pairs.take(~is_needed)

@@ -193,6 +193,24 @@ def test_an_update_during_a_lease_is_not_news(tmp_path):
         assert len(items) == 1 and not site.drain("q")
 
 
+@pytest.mark.parametrize("on_full", ["drop_oldest", "refuse"])
+def test_updates_need_no_room_in_a_full_digest(tmp_path, on_full):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1e-3, backlog_max=10, on_full=on_full)
+        for first in (0, 10, 20):
+            site.publish([event(first + key, key, 0) for key in range(10)])
+        assert site.drain("q") == [(n, 0) for n in range(20, 30)]
+
+
+def test_a_key_does_not_expire_while_it_is_in_a_digest(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1e-3, key_ttl_s=60)
+        site.publish([event(0, "sold", 0), event(1, "edited", 0)])
+        site.now_s += 7_200
+        site.publish([event(2, "sold"), event(3, "edited", 0)])
+        assert site.drain("q") == [(3, 0)]
+
+
 def test_at_the_limit_a_queue_repeats_and_leaves_room_for_others(tmp_path):
     with Site(tmp_path, OutboxQuotas(remembered_max=10)) as site:
         site.driver.create_queue("large", key="k", owners=("a",))
