@@ -138,7 +138,7 @@ def expression_json(expression: Any) -> bytes:
                 return data
     if any(filters_in(expression)):  # null is a value in a pattern, but NaN must not become one
         try:
-            return json.dumps(expression, allow_nan=False, default=_decoded_fragment).encode()
+            return _encode_filters(expression)
         except (TypeError, ValueError, RecursionError) as error:
             if dialect_of(expression):  # otherwise another operand may have an infinity, which is valid
                 raise ExpressionError("the filter cannot be encoded as JSON", seen=str(error)) from None
@@ -147,6 +147,21 @@ def expression_json(expression: Any) -> bytes:
 
     # Not orjson: it stops at 254 levels, and a connective takes two.
     return msgspec.json.encode(to_json(expression))
+
+
+def _encode_filters(expression: Any) -> bytes:
+    """Raises `ValueError` for a lone surrogate, which would make a whole request unreadable."""
+    text = json.dumps(expression, allow_nan=False, default=_decoded_fragment)
+    if "\\ud" not in text:
+        return text.encode()
+    from pubsub_cluster.language.dialects.search_box import encodable
+
+    copy = json.loads(text)
+    for one in filters_in(copy):  # in a search, any text is valid
+        holder, name = (one["filter"], "text") if isinstance(one.get("filter"), dict) else (one, "filter")
+        if one["dialect"] == "search" and isinstance(holder.get(name), str):
+            holder[name] = encodable(holder[name])
+    return json.dumps(copy, ensure_ascii=False).encode()
 
 
 def _decoded_fragment(value: Any) -> Any:

@@ -4,7 +4,7 @@ PIECES = [
     *"aeE  .+=*?éßİȺ東京。カガ서울ไมุ่😀",
     *"\u00ad\u200b\u200d\ufe0f\u20e3\U000e0100\U000f0000\0\n",
     *"\u0301\u0316\u0338\u3099\uff76\uff9e\uff45\uff0a\u1109\u1165\u11af\u09c7\u09be\u212b",
-    *"'\u2019,1٢™²\u02bb",
+    *"'`\u2019,1٢™²\u02bb",
     *[" l'é", "2.5", "1,"],
     *[" bike", " Bikes ", " meublée ", " meuble ", " sécurité ", " securite "],
 ]

@@ -19,10 +19,13 @@ from pubsub_cluster.language.expression import Atom, Expression, Not, Operator
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.stems import check_language
+from pubsub_cluster.language.strings.words import visible
 
-_QUOTES = '"“”„«»\uff02'
+_QUOTES = '"“”„«»「」\uff02'
+_MINUS = "-\u2013\u2212\uff0d"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
-_TERM = re.compile(rf"(-*+)(?:\+?[{_QUOTES}]([^{_QUOTES}]*+)[{_QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))")
+_TERM = re.compile(rf"([{_MINUS}]*+)(?:\+?[{_QUOTES}]([^{_QUOTES}]*+)[{_QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))")
+_COMMA = re.compile(r"[;、\uff1b]|(?<!\d)[,\uff0c]|[,\uff0c](?!\d)")  # "bike,red" is no phrase
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _PICTURES = ("So", "Cn")  # emoji, including those that are newer than this Python
 _WORDS = Reading(by_words=True, ignore_accents=True)
@@ -51,9 +54,7 @@ def translate_search(given: Any, limits: Limits) -> Expression:
     try:
         search = _Search(given) if isinstance(given, str) else msgspec.convert(given, _Search)
     except msgspec.ValidationError as error:
-        remedy = (
-            'Write {"text": "road bike", "fields": ["title"]}; `stemmed` and `ignore_accents` may follow.'
-        )
+        remedy = "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow."
         raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
     # Checked here, because a text without a word gives no predicate that would be.
     for name in search.fields or ():
@@ -89,7 +90,7 @@ def _groups(text: str) -> list[tuple[Term, ...]]:
     """Return the distinct groups of terms, of each of which one must hold."""
     terms = [
         (bool(minus), phrase or word, not minus and word.lower() == "or")
-        for minus, phrase, word in _TERM.findall(text)
+        for minus, phrase, word in _TERM.findall(_COMMA.sub(" ", visible(text)))
         if _has_word(phrase or word)
     ]
     last = max((at for at, (_, _, is_or) in enumerate(terms) if not is_or), default=0)

@@ -27,6 +27,7 @@ from pubsub_cluster.language.strings.stems import stem
 from pubsub_cluster.language.strings.words import GAP, spaced_words, with_optional_gaps
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
+_SPELT_DIFFERENTLY = re.compile("['`,\x80-\U0010ffff]")
 _LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
 
 
@@ -72,7 +73,7 @@ class Reading(NamedTuple):
     def versions_of(self, word: str) -> tuple[str, str]:
         """Return what a word becomes in the two versions, with its space; nothing if it is left out."""
         firsts, seconds = [], []
-        for closed, base in parts_of(word):
+        for closed, base in parts_of(word, self.stemmed):
             first = closed if self.stemmed is None else stem(closed, self.stemmed)
             if self.ignore_accents:
                 first, base = unaccented_word(first), unaccented_word(base)
@@ -86,7 +87,7 @@ class Reading(NamedTuple):
         return "".join(firsts), "".join(seconds)
 
     def _versions(self, spaced: str) -> tuple[str, ...]:
-        if not self.joins or (self.stemmed is None and spaced.isascii() and "'" not in spaced):
+        if not self.joins or (self.stemmed is None and not _SPELT_DIFFERENTLY.search(spaced)):
             return (spaced,)
         pairs = [
             _kept_versions(self, word) if len(word) <= KEPT_LENGTH_MAX else self.versions_of(word)

@@ -13,8 +13,10 @@ LEGAL_SIGNS = "©®℗℠™"
 _PLAIN_APOSTROPHE = str.maketrans(dict.fromkeys(f"{APOSTROPHES}\u02bc", "'"))
 # French and Italian words that lose their vowel. UAX #29 suggests this break as its rule WB5a.
 _ELISION = re.compile(
-    "(?i)([cdjlmnst]|(?:jus|lors|puis|quoi)?qu|un|(?:a|be|co|da|de|ne|que|su)ll|quest|sant|senz|tutt|mezz)'(.+)"
+    "(?i)([cdjlmnst]|(?:jus|lors|puis|quoi)?qu|un|(?:a|be|co|da|de|ne|que|su)ll|quest|sant|senz|tutt|mezz|vent|trent)'(.+)"
 )
+_ELIDING_LANGUAGES = ("catalan", "french", "italian")
+_GROUPED_NUMBER = re.compile(r",\d{3}(?:\D[^,]*)?$")
 _INNER_APOSTROPHE = re.compile(r"(?<=\D)'(?=.)|(?<=.)'(?=\D)")  # 5'10 is not 510
 _POSSESSIVE = re.compile("(?<=.)'[sS]$")
 
@@ -27,21 +29,25 @@ _PLAIN_DIGITS = str.maketrans(_SMALL_DIGITS, "0123456789" * 2)
 _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}]+")  # 10² is not 102
 
 
-def parts_of(word: str) -> list[tuple[str, str]]:
-    """Return the words that a joined word stands for, each without apostrophes and without a final 's.
+def parts_of(word: str, language: str | None) -> list[tuple[str, str]]:
+    """Return the two spellings of a joined word, in parts: closed up, and without what an apostrophe adds.
 
-    "Women's" gives ``[("Womens", "Women")]``, and "l'eau" gives ``[("l", "l"), ("eau", "eau")]``.
+    "Women's" gives ``[("Womens", "Women")]``, and "L'Oréal" gives ``[("", "L"), ("LOréal", "Oréal")]``.
     """
     if word[0] in LEGAL_SIGNS:
         return []
-    if not word.isascii():
-        word = word.translate(_PLAIN_APOSTROPHE)
+    if word.count(",") > 1 and not _GROUPED_NUMBER.search(word):  # a list of sizes, such as 40,42,44
+        return [part for one in word.split(",") for part in parts_of(one, language)]
+    word = word.translate(_PLAIN_APOSTROPHE)
     if "'" not in word:
         return [(word, word)]
-    parts = []
-    if (elision := _ELISION.fullmatch(word)) and unaccented(elision[2])[:1].lower() in tuple("aehiouy"):
-        parts, word = [(elision[1], elision[1])], elision[2]
-    return [*parts, (without_apostrophes(word), _POSSESSIVE.sub("", word))]
+    elision = _ELISION.fullmatch(word)
+    if elision is None or unaccented(elision[2])[:1].lower() not in tuple("aehiouy"):
+        return [(without_apostrophes(word), _POSSESSIVE.sub("", word))]
+    short, rest = elision.groups()
+    if language in _ELIDING_LANGUAGES:  # their stemmers need both versions for accents
+        return [(short, short), (without_apostrophes(rest), _POSSESSIVE.sub("", rest))]
+    return [("", short), (without_apostrophes(word), _POSSESSIVE.sub("", rest))]
 
 
 def without_apostrophes(word: str) -> str:

@@ -18,7 +18,7 @@ SEPARATOR, LETTER, SINGLE, UNSPACED, MARK, IGNORED = range(6)
 """Classes of characters: between words; part of a word; a word by itself; the same, but sensitive to
 separators; part of the preceding word; invisible."""
 
-APOSTROPHES = "'\u2018\u2019\uff07"
+APOSTROPHES = "'`\u00b4\u05f3\u2018\u2019\uff07"  # many people type an accent for one
 NUMBER_SEPARATORS = ".,\u066b\u066c\uff0e\uff0c"
 
 GAP = "."
@@ -81,13 +81,18 @@ _JOINING.update({ord(char): char for char in _JOINERS})
 _VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 
+def visible(text: str) -> str:
+    """Return `text` without the characters that are ignored, such as direction marks."""
+    return text.translate(_VISIBLE)
+
+
 def spaced_words(text: str, joins: bool = False) -> str:
     """Return the words of `text` in NFC, with one space before, between and after them."""
     spacing = _JOINING if joins else _SPACING
     if text.isascii():
         marked = text.translate(spacing)
         return spaced((_LOOSE_JOINERS.sub(" ", marked) if joins else marked).split())
-    marked = unicodedata.normalize("NFC", text.translate(_VISIBLE)).translate(spacing)
+    marked = unicodedata.normalize("NFC", visible(text)).translate(spacing)
     marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked)
     marked = (_LOOSE_JOINERS.sub(" ", marked) if joins else marked).replace("\0", "")
     return spaced(_SEPARATED.sub(f" {GAP} ", marked).split())

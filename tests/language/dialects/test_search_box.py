@@ -43,6 +43,9 @@ def finds(rule, event):
         ("+bike & helmet", "helmet, bike", "bike"),
         ('27" monitor dell 32"', "Dell 27 or 32 inch monitor", "monitor"),
         ('"red bike', "bike, red", "bike"),
+        ("bike \u200f-kids", "bike", "kids bike"),
+        ("bike \uff0dkids", "bike", "kids bike"),
+        ("bike,red 1,5", "1,5 red bike", "red bike 1 5"),
         ("e-bike", "E bike", "bike e"),
         ("C++", "c++", "C#"),
         ("🚲", "a 🚲", "bike"),
@@ -89,6 +92,14 @@ def test_no_text_is_an_error_or_reaches_the_rest_of_the_rule(stemmed, ignore_acc
         values = {name: [value] for name, value in event.items()}
         assert set(engine.match(event)) == {id for id, holds in oracles.items() if holds(values)}
         assert not engine.match(event | {"live": 0})
+
+
+def test_half_an_emoji_is_a_space_in_a_search_and_an_error_in_other_filters():
+    half = "bike \ud83d"
+    for given in (half, {"text": half}):
+        assert finds({"and": [{"dialect": "search", "filter": given}]}, {"title": "bike"})
+    with pytest.raises(ExpressionError, match="cannot be encoded"):
+        Engine().subscribe({"a": [half]}, dialect="eventbridge")
 
 
 def test_the_text_is_kept_in_every_combination():
