@@ -1,7 +1,7 @@
 """Reads one attribute of every event of a batch, and hashes it, for the queues that have it as their key.
 
 A key is a string, a number or a Boolean, alone or as the only value of an array. 7 and 7.0 are the same
-key, and "7" is another. The hashes are stored, so they must not change.
+key, and "7" is another. A date or time is its ISO text. The hashes are stored, so they must not change.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch import Buffer, column_views
+from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 from pubsub_cluster.protocol.batch.validation import ColumnView
 
@@ -49,6 +50,11 @@ def event_keys(
             None if at in refused else _only_value(decode(data[start:stop]), attribute)
             for at, (start, stop) in enumerate(pairwise(offsets.tolist()))
         ]
+    if kind := header.get("times", {}).get(attribute):
+        times = [at for at, one in enumerate(values) if type(one) is int and INT64_MIN <= one <= INT64_MAX]
+        texts = iso_texts(np.array([values[at] for at in times], np.int64), kind)
+        for at, text in zip(times, texts, strict=True):
+            values[at] = text
     return _of_values(values)
 
 
@@ -102,6 +108,8 @@ def _values(value: Any, path: str) -> Iterator[Any]:
 def _of_column(view: ColumnView) -> U8:
     if view.text_offsets is not None:
         keys = _of_texts(view.text_offsets, view.values.tobytes(), _TEXT)
+    elif view.time is not None:
+        keys = _of_texts(*encode_texts(iso_texts(view.values, view.time)), _TEXT)
     elif view.type in ("bool", "float64"):
         keys = _of_values(view.values.astype(np.bool_ if view.type == "bool" else np.float64).tolist())
     else:

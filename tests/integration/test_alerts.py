@@ -113,6 +113,24 @@ def test_editing_metadata_takes_nothing_out_of_a_digest(client, value, as_table)
     assert len(drain(client, "q", wait_s=0.2)) == 1
 
 
+@pytest.mark.parametrize(
+    "key",
+    [
+        datetime.date(2026, 1, 2),
+        *(datetime.datetime(2026, 1, 2, 3, 4, 5, 600, zone) for zone in (None, datetime.UTC)),
+    ],
+    ids=str,
+)
+def test_a_time_is_the_same_key_in_a_dictionary_and_in_a_table(client, key):
+    client.queue_put("q", key="k")
+    client.subscribe("v > 0")
+    for more in ({}, {"nested": [[{"a": 1}]]}):  # a nested table travels as rows
+        client.publish({"k": key, "v": 1})
+        client.publish(pyarrow.table({"k": [key], "v": [0], **more}))
+    client.publish([{"k": key, "v": 1}] * 2)
+    assert len(drain(client, "q")) == 3
+
+
 def test_a_thing_that_an_edit_left_out_is_news_after_the_edit_is_undone(client):
     client.queue_put("q", key="k", digest_s=1e-3)
     client.subscribe("p < 900", id="a")
