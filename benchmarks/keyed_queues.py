@@ -80,7 +80,8 @@ def speed(key_count: int, rounds: int) -> Results:
         publish(keyed, batches(range(0, 2 * key_count, 2)), key_count)
         operator.tune_now()
         restarts = [restart_s(cluster, operator) for _ in range(2)]
-        known, starts = batches(range(TIMED_EVENTS)), itertools.count(2 * key_count, TIMED_EVENTS)
+        known = batches(at % (2 * key_count) for at in range(TIMED_EVENTS))
+        starts = itertools.count(2 * key_count, TIMED_EVENTS)
 
         def news(client: Client) -> float:
             first = next(starts)

@@ -15,9 +15,12 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
 from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
+from pubsub_cluster.system.memory import release_memory
 
 RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
 RUN_LENGTH_MIN = 1_024
+DIRECTORY_PAIRS_MIN, BUCKET_PAIRS = 16_384, 4
+RELEASE_PAIRS_MIN = 1 << 18  # merging this many leaves megabytes of free memory behind
 REMOVED_SHARE_MAX = 0.125
 REMOVED = 0  # no queue has this number
 Mask = npt.NDArray[np.bool_]
@@ -103,6 +106,38 @@ class Found(NamedTuple):
     places: list[tuple[Pairs, I8]]
 
 
+class _Run:
+    """Pairs that are sorted by key. A long run has a directory by the keys' leading bits.
+
+    Keys are hashes, so each entry of the directory has a few pairs. Reading those for all keys at once lets
+    the cache misses overlap, which those of a binary search cannot.
+    """
+
+    def __init__(self, pairs: Pairs) -> None:
+        self.pairs, self.size, self._starts = pairs, pairs.size, None
+        if self.size >= DIRECTORY_PAIRS_MIN:
+            bits = (self.size // BUCKET_PAIRS).bit_length() - 1
+            self._shift, self._starts = np.uint64(64 - bits), np.zeros(2**bits + 1, np.uint32)
+            counts = np.bincount((pairs.key >> self._shift).view(np.int64), minlength=2**bits)
+            self._starts[1:] = counts.cumsum()
+
+    def places(self, keys: U8) -> I8:
+        """Return where some keys are, which are ascending and distinct."""
+        own = self.pairs.key
+        if self._starts is None:
+            start = own.searchsorted(keys)
+            hit = np.flatnonzero(own.take(start, mode="clip") == keys)
+            if not len(hit):
+                return hit
+            return expand_slices(start[hit], own.searchsorted(keys[hit], "right") - start[hit])
+        bucket = (keys >> self._shift).view(np.int64)
+        start = self._starts.take(bucket).astype(np.int64)
+        counts = self._starts.take(bucket + 1) - start
+        near = expand_slices(start, counts)
+        found: I8 = near[own.take(near) == keys.repeat(counts)]
+        return found
+
+
 class PairTable:
     """The pairs of all queues.
 
@@ -114,20 +149,13 @@ class PairTable:
     """
 
     def __init__(self) -> None:
-        self._runs: list[Pairs] = []
+        self._runs: list[_Run] = []
         self.size = 0
         self.counts: Counter[int] = Counter()
 
     def find(self, keys: U8) -> Found:
         """Return the pairs of some keys, which are ascending and distinct."""
-        places = []
-        for run in self._runs:
-            start = run.key.searchsorted(keys)
-            hit = np.flatnonzero(run.key.take(start, mode="clip") == keys)
-            if len(hit):
-                start = start[hit]
-                places.append((run, expand_slices(start, run.key.searchsorted(keys[hit], "right") - start)))
-        return _found(places)
+        return _found([(run.pairs, at) for run in self._runs if len(at := run.places(keys))])
 
     def between(self, low: int, high: int) -> Found:
         """Return the pairs whose keys are from `low` to `high`, inclusive."""
@@ -135,7 +163,7 @@ class PairTable:
         return _found(
             [
                 (run, np.arange(run.key.searchsorted(first), run.key.searchsorted(last, "right")))
-                for run in self._runs
+                for run in (one.pairs for one in self._runs)
             ]
         )
 
@@ -148,8 +176,8 @@ class PairTable:
         self._count(found.pairs.queue[is_removed], -1)
         kept = np.flatnonzero(~added.is_blank())
         if len(kept):
-            self._runs.append(added.take(kept[added.key[kept].argsort()]))
-            self._count(self._runs[-1].queue, 1)
+            self._runs.append(_Run(added.take(kept[added.key[kept].argsort()])))
+            self._count(self._runs[-1].pairs.queue, 1)
         self._merge()
 
     def put(self, pairs: Pairs) -> None:
@@ -179,8 +207,10 @@ class PairTable:
                 merged += runs[-count].size
             if count == 1:
                 return
-        run = _merged(runs[-count:])
+        run = _Run(_merged([one.pairs for one in runs[-count:]]))
         runs[-count:] = [run] if run.size else []
+        if run.size >= RELEASE_PAIRS_MIN:
+            release_memory()
 
 
 def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
@@ -201,8 +231,10 @@ def _found(places: list[tuple[Pairs, I8]]) -> Found:
 def _merged(runs: list[Pairs]) -> Pairs:
     order = np.concatenate([run.key for run in runs]).argsort(kind="stable")  # linear for sorted runs
     order = order[np.concatenate([run.queue for run in runs])[order] != REMOVED]
-    # A column that no queue uses stays in pages that were never written, which take no memory.
+    # A column that no queue uses is a single zero, repeated.
     return Pairs._make(
-        np.concatenate(parts).take(order) if any(map(np.any, parts)) else np.zeros(len(order), parts[0].dtype)
+        np.concatenate(parts).take(order)
+        if any(map(np.any, parts))
+        else np.broadcast_to(np.zeros(1, parts[0].dtype), len(order))
         for parts in zip(*runs, strict=True)
     )

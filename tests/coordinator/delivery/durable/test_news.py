@@ -101,6 +101,7 @@ def is_taken(settings, row):
 @pytest.mark.parametrize("seed", range(12))
 def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(pairs, "RUN_LENGTH_MIN", 2)
+    monkeypatch.setattr(pairs, "DIRECTORY_PAIRS_MIN", 8)
     monkeypatch.setattr(sweep, "SLICE_PAIRS", 40)
     monkeypatch.setattr(sweep, "LOG_WEIGHT_MIN", 100)
     monkeypatch.setattr(sweep, "INTERVAL_S", 2)
