@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Literal, TypeAlias
 
 from pubsub_cluster.client.aio import AsyncClient
+from pubsub_cluster.client.queue_items import QueueItems
 
 QUEUES_SHOWN = 100
-DEAD_LETTERS_SHOWN = 20
+NOTIFICATIONS_SHOWN = 20
 EVENT_BYTES_SHOWN = 4 << 10
 FAILING_S = 60.0
 IDLE_PER_S = 0.05
@@ -44,16 +46,26 @@ async def details(client: AsyncClient, name: str, after: int) -> dict[str, Any]:
     queue["state"] = _state(queue)
     if owners := queue.pop("owners"):
         queue |= {"owner_count": len(owners), "first_owner": owners[0]}
-    items = await client.queue_dead_letters(name, after=after, max=DEAD_LETTERS_SHOWN, raw=True)
-    letters = [
+    letters, following = await _page(partial(client.queue_dead_letters, name), after)
+    return {"queue": queue, "dead_letters": letters, "next": following}
+
+
+async def waiting(client: AsyncClient, name: str, owner: str, after: int) -> dict[str, Any]:
+    """Return a page of a queue's waiting notifications, of one owner if that is not empty."""
+    items, following = await _page(partial(client.queue_waiting, name, owner=owner or None), after)
+    return {"items": items, "next": following}
+
+
+async def _page(read: Callable[..., Awaitable[QueueItems]], after: int) -> tuple[list[Any], int | None]:
+    """Return some notifications, and the `after` of the next page if there is one."""
+    items = await read(after=after, max=NOTIFICATIONS_SHOWN, raw=True)
+    shown = [
         {key: getattr(item, key) for key in ("sequence", "owner", "matched_at", "attempt", "error")}
         | {"event": _shortened(bytes(item.event))}
         for item in items
     ]
-    has_more = bool(
-        items and await client.queue_dead_letters(name, after=items[-1].sequence, max=1, raw=True)
-    )
-    return {"queue": queue, "dead_letters": letters, "next": items[-1].sequence if has_more else None}
+    has_more = bool(items and await read(after=items[-1].sequence, max=1, raw=True))
+    return shown, items[-1].sequence if has_more else None
 
 
 def _state(queue: dict[str, Any]) -> str:

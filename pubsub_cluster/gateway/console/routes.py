@@ -76,6 +76,21 @@ async def console_queue(caller: CurrentCaller, name: str, after: Cursor = 0) -> 
     return await queues.details(caller.client, name, after)
 
 
+@router.get("/waiting")
+async def console_waiting(
+    caller: CurrentCaller, name: str, owner: str = "", after: Cursor = 0
+) -> dict[str, Any]:
+    """Return a page of a queue's waiting notifications."""
+    return await queues.waiting(caller.client, name, owner, after)
+
+
+@router.get("/queue-settings")
+async def console_queue_settings(caller: CurrentCaller, name: str) -> dict[str, Any]:
+    """Return a queue for editing, with the tag that makes saving fail if it has changed meanwhile."""
+    stored, tag = await caller.client.tagged_queue(name)
+    return {"stored": stored, "tag": tag}
+
+
 @router.get("/draft")
 async def console_open(caller: CurrentCaller, id: str) -> Draft:
     """Return a subscription for editing."""

@@ -3,6 +3,7 @@
 import re
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from unittest.mock import ANY
 
 import pytest
 
@@ -37,7 +38,7 @@ def visit(page, cluster):
     page.goto(new_login_link(cluster.data_dir, cluster.started["http"]["url"]))
 
     def open_view(title):
-        page.get_by_role("link", name=title).press("Enter")
+        page.get_by_role("link", name=title, exact=True).press("Enter")
         page.get_by_role("heading", name=title, level=1).wait_for()
 
     return open_view
@@ -209,6 +210,83 @@ def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect,
     assert client.queue_get("mail")["backlog"] == 21
     client.queue_delete("mail")
     expect(details.get_by_role("alert")).to_be_visible()
+
+
+def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, screenshot):
+    visit("Queues")
+    page.get_by_role("button", name="New queue").click()
+    typed = {"Name": "hook", "Owners": f"ann\n{MARKUP}", "Key": "id", "Or daily at": "08:00"}
+    typed |= {"Webhook URL": "http://127.0.0.1:1/", "Webhook headers": "X-Key: a: b"}
+    for label, text in typed.items():
+        page.get_by_label(label, exact=True).fill(text)
+    screenshot("queue-editor")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text(re.compile("^whsec_"))).to_be_visible()
+    stored = client.queue_get("hook")
+    assert (set(stored["owners"]), stored["key"], stored["digest_at"]) == ({"ann", MARKUP}, "id", "08:00")
+
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label("Cooldown (s)").fill("60")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("X-Key has no value")
+    page.get_by_label("Webhook headers").fill("X-Key: c")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_text("Saved hook.")).to_be_visible()
+    assert client.queue_get("hook") == stored | {"cooldown_s": 60, "consumers": ANY}
+
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label("Webhook headers").fill("")
+    client.queue_put("hook", attempts_max=3)  # someone else's change
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_be_visible()
+    assert client.queue_get("hook")["attempts_max"] == 3
+
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Edit").click()
+    page.once("dialog", lambda dialog: dialog.accept())
+    page.get_by_role("button", name="Delete").click()
+    expect(page.get_by_text("Deleted hook.")).to_be_visible()
+    assert not client.queue_list()
+
+
+def test_waiting_notifications_are_listed_and_charted(page, visit, client, expect, screenshot):
+    client.queue_put("mail")
+    for owner in ("ann", MARKUP):
+        client.subscribe("n > 0", owner=owner)
+    client.publish([{"n": BIG}] * 12)
+    visit("Overview")
+    delivery = page.get_by_role("region", name="Delivery")
+    expect(delivery).to_contain_text("24 in 1 queue")
+    expect(delivery.get_by_role("img")).to_have_accessible_name("Waiting: 24")
+    delivery.get_by_role("link").click()
+    page.get_by_role("button", name="mail").click()
+    page.get_by_text("Waiting notifications").click()
+    rows = page.locator(".waiting tbody tr")
+    expect(rows).to_have_count(20)
+    page.get_by_role("button", name="Later ones").click()
+    expect(rows).to_have_count(4)
+    page.get_by_label("Owner", exact=True).fill(MARKUP)
+    page.keyboard.press("Enter")
+    expect(rows).to_have_count(12)
+    expect(rows.first).to_contain_text(str(BIG))
+    expect(page.locator("main b, main img")).to_have_count(0)
+    screenshot("queue-waiting")
+
+
+def test_every_view_fits_a_phone(page, visit, client, expect, screenshot):
+    client.queue_put("mail")
+    client.subscribe('origin = "JFK" AND dest IN ("LAX", "SFO") AND delay > 60', id="late-to-california")
+    client.publish({"origin": "JFK", "dest": "LAX", "delay": 75})
+    page.set_viewport_size({"width": 390, "height": 844})
+    for title in ("Overview", "Subscriptions", "Queues", "Try an event", "Live tail", "Tuner"):
+        visit(title)
+        expect(page.get_by_text("Loading…").filter(visible=True)).to_have_count(0)
+        for link in page.get_by_role("navigation").get_by_role("link").all():
+            expect(link).to_be_in_viewport(ratio=0.99)
+        if title == "Subscriptions":
+            expect(page.locator("tbody code")).to_be_in_viewport(ratio=0.99)
+        screenshot(f"phone-{title}")
+        assert page.evaluate("document.documentElement.scrollWidth") <= 390, title
 
 
 def test_a_suspended_webhook_is_resumed(page, visit, client, expect, screenshot):

@@ -22,17 +22,21 @@ export function get(path, params = {}, signal) {
 }
 
 /** Resolve to the response's JSON, or reject with an error that has the problem's members. */
-export async function send(method, path, body, signal) {
+export async function send(method, path, body, signal, headers = {}) {
   const timeout = AbortSignal.timeout(method === "GET" ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS);
   let response, result;
   try {
     response = await fetch(path, {
       method,
-      headers: { Authorization: `Bearer ${session.token ?? ""}`, "Content-Type": "application/json" },
+      headers: {
+        Authorization: `Bearer ${session.token ?? ""}`,
+        "Content-Type": "application/json",
+        ...headers,
+      },
       body: JSON.stringify(body),
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
-    result = await response.json();
+    result = response.status === 204 ? {} : await response.json();
   } catch {
     response = null;
     result = {

@@ -27,6 +27,8 @@ export function duration(seconds) {
   return seconds < 172_800 ? `${integer(seconds / 3600)} h` : `${integer(seconds / 86_400)} days`;
 }
 
+export const ago = (microseconds) => `${duration(Date.now() / 1e3 - microseconds / 1e6)} ago`;
+
 /** Return the values of an event as lists of text, by dotted name. Numbers keep all their digits. */
 export function valuesByName(json) {
   const values = new Map();

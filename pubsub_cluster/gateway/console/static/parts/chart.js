@@ -7,6 +7,7 @@ import { describeMark } from "./timeline.js";
 
 const HEIGHT = 222;
 const SPAN_S_MIN = 30;
+const BACKLOG_SPAN_S = 900;
 const FONT_FAMILY = "Inter, Arial, sans-serif";
 
 export const throughputChart = (signal) =>
@@ -17,6 +18,19 @@ export const latencyChart = (signal) =>
     { name: "p50_ms", label: "Median", colour: "accent" },
     { name: "p99_ms", label: "99th percentile", colour: "warning" },
   ]);
+
+/** The cluster keeps no history of backlogs, so this chart has the values since its view was opened. */
+export function backlogChart(signal) {
+  const line = { name: "backlog", label: "Waiting", colour: "accent", isFilled: true };
+  const [chart, points] = [new Chart(signal, integer, [line]), []];
+  function add(backlog) {
+    const until = Date.now() / 1000;
+    points.push({ second: until, backlog });
+    while (points[0].second < until - BACKLOG_SPAN_S) points.shift();
+    chart.show({ points, marks: [], until }, BACKLOG_SPAN_S);
+  }
+  return { node: chart.node, add };
+}
 
 class Chart {
   #lines;
@@ -53,7 +67,8 @@ class Chart {
     this.#marks = timeline.marks.filter((mark) => mark.at_s >= timeline.until - spanS);
     this.#plot.setData([column("second"), ...this.#lines.map((line) => column(line.name))]);
     this.#empty.hidden =
-      points.some((point) => point.events) || this.#marks.some((mark) => mark.kind !== "swap");
+      points.some((point) => point.events || "backlog" in point) ||
+      this.#marks.some((mark) => mark.kind !== "swap");
     const latest = this.#lines.map((line) => `${line.label}: ${compact(points.at(-1)?.[line.name])}`);
     this.node.ariaLabel = [...latest, ...this.#marks.slice(-10).map((mark) => describeMark(mark).text)].join(
       ". ",

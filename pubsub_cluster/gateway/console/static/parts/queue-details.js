@@ -1,9 +1,11 @@
-// One queue: its settings, its suspension and its dead letters.
+// One queue: its settings, its backlog, its suspension and its dead letters.
 
 import { get, latestOnly, poll, send } from "../api.js";
 import { action, badge, button, element, emptyState, fill, notice, slot } from "../dom.js";
-import { NONE, bytes, capitalised, counted, duration, indented, integer, rounded } from "../format.js";
+import { NONE, ago, bytes, capitalised, counted, duration, integer, rounded } from "../format.js";
+import { backlogChart } from "./chart.js";
 import { Table } from "./table.js";
+import { EVENT_COLUMN, NOTIFICATION_COLUMNS, waitingNotifications } from "./waiting.js";
 
 const REFRESH_MS = 2000;
 const TONES = {
@@ -17,7 +19,6 @@ const TONES = {
 
 export const age = (seconds) => (seconds == null ? NONE : duration(seconds));
 export const rate = (value) => (value < 100 ? rounded(Math.round(10 * value) / 10) : integer(value));
-const ago = (microseconds) => `${duration(Date.now() / 1e3 - microseconds / 1e6)} ago`;
 export const lastError = ({ last_error }) => [
   last_error.message,
   " ",
@@ -26,7 +27,9 @@ export const lastError = ({ last_error }) => [
 
 export const stateBadge = ({ state }) => badge(TONES[state], capitalised(state));
 
-export function queueDetails({ name, signal, onChange }) {
+/** Without `onEdit`, the queue cannot be edited. */
+export function queueDetails({ name, signal, onChange, onEdit }) {
+  const backlog = backlogChart(signal);
   const [problems, outcome, suspension] = [slot(), slot(), slot()];
   const [state, facts, count] = [element("span.grow"), element("dl.facts"), element("h3.grow")];
   const title = element("h2", { tabIndex: -1 }, name);
@@ -75,21 +78,9 @@ export function queueDetails({ name, signal, onChange }) {
   );
   const pager = element("div.row", { hidden: true }, previous, next);
   const letters = new Table([
-    ["Sequence", (one) => one.sequence],
-    ["Owner", (one) => element("span.clamp", one.owner), "remark"],
-    ["Matched", (one) => ago(one.matched_at), "nowrap"],
-    ["Attempts", (one) => integer(one.attempt), "number"],
+    ...NOTIFICATION_COLUMNS,
     ["Error", (one) => one.error ?? NONE, "remark"],
-    [
-      "Event",
-      (one) =>
-        element(
-          "details.event",
-          element("summary", element("code", one.event)),
-          element("pre", one.event.endsWith("…") ? one.event : indented(one.event)),
-        ),
-      "excerpt",
-    ],
+    EVENT_COLUMN,
     [
       "Actions",
       ({ sequence }) => [
@@ -104,6 +95,8 @@ export function queueDetails({ name, signal, onChange }) {
     "div.stack",
     { hidden: true },
     facts,
+    backlog.node,
+    waitingNotifications(name, signal),
     element("div.row", count, forAll),
     element("div.short", letters.node),
     pager,
@@ -143,6 +136,7 @@ export function queueDetails({ name, signal, onChange }) {
     next.ariaDisabled = found.next === null;
     pager.hidden = cursors.length === 1 && found.next === null;
     body.hidden = false;
+    backlog.add(queue.backlog);
     shown = found;
     fill(problems);
   });
@@ -150,7 +144,7 @@ export function queueDetails({ name, signal, onChange }) {
   const node = element(
     "section.card",
     { ariaLabel: `Queue ${name}` },
-    element("div.row", title, state),
+    element("div.row", title, state, onEdit && button("Edit", onEdit)),
     problems,
     suspension,
     outcome,

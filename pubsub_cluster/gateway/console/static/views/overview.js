@@ -1,4 +1,4 @@
-// Health, throughput, latency the load of each worker and the costliest subscriptions.
+// Health, throughput, latency, delivery, the load of each worker and the costliest subscriptions.
 // A named tenant sees its own traffic, quotas and subscriptions.
 
 import { poll } from "../api.js";
@@ -21,13 +21,14 @@ import {
   bytes,
   capitalised,
   clock,
+  counted,
   duration,
   integer,
   milliseconds,
   poolSize,
   rounded,
 } from "../format.js";
-import { latencyChart, throughputChart } from "../parts/chart.js";
+import { backlogChart, latencyChart, throughputChart } from "../parts/chart.js";
 import { Table } from "../parts/table.js";
 import { Timeline, describeMark } from "../parts/timeline.js";
 
@@ -42,6 +43,7 @@ export function overview({ identity, signal }) {
   const [throughput, latency] = [throughputChart(signal), latencyChart(signal)];
   const [problems, warnings, verdict, tiles] = [slot(), slot(), element("div.row"), element("div.tiles")];
   const details = identity.tenant === "default" ? clusterDetails(timeline) : tenantDetails();
+  const delivery = deliveryCard(signal);
   const costliest = new Table([
     ["Subscription", (one) => element("code.clamp", one.id)],
     ["Owner", (one) => element("span.clamp", one.owner)],
@@ -70,6 +72,7 @@ export function overview({ identity, signal }) {
     }
     fill(tiles, headlineFigures(status, timeline));
     details.update(status);
+    delivery.update(status.delivery_queues);
     const costly = status.costliest_subscriptions;
     costliest.show(
       costly.map((one) => ({ ...one, share: one.ns_per_event / (costly[0].ns_per_event || 1) })),
@@ -88,6 +91,7 @@ export function overview({ identity, signal }) {
       card("Throughput", "Events per second", throughput.node),
       card("Latency", "Milliseconds to match a request", latency.node),
     ),
+    delivery.node,
     details.node,
     card("Costliest subscriptions", "Time in patterns, comparisons and checks", costliest.node),
   ];
@@ -114,14 +118,40 @@ function headlineFigures({ counters, subscriptions, generation, memory, segments
   ];
 }
 
+function deliveryCard(signal) {
+  const [backlog, facts] = [backlogChart(signal), element("dl.facts")];
+  const node = card("Delivery", element("a", { href: "#queues" }, "All queues"), facts, backlog.node);
+  node.hidden = true;
+
+  function update(totals) {
+    node.hidden = !totals?.count;
+    if (node.hidden) return;
+    const fact = (label, text, isBad) =>
+      element("div", element("dt", label), element(isBad ? "dd.toned.bad" : "dd", text));
+    fill(
+      facts,
+      fact("Waiting", `${integer(totals.backlog)} in ${counted(totals.count, "queue")}`),
+      fact("Oldest", totals.oldest_age_s == null ? NONE : duration(totals.oldest_age_s)),
+      fact("Acknowledged", integer(totals.acknowledged)),
+      fact("Suppressed", integer(totals.suppressed)),
+      fact("Failed attempts", integer(totals.failed)),
+      fact("Dead letters", integer(totals.dead_letters), totals.dead_letters),
+      fact("Dropped", integer(totals.dropped), totals.dropped),
+      fact("Suspended webhooks", integer(totals.suspended), totals.suspended),
+    );
+    backlog.add(totals.backlog);
+  }
+  return { node, update };
+}
+
 function clusterDetails(timeline) {
   const workers = new Table([
     ["Worker", (one) => one.worker],
     ["Shard", (one) => one.shard],
     ["State", (one) => (one.ready ? badge("good", "Ready") : badge("warning", "Starting"))],
     ["Load", (one) => bar(one.load, one.load == null ? NONE : `${integer(100 * one.load)}%`), "wide"],
-    ["Events/s", (one) => integer(one.rate), "number"],
-    ["Restarts", (one) => integer(one.restarts), "number"],
+    ["Events/s", (one) => integer(one.rate), "number optional"],
+    ["Restarts", (one) => integer(one.restarts), "number optional"],
   ]);
   const changes = new Table([
     ["Time", (mark) => clock(mark.at_s)],

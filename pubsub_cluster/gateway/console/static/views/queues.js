@@ -1,9 +1,10 @@
-// The totals of all queues, a list of those that need attention most, and the details of one.
+// The totals of all queues, a list of those that need attention most, and the details or the editor of one.
 
 import { get, latestOnly, pause, poll } from "../api.js";
-import { button, element, emptyState, fill, heading, select, slot, tile } from "../dom.js";
+import { button, element, emptyState, fill, heading, notice, select, slot, tile } from "../dom.js";
 import { NONE, counted, integer } from "../format.js";
 import { age, lastError, queueDetails, rate, stateBadge } from "../parts/queue-details.js";
+import { queueEditor } from "../parts/queue-editor.js";
 import { Table } from "../parts/table.js";
 
 const REFRESH_MS = 2000;
@@ -16,7 +17,8 @@ const ORDERS = {
   name: "By name",
 };
 
-export function queues({ params, signal }) {
+export function queues({ identity, params, signal }) {
+  const [mayEdit, outcome] = [identity.roles.includes("subscriber"), slot()];
   const [problems, panel, tiles, extent] = [slot(), slot(), element("div.tiles"), element("small.slot")];
   const query = element("input.grow", {
     type: "search",
@@ -29,13 +31,17 @@ export function queues({ params, signal }) {
     ["Queue", (one) => button(one.name, () => open(one.name), "button.link")],
     ["State", stateBadge],
     ["Backlog", (one) => integer(one.backlog), "number"],
-    ["Oldest", (one) => age(one.oldest_age_s), "number"],
-    ["Consumers", (one) => (one.webhook ? "Webhook" : integer(one.consumers)), "number"],
-    ["In/s", (one) => rate(one.queued_per_s), "number"],
-    ["Out/s", (one) => rate(one.acknowledged_per_s), "number"],
+    ["Oldest", (one) => age(one.oldest_age_s), "number optional"],
+    ["Consumers", (one) => (one.webhook ? "Webhook" : integer(one.consumers)), "number optional"],
+    ["In/s", (one) => rate(one.queued_per_s), "number optional"],
+    ["Out/s", (one) => rate(one.acknowledged_per_s), "number optional"],
     ["Dead letters", (one) => alarming(one.dead_letters), "number"],
-    ["Dropped", (one) => alarming(one.dropped), "number"],
-    ["Last error", (one) => (one.last_error ? element("span.clamp", lastError(one)) : NONE), "remark"],
+    ["Dropped", (one) => alarming(one.dropped), "number optional"],
+    [
+      "Last error",
+      (one) => (one.last_error ? element("span.clamp", lastError(one)) : NONE),
+      "remark optional",
+    ],
   ]);
   let nextLoadMs = 0;
 
@@ -54,18 +60,44 @@ export function queues({ params, signal }) {
       items,
       totals.count
         ? emptyState("Nothing found", "No queue has this in its name.")
-        : emptyState("No queues yet", "Create one with “pubsub-cluster queue put NAME”."),
+        : emptyState(
+            "No queues yet",
+            "A queue keeps notifications until a consumer or a webhook takes them.",
+          ),
     );
     fill(extent, found > items.length && `${integer(items.length)} of ${counted(found, "queue")} shown`);
     fill(problems);
   });
 
-  const open = latestOnly(signal, problems, (latest, name) => {
-    history.replaceState(null, "", `#queues?${new URLSearchParams({ name })}`);
-    const details = queueDetails({ name, signal: latest, onChange: () => load() });
-    fill(panel, details.node);
-    return details.focus();
+  // The panel shows one thing at a time, and each ends the polling of the one before.
+  const show = latestOnly(signal, problems, async (latest, make) => {
+    fill(outcome);
+    const part = await make(latest);
+    fill(panel, part?.node);
+    return part?.focus();
   });
+
+  function open(name) {
+    history.replaceState(null, "", name ? `#queues?${new URLSearchParams({ name })}` : "#queues");
+    const options = { name, onChange: () => load(), onEdit: mayEdit && (() => edit(name)) };
+    return show((latest) => (name ? queueDetails({ ...options, signal: latest }) : null));
+  }
+
+  function edit(name) {
+    return show(async (latest) => {
+      const found = name
+        ? await get("console/queue-settings", { name }, latest)
+        : { stored: null, tag: null };
+      return queueEditor({ ...found, onClose: (result) => (result ? changed(result) : open(name)) });
+    });
+  }
+
+  function changed({ name, secret, isDeleted }) {
+    open(isDeleted ? null : name);
+    load();
+    const shownOnce = secret && [" Its webhook's secret is shown only now: ", element("code", secret)];
+    fill(outcome, notice("good", `${isDeleted ? "Deleted" : "Saved"} ${name}.`, shownOnce || null));
+  }
 
   poll(signal, REFRESH_MS, null, () => performance.now() >= nextLoadMs && load());
   if (params.has("name")) open(params.get("name"));
@@ -75,7 +107,8 @@ export function queues({ params, signal }) {
     element("div.row", query, order, extent),
     table.node,
   );
-  return [heading("Queues"), problems, tiles, list, panel];
+  const create = mayEdit && button("New queue", () => edit(null), "button.primary");
+  return [heading("Queues", create), problems, tiles, list, outcome, panel];
 }
 
 const alarming = (count) => element(count ? "strong.toned.bad" : "span.muted", integer(count));

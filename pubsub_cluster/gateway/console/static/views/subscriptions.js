@@ -25,18 +25,18 @@ export function subscriptions({ identity, params, signal }) {
   const more = button("Show more", () => load({ continues: true }));
   const table = new Table([
     ["Id", (one) => button(one.id, () => open(one.id), "button.link")],
-    ["Owner", (one) => one.owner],
+    ["Owner", (one) => one.owner, "optional"],
     ["State", stateBadge],
     [
       "Expression",
       (one) => element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
       "wide",
     ],
-    ["Matches", (one) => integer(one.matches), "number"],
+    ["Matches", (one) => integer(one.matches), "number optional"],
     [
       "Last match",
       (one) => (one.last_match ? `${duration(Date.now() / 1e3 - one.last_match / 1e6)} ago` : NONE),
-      "number",
+      "number optional",
     ],
   ]);
   let found, editing;

@@ -1,0 +1,103 @@
+// The form that creates, edits and deletes a queue.
+
+import { send } from "../api.js";
+import { action, button, element, field, form, notice, select, slot } from "../dom.js";
+
+const PLAIN = {
+  owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
+  key: ["Key", { placeholder: "An attribute, such as id" }],
+  key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "30 days" }],
+  cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
+  digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
+  digest_at: ["Or daily at", { placeholder: "08:00" }],
+  time_zone: ["Time zone", { placeholder: "UTC" }],
+  attempts_max: ["Attempts", { type: "number", placeholder: "10; 13 with a webhook" }],
+  backlog_max: ["Largest backlog", { type: "number", placeholder: "10,000,000" }],
+};
+const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
+const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
+
+/** `stored` and `tag` are null for a new queue. `onClose` gets { name, secret, isDeleted } after a change. */
+export function queueEditor({ stored, tag, onClose }) {
+  const name = element("input", { value: stored?.name ?? "", readOnly: stored !== null, required: true });
+  const lines = (value, placeholder) =>
+    element("textarea", { value, placeholder, rows: 2, spellcheck: false });
+  const owners = lines(stored?.owners?.join("\n") ?? "", "All, or one on each line");
+  const inputs = Object.fromEntries(
+    Object.entries(PLAIN).map(([key, [, properties]]) => [
+      key,
+      element("input", { ...properties, value: stored?.[key] || "" }),
+    ]),
+  );
+  const onFull = select({}, WHEN_FULL);
+  onFull.value = stored?.on_full ?? "";
+  const included = Object.keys(INCLUDED).map((value) =>
+    element("input", { type: "checkbox", value, checked: stored?.include.includes(value) ?? false }),
+  );
+  const url = element("input", { type: "url", value: stored?.webhook?.url ?? "", placeholder: "None" });
+  const hidden = stored?.webhook?.headers ?? [];
+  const headers = lines(hidden.map((one) => `${one}: `).join("\n"), "Authorization: Bearer …");
+  const [initialOwners, outcome] = [owners.value, slot()];
+
+  function settings() {
+    const given = Object.entries(inputs).filter(([, input]) => input.value !== "");
+    const typed = owners.value.split("\n").filter(Boolean);
+    return {
+      ...Object.fromEntries(
+        given.map(([key, input]) => [key, input.type === "number" ? input.valueAsNumber : input.value]),
+      ),
+      // An owner's name may contain a line break, so the list is read from the form only if it was edited.
+      owners: owners.value === initialOwners ? stored?.owners : typed.length ? typed : null,
+      include: included.filter((box) => box.checked).map((box) => box.value),
+      on_full: onFull.value || null,
+      webhook: url.value ? { ...stored?.webhook, url: url.value, headers: headersOf(headers.value) } : null,
+    };
+  }
+
+  const path = () => `v1/queues/${encodeURIComponent(name.value)}`;
+  const condition = stored ? { "If-Match": `"${tag}"` } : { "If-None-Match": "*" };
+  const save = action(outcome, async () => onClose(await send("PUT", path(), settings(), null, condition)));
+  const remove = action(outcome, async () => {
+    if (!confirm(`Delete ${stored.name} and all its notifications? This cannot be undone.`)) return;
+    await send("DELETE", path(), undefined, null, condition);
+    onClose({ name: stored.name, isDeleted: true });
+  });
+  const row = (...keys) => keys.map((key) => field(PLAIN[key][0], inputs[key]));
+  const title = stored ? `Edit ${stored.name}` : "New queue";
+  const node = form(
+    "form.card",
+    save,
+    element("h2", title),
+    element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
+    element("div.fields", row("key", "key_ttl_s", "cooldown_s")),
+    element("div.fields", row("digest_s", "digest_at", "time_zone")),
+    element("div.fields", row("attempts_max", "backlog_max"), field("When full", onFull)),
+    element("div.fields", field("Webhook URL", url), field("Webhook headers", headers)),
+    hidden.length > 0 && notice("neutral", "The values of stored headers are not shown. Enter them again."),
+    element(
+      "div.row",
+      included.map((box) => element("label.row.choice", box, INCLUDED[box.value])),
+    ),
+    element(
+      "div.row",
+      element("button.primary", "Save"),
+      button("Cancel", () => onClose()),
+      element("span.grow"),
+      stored && button("Delete", remove, "button.bad"),
+    ),
+    outcome,
+  );
+  node.ariaLabel = title;
+  return { node, focus: () => (stored ? owners : name).focus() };
+}
+
+function headersOf(text) {
+  const lines = text.split("\n").filter((line) => line.trim());
+  return Object.fromEntries(
+    lines.map((line) => {
+      const [, name, value] = /^([^:]*):?(.*)$/.exec(line).map((part) => part.trim());
+      if (!value) throw new Error(`the header ${name} has no value; write “Name: value”, or delete its line`);
+      return [name, value];
+    }),
+  );
+}
