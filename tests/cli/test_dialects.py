@@ -11,7 +11,6 @@ import pytest
 
 from pubsub_cluster import AsyncClient, Cluster, Engine, ExpressionError, read_subscriptions
 from tests.cli.rules.test_check import run
-from tests.support.clusters import subscribe_and_search
 
 ROOT = Path(__file__).parents[2]
 RULES, EVENTS = (ROOT / "examples" / "eventbridge" / name for name in ("rules.json", "events.ndjson"))
@@ -121,7 +120,6 @@ def test_cluster_keeps_filters_as_written(tmp_path):
     with Cluster() as cluster, cluster.client(timeout_s=120) as client:
         data = ("--data", cluster.data_dir)
         client.publish([event, {"n": "z"}], valid_until=time.time_ns() // 1_000 + 10**9)
-        client.unsubscribe(subscribe_and_search(client, pattern, dialect="sns").id)
         assert asyncio.run(subscribe(cluster.data_dir)).retained.count == 1
         assert client.preview(selector, [event], dialect="sql").match_count == 1
         client.update("null", pattern, dialect="eventbridge")

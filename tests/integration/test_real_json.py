@@ -9,7 +9,6 @@ from pubsub_cluster import Cluster, Engine
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
-from tests.support.clusters import subscribe_and_search
 
 pytestmark = pytest.mark.cluster
 
@@ -74,7 +73,7 @@ def test_cluster_matches_nested_json():
         client.publish(json.dumps(EVENTS), valid_until=2**62)
         right = expected(EVENTS)
         for rule in RULES:
-            made = subscribe_and_search(client, rule, id=rule, owner="ann", retained=100)
+            made = client.subscribe(rule, id=rule, owner="ann", retained=100)
             assert len(made.retained.events) == sum(rule in ids for ids in right), rule
         check_all_forms(client, EVENTS)
 

@@ -23,15 +23,6 @@ def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = WAIT
         time.sleep(0.01)
 
 
-def subscribe_and_search(client: Client, expression: Any, **options: Any) -> Any:
-    """Subscribe, and again while the search of retained events fails: its first check loads Numba."""
-    deadline_s = time.monotonic() + WAIT_S_MAX
-    while (made := client.subscribe(expression, **options)).retained.error is not None:
-        assert time.monotonic() < deadline_s, made.retained.error
-        client.unsubscribe(made.id)
-    return made
-
-
 def next_generation(client: Client) -> int:
     """Request a new generation and wait until it is active; return its number."""
     before = client.status()["generation"]

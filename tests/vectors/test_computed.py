@@ -15,7 +15,6 @@ from pubsub_cluster.language.reference.naive import NaiveMatcher, holds
 from pubsub_cluster.language.reference.normal_form import form_holds
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.text_form import parse_text
-from tests.support.clusters import subscribe_and_search
 
 VECTORS = json.loads(Path(__file__).with_name("computed.json").read_text())
 EVENTS = [event for vector in VECTORS for event in vector["matches"] + vector["misses"]]
@@ -61,7 +60,7 @@ def test_cluster_and_retained_events_pass_the_vectors(expected):
         for half in (EVENTS[:50], EVENTS[50:]):
             client.publish(half, valid_until=2**62)
         for vector in VECTORS:
-            made = subscribe_and_search(client, vector["expr"], id=vector["id"], retained=len(EVENTS))
+            made = client.subscribe(vector["expr"], id=vector["id"], retained=len(EVENTS))
             wanted = [event for event, ids in zip(EVENTS, expected, strict=True) if vector["id"] in ids]
             assert [each["event"] for each in made.retained.events] == wanted, vector["id"]
         client.unsubscribe("gone")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import logging
 import os
+import threading
 import time
 from collections import deque
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ import zmq
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.system.fault_points import fault_point
@@ -53,16 +55,23 @@ class PendingQuery:
         return len(self.answers) == len(self.asked.items)
 
 
+class KernelsNeeded(Exception):
+    """The next item has a check. It can be answered once the kernels are loaded."""
+
+
 class QueryRunner:
     """Runs queries against the retained events."""
 
-    def __init__(self, schema: Schema, limits: Limits, events: RetainedEvents) -> None:
+    def __init__(
+        self, schema: Schema, limits: Limits, events: RetainedEvents, has_kernels: bool = True
+    ) -> None:
+        self.has_kernels = has_kernels
         self._schema, self._limits = schema, limits
         self._reader = ExpressionReader(schema, limits)
         self._events = events
 
     def work(self, query: PendingQuery, until_s: float) -> None:
-        """Answer at least one item of a query, and continue until `until_s`."""
+        """Answer at least one item of a query, and continue until `until_s`; raises `KernelsNeeded`."""
         is_spent = query.work_s >= WORK_S_MAX
         if is_spent or time.monotonic() >= query.until_s:
             cause = f"{WORK_S_MAX:g} s of work" if is_spent else f"{ANSWER_S_MAX:g} s in a busy retainer"
@@ -74,6 +83,8 @@ class QueryRunner:
             try:
                 with TimeSlice(WORK_S_MAX):
                     answer = self._answer(query, item)
+            except KernelsNeeded:
+                raise
             except OutOfTime as slow:
                 answer = orjson.dumps({"error": unanswered(f"the pattern {slow} is too slow").to_dict()})
             except Exception as error:  # the subscription exists, so report the failure in its reply
@@ -87,6 +98,8 @@ class QueryRunner:
     def _answer(self, query: PendingQuery, item: wire.Wanted) -> bytes:
         asked = query.asked
         form = self._reader.normalised(msgspec.json.decode(item.expression))
+        if not self.has_kernels and check_of(form) is not None:
+            raise KernelsNeeded
         count, matches = self._events.matching(form, item.version, asked.now_us, asked.told_max, item.tenant)
         shown: deque[bytes] = deque()
         for text in reversed(matches_as_json(matches) if query.bytes_left > 0 else ()):
@@ -142,7 +155,7 @@ class RetainerLoop:
             case wire.SchemaExtended(given):
                 schema = Schema.from_json(given)
                 self._events.schema = schema
-                self._runner = QueryRunner(schema, self._limits, self._events)
+                self._runner = QueryRunner(schema, self._limits, self._events, self._runner.has_kernels)
             case wire.Retain() as batch:
                 self._retain(batch)
             case wire.Ask() as asked:
@@ -158,7 +171,7 @@ class RetainerLoop:
         limits, schema = Limits(**setup.limits), Schema.from_json(setup.schema)
         self._limits = limits
         self._events = RetainedEvents(schema, limits, setup.events_max, setup.size_bytes_max, setup.age_us)
-        self._runner = QueryRunner(schema, limits, self._events)
+        self._runner = QueryRunner(schema, limits, self._events, has_kernels=False)
 
     @fault_point("retainer.retain")
     def _retain(self, given: wire.Retain) -> None:
@@ -172,12 +185,27 @@ class RetainerLoop:
 
     @fault_point("retainer.work")
     def _work(self) -> None:
+        try:
+            self._runner.work(self._queries[0], time.monotonic() + SLICE_S)
+        except KernelsNeeded:
+            self._load_kernels()
         query = self._queries.popleft()
-        self._runner.work(query, time.monotonic() + SLICE_S)
         if query.is_done:
             self._send(wire.Found(query.asked.number, query.answers))
         else:
             self._queries.append(query)
+
+    def _load_kernels(self) -> None:
+        """Load them without falling silent, and without using up the time of any query."""
+        started_s = time.monotonic()
+        loading = threading.Thread(target=_warm_up, name="kernels", daemon=True)
+        loading.start()
+        while loading.is_alive():
+            self._heartbeat()
+            loading.join(HEARTBEAT_S)
+        self._runner.has_kernels = True
+        for query in self._queries:
+            query.until_s += time.monotonic() - started_s
 
     def _heartbeat(self) -> None:
         self._heartbeat_at_s = time.monotonic()
@@ -187,6 +215,12 @@ class RetainerLoop:
     @fault_point("retainer.send")
     def _send(self, message: wire.FromRetainer) -> None:
         self._socket.send(wire.encode(message))
+
+
+def _warm_up() -> None:
+    from pubsub_cluster.workers.retained.checks import warm_up  # imports Numba, which few retainers need
+
+    warm_up()
 
 
 def main(argv: list[str] | None = None) -> int:
