@@ -168,7 +168,7 @@ PEERS_FLAGS ?= --keep
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile
 	status=0; $(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures; exit $$status
+	$(BIN)/python -m pubsub_cluster.benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # The part `queues` is not in the default list: it takes as long as all others together.
 PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues
@@ -264,7 +264,7 @@ $(VENV)/.installed-demo: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
 	@touch $@
 
 $(VENV)/.installed-peers: pyproject.toml $(CONSTRAINTS) | $(BIN)/python
-	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[peers]'
+	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[peers,reproduce]'
 	@touch $@
 
 $(VENV)/.installed-spark: pyproject.toml $(CONSTRAINTS) | $(BIN)/python

@@ -65,6 +65,7 @@ def _systems() -> str:
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
+    "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "matching": Table(
         "peers",

@@ -55,6 +55,20 @@ SINGLE_RATIO = f"{ENGINE}, single / batch"
 TARGETS = {SINGLE_RATIO: "<= 4", f"{ENGINE} / {RE2_FILTER}, batch": "<= 1.5"}
 OTHER_PEERS = {LUCENE: "Lucene Monitor", RE2_FILTER: "`re2.Filter`"}
 """Their names in the headline table, where they take the place of event-ruler."""
+TITLES = {
+    "W0": "Five equalities",
+    "SERVICE": "Routing log records",
+    "NESTED": "Nested audit records",
+    "EVENTBRIDGE": "EventBridge patterns",
+    "TEXT": "Substrings and wildcards",
+    "WORDS": "Words and phrases",
+    "WEBHOOKS": "GitHub webhooks",
+    "WEBHOOKS-WIDE": "GitHub webhooks, any field",
+    "ADS": "Ad targeting",
+    "LOGS": "Log lines and patterns",
+    "AGENTS": "Regular expressions",
+    "AGENTS-SHORT": "Short regular expressions",
+}
 SERVICE_ROWS = {
     "one request": (CLUSTER, services.REQUEST),
     "live delivery, single events": (CLUSTER, services.LIVE),
@@ -92,7 +106,8 @@ def headline(lines: list[Line]) -> str:
     heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired), *alone]
     rows = [
         [
-            f"{workload}, {size:,} rules" + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
+            f"{TITLES[workload]}: {workload}, {size:,} rules"
+            + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
             *(_pair(run, peer, quantity) for quantity in paired),
             *(_median(run, system, quantity) for system, quantity in alone.values()),
         ]
@@ -109,6 +124,21 @@ def headline(lines: list[Line]) -> str:
     table = markdown_table(heads, rows)
     legend = " ".join(["Medians of CPU time; the better of each pair is bold.", *notes])
     return "\n\n".join(filter(None, (table, legend, _services_summary(lines), _churn_summary(lines))))
+
+
+def claim(lines: list[Line]) -> str:
+    """Return one sentence on the batched speed beside event-ruler, over all workloads that it ran."""
+    runs = [run for _, _, run in _runs(lines) if f"{RULER} / {ENGINE}, batch" in run]
+    times_us, ratios = (
+        sorted(float(run[figure]["value"]) for run in runs)
+        for figure in (f"{ENGINE}, batch", f"{RULER} / {ENGINE}, batch")
+    )
+    return (
+        f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
+        f"in a batch takes **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids of the rules it "
+        f"matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as AWS event-ruler "
+        "([method](/docs/performance.md#beside-other-systems))."
+    )
 
 
 def services_table(lines: list[Line]) -> str:

@@ -1,0 +1,49 @@
+"""Draws the README's chart from the figures of ``make peers``: ``python -m benchmarks.peers_chart``."""
+
+from __future__ import annotations
+
+from matplotlib.figure import Figure
+
+from pubsub_cluster.benchmarks.peers import report
+from pubsub_cluster.benchmarks.peers.systems import ENGINE, HYPERSCAN, LUCENE, RULER
+from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
+from pubsub_cluster.benchmarks.record import ROOT, read, rounded
+
+PICTURE = ROOT / "docs/images/peers.png"
+PEERS = {  # the fastest one of each workload
+    "SERVICE": (RULER, "AWS event-ruler"),
+    "EVENTBRIDGE": (RULER, "AWS event-ruler"),
+    "WEBHOOKS": (RULER, "AWS event-ruler"),
+    "WORDS": (LUCENE, "Lucene Monitor"),
+    "AGENTS": (HYPERSCAN, "Hyperscan"),
+}
+OURS, THEIRS = "#3558d6", "#b4bbc9"
+
+
+def main() -> None:
+    """Write the picture."""
+    lines, figure = read(report.CSV), Figure(figsize=(8, 3.1), layout="constrained")
+    axes, labels = figure.add_subplot(), []
+    for row, (workload, (peer, name)) in enumerate(PEERS.items()):
+        size = WORKLOADS[workload].rules
+        value = {line["figure"]: line["value"] for line in report.lines_of(lines, workload, size)}
+        for system, title, colour, shift in (
+            (ENGINE, "pubsub-cluster", OURS, -0.2),
+            (peer, name, THEIRS, 0.2),
+        ):
+            time_us = float(value[f"{system}, batch"])
+            bar = axes.barh(row + shift, time_us, 0.38, color=colour)
+            axes.bar_label(bar, [f"{rounded(time_us)}  {title}"], padding=4, fontsize=9)
+        labels.append(f"{report.TITLES[workload]}\n{size:,} rules")
+    axes.set_yticks(range(len(labels)), labels, fontsize=9)
+    axes.set_xticks([])
+    axes.tick_params(length=0)
+    axes.invert_yaxis()
+    axes.margins(x=0.3, y=0.02)
+    axes.spines[["top", "right", "bottom"]].set_visible(False)
+    axes.set_title("CPU microseconds per event, in batches; shorter is better", loc="left", fontsize=10)
+    figure.savefig(PICTURE, dpi=130)
+
+
+if __name__ == "__main__":
+    main()
