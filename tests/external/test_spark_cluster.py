@@ -142,6 +142,7 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
     guide = (
         (ROOT / "docs/guides/spark.md").read_text().replace("\\\n", "").replace("broker:9092", kafka.servers)
     )
+    driver.python('rules, events = ["title EXISTS"], spark.sql("SELECT \'a\' title")')  # for its first lines
     with Cluster(pin=False) as cluster:
         for language, block in re.findall(r"^```(\w+)\n(.*?)^```", guide, re.M | re.S):
             if language == "python":

@@ -293,7 +293,9 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     for folder in ("coordinator", "client", "workers", "tuner", "shm", "system", "registry", "api"):
         for path in sorted((PACKAGE / folder).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_text())):
-                if isinstance(node, ast.Attribute) and node.attr in ("time", "time_ns", "now", "utcnow"):
+                # `view.time` is the kind of a time column.
+                is_member = isinstance(node, ast.Attribute) and not ast.unparse(node).startswith("view.")
+                if is_member and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
     # The others show operators when counting began and when statistics were imported.
     modules = ("components", "storage/statistics_file")
@@ -302,9 +304,12 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
-    others += (*["delivery/durable/service"] * 2, "delivery/durable/webhook_feed")
+    others += (*["delivery/durable/service"] * 3, "delivery/durable/webhook_feed")
     others += ("handlers/queues",) * 3  # also the last command, which is recognised after a restart
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
+    # Remembered keys expire across restarts, and a daily digest is due at a time of day.
+    expected.append("coordinator/delivery/durable/service.py: time.time_ns")
+    expected.append("coordinator/delivery/durable/digest_times.py: time.time")
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

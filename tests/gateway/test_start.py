@@ -73,7 +73,8 @@ def test_a_terminal_gets_a_login_link_and_closing_it_stops_the_cluster(tmp_data_
         f"--http-key={tmp_path}/key",
     ]
     ours, theirs = os.openpty()
-    command = ["setsid", "--ctty", *COMMAND, "start", f"--data={tmp_data_dir}", *options]
+    launch = ["env", "--default-signal=HUP", "setsid", "--ctty"]  # the tests may run under nohup
+    command = [*launch, *COMMAND, "start", f"--data={tmp_data_dir}", *options]
     with subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=subprocess.DEVNULL) as process:
         try:
             os.close(theirs)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import time
 from datetime import date, datetime, timedelta
+from datetime import time as TimeOfDay
 from zoneinfo import ZoneInfo
 
 from pubsub_cluster.protocol.queues import QueueSettings
@@ -25,7 +26,7 @@ def next_local_time(time_of_day: str, zone_name: str, after_s: int) -> float:
     It comes once a day. If the clocks show it twice, the first counts. If they skip 02:00 to 03:00, then
     02:30 comes at 03:30.
     """
-    zone, clock = ZoneInfo(zone_name), datetime.strptime(time_of_day, "%H:%M:%S"[: len(time_of_day)]).time()
+    zone, clock = ZoneInfo(zone_name), TimeOfDay.fromisoformat(time_of_day)
     today: date = datetime.fromtimestamp(after_s, zone).date()
     instants = (datetime.combine(today + timedelta(days), clock, zone).timestamp() for days in range(-1, 3))
     return next(instant for instant in instants if instant > after_s)

@@ -135,8 +135,8 @@ def claim(lines: list[Line]) -> str:
     )
     return (
         f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
-        f"in a batch takes **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids of the rules it "
-        f"matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as AWS event-ruler "
+        f"in a batch takes **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids of the "
+        f"rules it matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as AWS event-ruler "
         "([method](/docs/performance.md#beside-other-systems))."
     )
 

@@ -188,7 +188,7 @@ def test_dead_letters_are_paged_replayed_and_purged(page, visit, client, expect,
     expect(queues).to_have_count(1)
     page.get_by_role("button", name="mail").press("Enter")
     details = page.get_by_role("region", name="Queue mail")
-    letters = details.locator("tbody tr")
+    letters = details.locator(".short tbody tr")
     expect(letters).to_have_count(20)
     expect(letters.first.get_by_role("cell", name=MARKUP, exact=True)).to_have_count(2)
     expect(letters.first).to_contain_text(str(BIG))
