@@ -13,10 +13,12 @@ from pathlib import Path
 import psutil
 import pytest
 import yaml
+from click.testing import CliRunner
 from prometheus_client.parser import text_string_to_metric_families
 
 from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import ClusterError, StoreError
+from pubsub_cluster.cli.main import cli
 from pubsub_cluster.gateway.prometheus import exposition
 from pubsub_cluster.protocol.health import health
 from tests.support.clusters import wait_until
@@ -166,9 +168,12 @@ def test_failing_writes_make_the_cluster_unhealthy_until_they_succeed_again(clus
         client
     )
     assert metric(client, "writes_failing") == 1 and metric(client, "write_failures_total") >= 1
+    check = ["status", "--check", "--data", str(cluster.data_dir)]
+    assert [CliRunner().invoke(cli, one).exit_code for one in (check, [check[0], *check[2:]])] == [1, 0]
     coordinator.rlimit(psutil.RLIMIT_FSIZE, limits)
     wait_until(lambda: not metric(client, "writes_failing"), "writes succeed")
     assert health(client.status()).verdict == "degraded"
+    assert CliRunner().invoke(cli, check).exit_code == 0
     logged(log, "failed writes: ")
 
 

@@ -124,6 +124,8 @@ def unanswered(seen: str | None = None) -> ClusterError:
 class RetainerLoop:
     """The retainer's event loop, connected to the coordinator at `endpoint`."""
 
+    _runner: QueryRunner  # from `_configure` on
+
     def __init__(self, endpoint: str) -> None:
         self._context = zmq.Context()
         self._socket = self._context.socket(zmq.DEALER)

@@ -103,11 +103,16 @@ def headline(lines: list[Line]) -> str:
         f"cluster, {COLUMNS['single']}": (CLUSTER, "single"),
         "quamina, µs/event": (QUAMINA, "batch"),
     }
-    heads = ["workload (Engine / event-ruler)", *(COLUMNS[quantity] for quantity in paired), *alone]
+    heads = [
+        "rules for",
+        "workload (Engine / event-ruler)",
+        *(COLUMNS[quantity] for quantity in paired),
+        *alone,
+    ]
     rows = [
         [
-            f"{TITLES[workload]}: {workload}, {size:,} rules"
-            + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
+            TITLES[workload],
+            f"{workload}, {size:,} rules" + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
             *(_pair(run, peer, quantity) for quantity in paired),
             *(_median(run, system, quantity) for system, quantity in alone.values()),
         ]
