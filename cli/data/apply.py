@@ -265,7 +265,7 @@ def _effect_text(plan: Plan, id: str) -> str:
     parts = [
         f"{verb} {effect[key]:,}" for key, verb in (("gained", "gains"), ("lost", "loses")) if effect[key]
     ]
-    return ", ".join(parts) or "no effect"
+    return ", ".join(parts) or "same matches"
 
 
 @click.command()

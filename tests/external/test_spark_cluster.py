@@ -148,7 +148,8 @@ def test_guide_examples_run(driver, s3, kafka, tmp_path):
             if language == "python":
                 driver.python(block.replace("/srv/cluster", str(cluster.data_dir)))
             for command in re.findall(r"^pubsub-cluster pipeline (.*)", block, re.M):
-                driver.pipeline(command)
+                if not re.search("--cluster|^pack", command):  # those name other hosts
+                    driver.pipeline(command)
     tables = [pq.read_table(driver.folder / name) for name in ("matches", "streamed")]
     tables.append(pq.read_table("lake/matches", filesystem=s3.files))
     first, *others = (sorted((row["event_id"], row["id"]) for row in table.to_pylist()) for table in tables)

@@ -246,6 +246,7 @@ def test_the_guides_print_what_they_say(guide, printed, capsys):
     code = "".join(
         re.findall(r"```python\n(.*?)```", (ROOT / f"docs/guides/{guide}.md").read_text(), re.DOTALL)
     )
+    code = code.replace("client = Client()\n", "")
     code = code.replace('queue_receive("daily")', 'queue_receive("daily", wait_s=1)')
     with Cluster(pin=False) as cluster, cluster.client() as client:
         exec(

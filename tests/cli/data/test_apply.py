@@ -72,7 +72,7 @@ def test_the_cluster_follows_a_folder(run, client, tmp_path):
     (tmp_path / "team" / "orders.json").write_text('{"n": [1, 2]}')
     assert run(*apply, "--dry-run").stdout.splitlines() == [
         "~ disabled       loses 1",
-        "~ s/team/orders  no effect",
+        "~ s/team/orders  same matches",
         "- deleted        loses 1",
         "Plan for s: 0 added, 2 changed, 1 removed, 0 unchanged. Nothing was applied.",
         "Tried on 1 recent event.",
