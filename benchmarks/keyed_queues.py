@@ -21,7 +21,7 @@ from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
 SHOPS, TIMED_EVENTS, PAIRS_PER_KEY = 1_000, 100_000, 10
-BACKLOG = {"backlog_max": 10_000, "on_full": "drop_oldest"}  # so that the backlog takes little memory
+BACKLOG_MAX = 10_000  # so that the backlog takes little memory
 
 
 def batches(numbers: Iterable[int]) -> list[bytes]:
@@ -56,7 +56,7 @@ def open_tenant(cluster: Cluster, tenant: str, key: str | None, copies: int = 1)
         for shop in range(SHOPS)
         for _ in range(copies)
     )
-    client.queue_put("q", key=key, **BACKLOG)  # type: ignore[arg-type]
+    client.queue_put("q", key=key, backlog_max=BACKLOG_MAX, on_full="drop_oldest")
     return client
 
 
