@@ -16,6 +16,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.scalars import uint64
 from pubsub_cluster.workers.kernels.text import trailing_zeros
 
 WORD_BITS = 64
@@ -72,6 +73,33 @@ def count_bytes(
     return bits.shape[0]
 
 
+@leaf
+def _add_bits(words: U8, hits: U1) -> None:
+    """Add a hit for each set bit of up to 64 words.
+
+    Whether a word of a sparse row is zero cannot be predicted, so a branch per word would take most of the
+    time. The words with a first bit, and then those with further bits, are listed in a mask instead.
+    """
+    one = uint64(1)
+    with_first, with_more = uint64(0), uint64(0)
+    for number in range(words.shape[0]):
+        word = words[number]
+        with_first |= uint64(word != 0) << uint64(number)
+    while with_first != 0:
+        at = uint64(trailing_zeros(with_first))
+        with_first &= with_first - one
+        word = words[at]
+        hits[uint64(WORD_BITS) * at + uint64(trailing_zeros(word))] += 1
+        with_more |= uint64(word & (word - one) != 0) << at
+    while with_more != 0:
+        at = uint64(trailing_zeros(with_more))
+        with_more &= with_more - one
+        word = words[at] & (words[at] - one)
+        while word != 0:
+            hits[uint64(WORD_BITS) * at + uint64(trailing_zeros(word))] += 1
+            word &= word - one
+
+
 @kernel
 def count_bits(
     bits: U1, matrix: U8, work: tuple[U1, U1], count: int, found: I4, begin: int, stops: I8, counters: I8
@@ -90,11 +118,8 @@ def count_bits(
             if (bits[row, place >> 3] >> (place & 7)) & 1:
                 counters[0] += 1
                 counters[1] += words
-                for at in range(words):
-                    word = matrix[place, at]
-                    while word != 0:
-                        hits[WORD_BITS * at + np.int64(trailing_zeros(word))] += 1
-                        word &= word - np.uint64(1)
+                for first in range(0, words, WORD_BITS):
+                    _add_bits(matrix[place, first : min(first + WORD_BITS, words)], hits[WORD_BITS * first :])
         stops[row + 1] = _report(sizes, hits, count, found, stops[row])
         counters[2] += count
     return bits.shape[0]

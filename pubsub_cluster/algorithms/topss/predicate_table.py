@@ -19,15 +19,22 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.algorithms.conjunctions import Comparison, Conjunctions
+from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates, new_book
-from pubsub_cluster.algorithms.topss.table_kernels import EMPTY, SLICES, add_all, evaluate, remove_all
+from pubsub_cluster.algorithms.topss.table_kernels import (
+    BOUND_MAX,
+    EMPTY,
+    PAPER_SLICES,
+    SLICES,
+    add_all,
+    evaluate,
+    remove_all,
+    widen_bounds,
+)
 from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.base.errors import CallerError
 
-BOUND_MAX = 1 << 20
 BYTES_MAX = 1 << 30
-PAPER_SLICES, ALL_SLICES = 4, 6
 
 
 def unsupported_reason(conjunctions: Conjunctions) -> str | None:
@@ -105,9 +112,6 @@ class PredicateTable(Predicates):
 
     def _fit(self, more: Conjunctions, exactly: bool) -> None:
         """Widen tables, and give them slices, as new predicates demand; then put all predicates back."""
-        reason = unsupported_reason(more)
-        if reason is not None:
-            raise CallerError("a predicate does not fit in a lookup table", seen=reason, limit=BOUND_MAX)
         _, low, width, slices = self._directory.T
         count = max(len(low), int(more.attribute.max(initial=-1)) + 1)
         wanted = np.zeros((3, count), np.int64)  # least, greatest constant, slices
@@ -116,11 +120,9 @@ class PredicateTable(Predicates):
         wanted[1, : len(low)] = np.where(slices > 0, low + width - 1, -BOUND_MAX - 1)
         wanted[2, : len(low)] = slices
         before = wanted.copy()
-        constant = more.constant.astype(np.int64)
-        np.minimum.at(wanted[0], more.attribute, constant)
-        np.maximum.at(wanted[1], more.attribute, constant)
-        is_more = (more.comparison == Comparison.LE) | (more.comparison == Comparison.GE)
-        np.maximum.at(wanted[2], more.attribute, np.where(is_more, ALL_SLICES, PAPER_SLICES))
+        if not widen_bounds(more.attribute, more.comparison, more.constant, wanted):
+            reason = unsupported_reason(more)
+            raise CallerError("a predicate does not fit in a lookup table", seen=reason, limit=BOUND_MAX)
         if np.array_equal(before, wanted):
             return
         if not exactly:  # so that bounds that creep are rebuilt rarely

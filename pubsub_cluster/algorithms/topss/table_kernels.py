@@ -20,6 +20,8 @@ from pubsub_cluster.workers.kernels._jit import kernel, leaf
 EMPTY = -1
 SLICES = (0, 4, 2, 3, 5, 1)
 """By comparison: the paper's four operators <, >, =, <> come first, then <= and >=."""
+PAPER_SLICES, ALL_SLICES = 4, 6
+BOUND_MAX = 1 << 20
 
 
 @leaf
@@ -61,6 +63,26 @@ def set_bit(bits: U1, row: int, number: int) -> None:
 def _cell(directory: I8, attribute: int, comparison: int, constant: float) -> int:
     first, low, width = directory[attribute, 0], directory[attribute, 1], directory[attribute, 2]
     return first + SLICES[comparison] * width + np.int64(constant) - low
+
+
+@kernel
+def widen_bounds(attribute: I4, comparison: I1, constant: F8, wanted: I8) -> bool:
+    """Extend each attribute's least constant, greatest constant and slice count, int64[3, attributes].
+
+    Return False at the first constant that is not an integer within +-`BOUND_MAX`.
+    """
+    for at in range(attribute.shape[0]):
+        if not abs(constant[at]) <= BOUND_MAX:
+            return False
+        number, value = attribute[at], np.int64(constant[at])
+        if value != constant[at]:
+            return False
+        slices = PAPER_SLICES if SLICES[comparison[at]] < PAPER_SLICES else ALL_SLICES
+        if value < wanted[0, number] or value > wanted[1, number] or slices > wanted[2, number]:
+            wanted[0, number] = min(wanted[0, number], value)
+            wanted[1, number] = max(wanted[1, number], value)
+            wanted[2, number] = max(wanted[2, number], slices)
+    return True
 
 
 @kernel

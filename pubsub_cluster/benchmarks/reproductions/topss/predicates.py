@@ -17,7 +17,8 @@ import numpy as np
 from pubsub_cluster.algorithms.conjunctions import Conjunctions
 from pubsub_cluster.algorithms.topss.ordered_lists import OrderedLists
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
-from pubsub_cluster.algorithms.topss.predicate_table import PAPER_SLICES, PredicateTable
+from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable
+from pubsub_cluster.algorithms.topss.table_kernels import PAPER_SLICES
 from pubsub_cluster.benchmarks.clock import timed
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.outcome import (
