@@ -109,7 +109,9 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
         const response = await fetch(url, init);
         const headers = new Headers(response.headers);
         headers.set("etag", `W/${headers.get("etag") ?? ""}`); // as nginx does when it compresses
-        return new Response(response.body, { status: response.status, headers });
+        // A browser gives these statuses an empty stream, which its own constructor then refuses.
+        const body = [204, 304].includes(response.status) ? null : response.body;
+        return new Response(body, { status: response.status, headers });
       },
     });
     const made = await subscriptions.put("proxied", { expr: "proxied = 1" });
