@@ -84,7 +84,7 @@ class Client:
     endpoint : str, optional
         A ZeroMQ endpoint to use instead.
     timeout_s : float
-        Timeout for each call, including retries.
+        Timeout for each call, including retries. It is extended while a cluster compiles its kernels.
     publisher : str, optional
         Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}

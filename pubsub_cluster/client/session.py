@@ -201,6 +201,9 @@ class Session:
     async def wait_for_events(self) -> None:
         """Wait for the events of `publish_soon`, those that its callbacks add, and those of `send`."""
         self._follow_fork()
+        if (self.connection.hello or {}).get("compiling"):  # the deadlines move, and `end_s` would not
+            for request in self.connection.publications:
+                await self.wait_until(partial(self._is_over, request))
         end_s = time.monotonic() + self.timeout_s  # callbacks may go on publishing for ever
         while (requests := self.connection.publications) and time.monotonic() < end_s:
             await self._pump(partial(self._is_over, requests[-1]), end_s)
@@ -303,7 +306,7 @@ class Session:
     async def wait(self, request: Request) -> Message:
         """Wait for the answer to a request; raise its error if it is one."""
         try:
-            await self._pump(lambda: request.finished, request.deadline_s + 1.0)
+            await self.finish(request)
         finally:
             if not request.finished:
                 self.connection.forget(request)
@@ -318,7 +321,10 @@ class Session:
 
     async def finish(self, request: Request) -> Request:
         """Wait until a request has succeeded or failed."""
-        await self._pump(lambda: request.finished, request.deadline_s + 1.0)
+        deadline_s = -math.inf
+        while request.deadline_s > deadline_s:  # it moves while the cluster compiles
+            deadline_s = request.deadline_s
+            await self._pump(lambda: request.finished, deadline_s + 1.0)
         return request
 
     async def receive(self, timeout_s: float) -> int:

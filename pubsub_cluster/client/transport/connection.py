@@ -8,14 +8,18 @@ request first triggers a small ``hello`` probe:
 - No reply: the probe is repeated. Over TCP, where a connection can die unnoticed, it is sent on a new one.
 
 When a connection ends, the client makes another and sends ``hello``. After the reply it resends the pending
-requests with their original ids, until each one's fixed deadline, and registers its listeners again.
+requests with their original ids, until each one's deadline, and registers its listeners again.
 
 A ``busy`` error is backpressure: the request is resent after the delay that the cluster asks for, unless its
 deadline comes first.
+
+While a cluster compiles its kernels, a large batch may wait for a minute. If ``hello`` has said so, a request
+that reaches its deadline gets its timeout once more, and a probe asks whether the cluster still compiles.
 """
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,6 +36,7 @@ from pubsub_cluster.base.errors import (
     ReplyTimeoutError,
     error_from_dict,
 )
+from pubsub_cluster.base.limits import WORKER_START_S_MAX
 from pubsub_cluster.client.notifications import ListenKey, listen_key
 from pubsub_cluster.protocol.messages import (
     BULK,
@@ -56,6 +61,7 @@ NO_REPLY_REMEDY = (
     "Is the cluster running? Check with `pubsub-cluster status` and the same --data. If it is only slow, "
     "increase timeout_s (--timeout on the command line)."
 )
+log = logging.getLogger("pubsub_cluster.client")
 
 
 class Request(msgspec.Struct, eq=False):
@@ -77,6 +83,8 @@ class Request(msgspec.Struct, eq=False):
         A full queue fails it at once, because its sender can try a smaller batch that may fit.
     refusal : PubSubError or None
         The latest error after which it was resent.
+    may_renew : bool
+        The cluster has said that it compiles, so the deadline moves by `timeout_s` when it is reached.
     """
 
     request_id: str
@@ -85,6 +93,9 @@ class Request(msgspec.Struct, eq=False):
     deadline_s: float
     check_at_s: float
     silence_s: float
+    submitted_s: float = 0.0
+    timeout_s: float = 0.0
+    may_renew: bool = False
     silent_checks: int = 0
     resend_count: int = 0
     resend_at_s: float | None = None
@@ -142,6 +153,8 @@ class Connection:
         self._is_lost = False
         self._reconnect_pause_s = 0.0
         self._greeting_new_socket = False
+        self._compiles_until_s = -math.inf  # at the latest, by the last `hello`
+        self._has_warned_of_compiling = False
         self.due_s = math.inf  # `tick` has nothing to do before then
         self.finished: deque[Request] = deque()
         self.hello: dict[str, Any] | None = None
@@ -176,6 +189,8 @@ class Connection:
         request_id = self._next_id()
         frames = request_frames(op, request_id, fields, buffers)
         request = Request(request_id, op, frames, now_s + timeout_s, now_s + self._silence_s, self._silence_s)
+        request.submitted_s, request.timeout_s = now_s, timeout_s
+        request.may_renew = now_s < self._compiles_until_s
         self._pending[request_id] = request
         self.due_s = min(self.due_s, request.deadline_s, request.check_at_s)
         if self._greeting_new_socket:
@@ -262,10 +277,10 @@ class Connection:
         if now_s < self.due_s:
             return NOTHING
         instructions = Instructions()
+        silent = self._renew(now_s)
         self._expire(now_s)
         if self._probe_id is not None and now_s >= self._probe_due_s:
             self._probe_again(instructions, now_s)
-        silent = False
         for request in self._pending.values():
             if request.resend_at_s is not None:
                 if now_s >= request.resend_at_s and not self._greeting_new_socket:
@@ -358,7 +373,9 @@ class Connection:
         pause_s = error.fields.get("retry_after_s", 0.0)
         pause_s = float(pause_s) if isinstance(pause_s, int | float) else 0.0
         resend_at_s = now_s + max(pause_s, 0.001)
-        if resend_at_s >= request.deadline_s:
+        # A full queue or a quota has nothing to do with the compilation, so it gets no more time.
+        lacks_workers = isinstance(error, BusyError) and error.fields.get("limit_name") != "backlog_max"
+        if resend_at_s >= request.deadline_s and not (request.may_renew and lacks_workers):
             return False
         request.resend_at_s, request.refusal = resend_at_s, error
         self._due(resend_at_s)
@@ -371,6 +388,8 @@ class Connection:
             return NOTHING
         previous, self.hello = self.hello, message.header
         self.greeted_at_s = now_s
+        is_compiling = message.header.get("compiling") is True
+        self._compiles_until_s = now_s + WORKER_START_S_MAX if is_compiling else -math.inf
         new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
         new_place = new_life or self._greeting_new_socket
         self._greeting_new_socket, self._reconnect_pause_s = False, 0.0
@@ -384,6 +403,7 @@ class Connection:
         self._after_hello.clear()
         resent = []
         for request in self._pending.values():
+            request.may_renew |= is_compiling and now_s < request.submitted_s + WORKER_START_S_MAX
             request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
@@ -419,6 +439,16 @@ class Connection:
         request.silent_checks = 0
         request.check_at_s = now_s + request.silence_s
         self._due(request.check_at_s)
+
+    def _renew(self, now_s: float) -> bool:
+        """Give overdue requests more time if they may wait for kernels; return whether there were any."""
+        overdue = [one for one in self._pending.values() if one.may_renew and now_s >= one.deadline_s]
+        for request in overdue:
+            request.deadline_s, request.may_renew = now_s + request.timeout_s, False
+        if overdue and not self._has_warned_of_compiling:
+            self._has_warned_of_compiling = True
+            log.warning("waiting for the cluster to compile its kernels (first use only)")
+        return bool(overdue)
 
     def _expire(self, now_s: float) -> None:
         for request in [r for r in self._pending.values() if now_s >= r.deadline_s]:

@@ -266,3 +266,35 @@ def test_every_request_is_finished_by_its_deadline(steps: list[tuple[str, float]
     connection.tick(now_s + 10.0)
     assert all(request.finished for request in requests)
     assert connection.pending_count == 0
+
+
+def failure_time(compiles_until_s, answers_until_s=1e9, submitted_s=0.0):
+    """Return how long a request with a timeout of 10 s waits for a cluster that answers only greetings."""
+    connection, now_s = Connection("me", "ipc://socket"), 0.0
+
+    def answer(instructions):
+        for message in map(parse_message, instructions.send):
+            if message.op == Op.HELLO and now_s <= answers_until_s:
+                connection.receive(
+                    reply_frames(message.request, {"compiling": now_s < compiles_until_s}), now_s
+                )
+
+    answer(connection.probe(now_s))
+    request = ask(connection, submitted_s, 10.0)
+    while not request.finished:
+        now_s = connection.wake_at_s()
+        answer(connection.tick(now_s))
+    assert isinstance(request.error, ReplyTimeoutError)
+    return now_s - submitted_s
+
+
+@given(st.floats(0.1, 250))
+def test_a_request_gets_its_whole_timeout_after_the_compilation(end_s):
+    assert end_s + 10 <= failure_time(compiles_until_s=end_s) <= end_s + 20
+
+
+def test_waiting_for_a_compilation_is_bounded():
+    assert failure_time(compiles_until_s=0) == 10
+    assert failure_time(compiles_until_s=60, submitted_s=3_600.0) == 10
+    assert failure_time(compiles_until_s=1e9, answers_until_s=35) <= 55
+    assert 300 <= failure_time(compiles_until_s=1e9) <= 320
