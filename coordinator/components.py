@@ -17,6 +17,7 @@ from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.activity.load import LoadMeter
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
+from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
@@ -110,6 +111,7 @@ class Components:
         self.registry.linter.real_clock = not config.injected_clock
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
+        self.compilation = Compilation(self.scheduler)
         self.activity = ActivityRecorder(self.scheduler.pool_manager)
         self.layouts = LayoutReports()
         self.tuner = TunerState(resources.owner, RebuildPolicy(config.retune_interval_s))
@@ -293,6 +295,7 @@ class Components:
         return {
             **matching_status(self.resources, self.scheduler, self.registry, self.backend, self.tuner),
             "uptime_s": round(time.monotonic() - self.started_s, 3),
+            "compiling": self.compilation.status(),
             "epochs": {"moves": epochs.moves, "busy": epochs.busy, **epochs.last},
             "batches_open": len(self.batches.open),
             "queues": {**self.publishing.queue_depths(), "changes": self.changes.item_count},

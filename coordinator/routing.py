@@ -106,7 +106,8 @@ class RequestRouter:
                 return Reply({"result": sets(parts.registry.sets, header.get("name"), who.scope.tenant)})
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
-                return Reply(greeting(parts.resources, parts.registry.schema))
+                is_compiling = parts.compilation.status() is not None
+                return Reply(greeting(parts.resources, parts.registry.schema, is_compiling))
             case Op.PING if len(header) > 2:
                 return parts.listen_handler.ping(header, who)
             case Op.SAMPLE:

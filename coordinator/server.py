@@ -102,7 +102,7 @@ class Coordinator:
             parts.announcer.start()
             self._serving = True
             self._work_in_background((), False, time.monotonic())
-            self._report_ready()
+            self._follow_start(time.monotonic())
             while not self._stopping and self._parent_pid in (None, os.getppid()):
                 self._serve_once()
             log.info("stopping after the accepted requests are answered", extra=event("stopping"))
@@ -213,7 +213,7 @@ class Coordinator:
         if not parts.publishing.is_in_use(now_s):
             rows = parts.registry.catalogue.counts().rows
             self.carry_out(parts.scheduler.catch_up(rows, parts.registry.version))
-        self._report_ready()  # a resize may have removed the last worker that was starting
+        self._follow_start(now_s)  # a resize may have removed the last worker that was starting
         parts.delivery.tick(now_s)
         parts.durable.tick(now_s)
         parts.queue_handler.tick()
@@ -264,14 +264,16 @@ class Coordinator:
             case worker_wire.Scanned(task_id, is_shared):
                 return parts.scheduler.task_scanned(worker_idx, task_id, is_shared, now_s)
             case worker_wire.Hello():
+                parts.backend.pinned[worker_idx] = message.pinned_cpu
                 worker = parts.scheduler.workers[worker_idx]
                 setup = parts.resources.worker_setup(worker, parts.registry.schema)
                 return parts.scheduler.worker_hello(worker_idx, setup, now_s)
             case worker_wire.Ready():
-                instructions = parts.scheduler.worker_ready(worker_idx, now_s)
-                parts.backend.pinned[worker_idx] = message.pinned_cpu
-                self._report_ready()
-                return instructions
+                self.carry_out(parts.scheduler.worker_ready(worker_idx, now_s))
+                self._follow_start(now_s)
+            case worker_wire.Compiling():
+                parts.scheduler.worker_compiling(worker_idx, message)
+                self._follow_start(now_s)
             case worker_wire.LayoutAttached(generation, lookups):
                 parts.layouts.attached(generation, lookups)
                 return parts.scheduler.layout_attached(worker_idx, generation, now_s)
@@ -366,9 +368,13 @@ class Coordinator:
                     unlink_segment(segment)
                     parts.building.unlinked(segment)
 
-    def _report_ready(self) -> None:
+    def _follow_start(self, now_s: float) -> None:
+        """Attend to workers that compile, and report once that the cluster is ready."""
         parts = self.parts
-        if self._was_ready or not (self._serving and parts.scheduler.pool_manager.has_started):
+        if not self._serving:
+            return
+        self.carry_out(parts.compilation.tick(parts.registry.live_count, now_s))
+        if self._was_ready or not parts.scheduler.pool_manager.has_started:
             return
         self._was_ready = True
         parts.maintenance.cluster_is_ready()

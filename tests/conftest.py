@@ -48,6 +48,7 @@ SEGMENT_DIR = Path("/dev/shm")
 HARMLESS_COMMANDS = (b"multiprocessing.resource_tracker", b"multiprocessing.forkserver")
 
 os.environ.setdefault("PUBSUB_CLUSTER_PROGRESS", "0")  # standard error must not depend on the kernel cache
+os.environ.setdefault("PUBSUB_CLUSTER_WAIT_FOR_KERNELS", "1")  # nor whether a cluster uses its kernels
 settings.register_profile("default", deadline=None, print_blob=True)
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=2_000)
 settings.register_profile("same", settings.get_profile("default"), derandomize=True)

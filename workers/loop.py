@@ -6,30 +6,32 @@ import gc
 import logging
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
+from typing import TypeVar
 
 import msgspec
 import numpy as np
 import zmq
 
-from pubsub_cluster.base.arrays import U1
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.index.layout import attach_layout
+from pubsub_cluster.shm.index.layout import LayoutView, attach_layout
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
 from pubsub_cluster.system.process import run_at_low_priority
 from pubsub_cluster.workers import messages as wire
-from pubsub_cluster.workers.catalogues import Catalogue
+from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
+from pubsub_cluster.workers.cold_start import ColdStart
 from pubsub_cluster.workers.cost_reports import CostReports
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
-from pubsub_cluster.workers.results import output_over
+from pubsub_cluster.workers.interpreter import TaskInterpreter
+from pubsub_cluster.workers.kernels._compiler import runs_from_cache
+from pubsub_cluster.workers.results import ResultPages
 from pubsub_cluster.workers.slow_task import SlowTask
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SwapWork
@@ -40,6 +42,7 @@ COUNT_INTERVAL_S = 0.01
 HEARTBEAT_S = 1.0
 SLICE_S, SHARED_SLICE_S = 0.5, 0.02
 """Time in pattern tests after which a task is parked: with one publisher, and with several."""
+T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.worker")
 
 
@@ -68,7 +71,6 @@ class WorkerLoop:
         self._socket.setsockopt(zmq.RCVTIMEO, int(HEARTBEAT_S * 1_000))
         self._socket.setsockopt(zmq.IDENTITY, f"w{worker_idx}.{os.getpid()}".encode())
         self._socket.connect(endpoint)
-        self._unsent: dict[int, tuple[int, U1]] = {}  # by task: its slot, and the rest of a long result
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
         self._swap = SwapWork()
@@ -82,7 +84,7 @@ class WorkerLoop:
     def run(self) -> int:
         """Serve until shutdown."""
         keep_memory()
-        self._send(wire.Hello(self._worker_idx, os.getpid()))
+        self._send(wire.Hello(self._worker_idx, os.getpid(), self._pinned_cpu))
         while self._running:
             if self._parked and not self._wait_with_parked():
                 continue
@@ -135,7 +137,7 @@ class WorkerLoop:
             return
         match message:
             case wire.Continue(task_id):
-                self._send(wire.Page(task_id, *self._next_page(task_id)))
+                self._send(wire.Page(task_id, *self._pages.write_next(task_id)))
             case wire.CatchUp():
                 self._catch_up(message)
             case wire.Setup():
@@ -149,10 +151,10 @@ class WorkerLoop:
             case wire.Shutdown():
                 self._running = False
 
-    def _map_layout(self, message: wire.AttachLayout) -> None:
+    def _map_layout(self, message: wire.AttachLayout, mapped: LayoutView | None = None) -> None:
         matcher, generation = self._matcher, message.generation
         try:
-            layout = attach_layout(message.segment)
+            layout = attach_layout(message.segment) if mapped is None else mapped
             mine = np.frombuffer(message.partition_mine, np.uint8)
             counts = CatalogueCounts(*message.base_counts)
             catalogue = matcher.catalogues.attach(generation, message.catalogue_segment)
@@ -164,7 +166,7 @@ class WorkerLoop:
         except Exception as error:  # keep serving the generations already attached
             log.exception("generation %d cannot be mapped", generation)
             matcher.drop(generation)
-            self._send(wire.LayoutRefused(generation, error_body(error)))
+            self._send(wire.LayoutRefused(generation, wire.error_body(error)))
 
     def _forget_pages(self, generation: int) -> Iterator[None]:
         if (layout := self._matcher.engine.layout(generation)) is not None:  # None: it could not be mapped
@@ -183,18 +185,50 @@ class WorkerLoop:
     def _configure(self, setup: wire.Setup) -> None:
         started_s = time.monotonic()
         self._setup = setup
-        self._slots = ResultSlots.attach(setup.results_segment)
-        self._outputs = [output_over(page) for page in self._slots.pages]
+        self._pages = ResultPages(ResultSlots.attach(setup.results_segment))
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
-        run_at_low_priority(self._warm_up) if self._is_low_priority else self._warm_up()
+        cold = self._load_kernels(Catalogues(setup.catalogue_segment))
+        if not self._running:
+            return
         gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
-        self._send(wire.Ready(int(1_000 * (time.monotonic() - started_s)), self._pinned_cpu))
+        self._send(wire.Ready(int(1_000 * (time.monotonic() - started_s))))
+        if cold is not None:
+            self._take_over(cold)
 
-    def _warm_up(self) -> None:
-        self._matcher = TaskMatcher(self._setup, self._send)
-        self._matcher.warm_up()
+    def _load_kernels(self, catalogues: Catalogues) -> ColdStart | None:
+        """Create the matcher. If kernels had to be compiled for it, return what has served meanwhile."""
+
+        def warm_up() -> None:
+            self._matcher = TaskMatcher(self._setup, self._send, catalogues)
+            self._matcher.warm_up()
+
+        def run(work: Callable[[], T]) -> T:
+            return run_at_low_priority(work) if self._is_low_priority else work()
+
+        if self._setup.engine != "layout":  # it is chosen to be measured, so nothing stands in for it
+            return run(warm_up)
+        if run(partial(runs_from_cache, warm_up)):
+            return None
+        cold = ColdStart(
+            socket=self._socket,
+            send=self._send,
+            interpreter=TaskInterpreter(self._setup),
+            catalogues=catalogues,
+            pages=self._pages,
+            counters=self._counters,
+        )
+        self._running = cold.serve_during(partial(run, warm_up))
+        return cold
+
+    def _take_over(self, cold: ColdStart) -> None:
+        for attach, layout in cold.layouts.values():
+            self._map_layout(attach, layout)
+            for attached in self._swap.work():  # at once: the coordinator may already drop it
+                self._send(attached)
+        for message in cold.postponed:
+            self._handle(message)
 
     def _catch_up(self, message: wire.CatchUp) -> None:
         shard = self._setup.shard_idx, self._setup.shard_count
@@ -211,11 +245,11 @@ class WorkerLoop:
             if matched is None:
                 self._send(wire.TaskParked(task_id))
                 return
-            size_bytes, more = self._first_page(task, catalogue, matched)
+            size_bytes, more = self._pages.write_first(task, catalogue.results, matched.offsets, matched.rows)
         except Exception as error:  # fail the batch, not the worker
             if not isinstance(error, PubSubError):
                 log.exception("task %d failed", task_id)
-            self._send(wire.TaskFailed(task_id, error_body(error)))
+            self._send(wire.TaskFailed(task_id, wire.error_body(error)))
             return
         if matched.fallback_count and self._setup.shard_idx == 0:  # every shard has the same events
             counters.add("fallback_events", matched.fallback_count)
@@ -261,26 +295,6 @@ class WorkerLoop:
         offsets, rows, *rest = found
         return Matched(np.frombuffer(offsets, np.int64).copy(), np.frombuffer(rows, np.int32).copy(), *rest)
 
-    def _first_page(self, task: wire.Task, catalogue: Catalogue, matched: Matched) -> tuple[int, bool]:
-        """Write the result, or its start, to the task's slot; return the size and whether more follows."""
-        slot = self._outputs[task.slot_idx]
-        size_bytes = catalogue.results.write(matched.offsets, matched.rows, task.plan, slot)
-        if size_bytes <= len(slot.text):
-            return size_bytes, False
-        whole = np.zeros(size_bytes, np.uint8)
-        catalogue.results.write(matched.offsets, matched.rows, task.plan, output_over(whole))
-        self._unsent[task.task_id] = task.slot_idx, whole
-        return self._next_page(task.task_id)
-
-    def _next_page(self, task_id: int) -> tuple[int, bool]:
-        slot_idx, rest = self._unsent.pop(task_id)
-        page = self._slots.pages[slot_idx]
-        size_bytes = min(len(page), len(rest))
-        page[:size_bytes] = rest[:size_bytes]
-        if size_bytes < len(rest):
-            self._unsent[task_id] = slot_idx, rest[size_bytes:]
-        return size_bytes, size_bytes < len(rest)
-
     def _report_costs(self) -> None:
         if (report := self._costs.take(self._matcher)) is not None:
             self._send(report)
@@ -295,11 +309,3 @@ class WorkerLoop:
     @fault_point("worker.send")
     def _send(self, message: wire.FromWorker) -> None:
         self._socket.send(wire.encode(message))
-
-
-def error_body(error: Exception) -> dict[str, Any]:
-    """Return any error as a dictionary for the wire."""
-    if isinstance(error, PubSubError):
-        return error.to_dict()
-    remedy = "This is a defect: report it with the worker's log."
-    return ClusterError("the worker failed", seen=repr(error), remedy=remedy).to_dict()

@@ -11,6 +11,8 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
+from pubsub_cluster.base.errors import ClusterError, PubSubError
+
 BATCH_DEADLINE_S = 8.0  # within a client's default timeout
 
 Counts: TypeAlias = tuple[int, ...]
@@ -29,6 +31,7 @@ class Hello(_Message, tag="hello", frozen=True):
 
     worker_idx: int
     pid: int
+    pinned_cpu: int | None = None
 
 
 class Setup(_Message, tag="setup", frozen=True):
@@ -160,11 +163,22 @@ class LayoutRefused(_Message, tag="refused", frozen=True):
     error: dict[str, Any]
 
 
+class Compiling(_Message, tag="compiling", frozen=True):
+    """Worker: `done` of `total` kernels are compiled, and tasks can be interpreted. Repeated until `Ready`.
+
+    `is_awaited` says that a task waits for the kernels, and `note` tells the user about the cache.
+    """
+
+    done: int
+    total: int
+    is_awaited: bool
+    note: str
+
+
 class Ready(_Message, tag="ready", frozen=True):
     """Worker: kernels are loaded and segments are mapped."""
 
     warm_up_ms: int
-    pinned_cpu: int | None
 
 
 class Scanned(_Message, tag="scanned", frozen=True):
@@ -239,6 +253,7 @@ ToWorker: TypeAlias = (
 )
 FromWorker: TypeAlias = (
     Hello
+    | Compiling
     | Ready
     | LayoutAttached
     | LayoutRefused
@@ -262,3 +277,11 @@ class ReaderWork(NamedTuple):
 
     generation: int
     work: tuple[float, float, float]
+
+
+def error_body(error: Exception) -> dict[str, Any]:
+    """Return any error as a dictionary for the wire."""
+    if isinstance(error, PubSubError):
+        return error.to_dict()
+    remedy = "This is a defect: report it with the worker's log."
+    return ClusterError("the worker failed", seen=repr(error), remedy=remedy).to_dict()

@@ -8,15 +8,19 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX
+from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.workers.kernels._jit import FixedSignature
+from pubsub_cluster.workers.kernels._jit import FixedSignature, uncompiled
 from pubsub_cluster.workers.kernels.matching import results as kernels
+from pubsub_cluster.workers.messages import Task
 
 _merge_shards = FixedSignature(kernels.merge_shards)
 _write_result = {size: FixedSignature(kernels.write_result) for size in (4, 8)}  # by the bytes of a row
+_merge_in_python = uncompiled(kernels.merge_shards)
+_write_in_python = {size: FixedSignature(uncompiled(kernels.write_result)) for size in (4, 8)}
 
 
 def output_over(buffer: U1) -> kernels.Output:
@@ -25,9 +29,11 @@ def output_over(buffer: U1) -> kernels.Output:
 
 
 class ResultWriter:
-    """Writes results whose rows are those of one catalogue."""
+    """Writes results with the rows of one catalogue. Unless `is_compiled`, the kernels run as Python."""
 
-    def __init__(self, catalogue: CatalogueReader) -> None:
+    def __init__(self, catalogue: CatalogueReader, is_compiled: bool = True) -> None:
+        self._merge = _merge_shards if is_compiled else _merge_in_python
+        self._write = _write_result if is_compiled else _write_in_python
         self._columns = kernels.ReplyColumns._make(
             frozen(getattr(catalogue.columns, name)) for name in kernels.ReplyColumns._fields
         )
@@ -43,7 +49,7 @@ class ResultWriter:
             total += len(rows)
         offsets, merged = out = np.empty(event_count + 1, np.int64), np.empty(total, np.int32)
         all_rows, cursors = np.concatenate([rows for _, rows in shards]), np.empty(len(shards), np.int64)
-        _merge_shards(np.concatenate(starts), all_rows, self._columns.handle, cursors, out)
+        self._merge(np.concatenate(starts), all_rows, self._columns.handle, cursors, out)
         return offsets, merged[: offsets.item(-1)]
 
     @fault_point("page.write")
@@ -51,7 +57,7 @@ class ResultWriter:
         """Write a result if it fits, and return its size in bytes. The arrays must be writable."""
         if plan != self._plan:
             self._plan, self._plan_words = plan, np.frombuffer(plan, np.int32)
-        write = _write_result[rows.itemsize].call
+        write = self._write[rows.itemsize].call
         size: int = write(offsets, rows, self._plan_words, self._columns, REPLY_FRAME_SIZE_BYTES_MAX, out)
         return size
 
@@ -61,3 +67,33 @@ class ResultWriter:
         out = output_over(np.empty(16, np.uint8))
         for some in (rows, rows.astype(np.int64)):
             _write_result[some.itemsize](offsets, some, self._plan_words, self._columns, 0, out)
+
+
+class ResultPages:
+    """Writes results to a worker's slots. Both methods return a page's size and whether more follows."""
+
+    def __init__(self, slots: ResultSlots) -> None:
+        self._slots = slots
+        self._outputs = [output_over(page) for page in slots.pages]
+        self._unsent: dict[int, tuple[int, U1]] = {}  # by task: its slot, and the rest of a long result
+
+    def write_first(self, task: Task, writer: ResultWriter, offsets: I8, rows: I4 | I8) -> tuple[int, bool]:
+        """Write a result, or its start, to the task's slot."""
+        slot = self._outputs[task.slot_idx]
+        size_bytes = int(writer.write(offsets, rows, task.plan, slot))
+        if size_bytes <= len(slot.text):
+            return size_bytes, False
+        whole = np.zeros(size_bytes, np.uint8)
+        writer.write(offsets, rows, task.plan, output_over(whole))
+        self._unsent[task.task_id] = task.slot_idx, whole
+        return self.write_next(task.task_id)
+
+    def write_next(self, task_id: int) -> tuple[int, bool]:
+        """Write the next page of a long result."""
+        slot_idx, rest = self._unsent.pop(task_id)
+        page = self._slots.pages[slot_idx]
+        size_bytes = min(len(page), len(rest))
+        page[:size_bytes] = rest[:size_bytes]
+        if size_bytes < len(rest):
+            self._unsent[task_id] = slot_idx, rest[size_bytes:]
+        return size_bytes, size_bytes < len(rest)

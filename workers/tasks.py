@@ -67,14 +67,17 @@ class TaskMatcher:
     setup : Setup
     send : callable
         Sends the coordinator a message before the task has ended.
+    catalogues : Catalogues
     """
 
-    def __init__(self, setup: wire.Setup, send: Callable[[wire.FromWorker], None]) -> None:
+    def __init__(
+        self, setup: wire.Setup, send: Callable[[wire.FromWorker], None], catalogues: Catalogues
+    ) -> None:
         self._send = send
         self._shard = setup.shard_idx, setup.shard_count
         self._slab = SlabReader.attach(setup.slab_segment)
         self._scan_slab = SlabReader.attach(setup.slab_segment, writable=setup.shard_count > 1)
-        self.catalogues = Catalogues(setup.catalogue_segment)
+        self.catalogues = catalogues
         limits = Limits(**setup.limits)
         self._matches_max = limits.matches_per_batch_max
         limits = dataclasses.replace(limits, matches_per_batch_max=max(self._matches_max, CANDIDATES_MIN))
@@ -112,14 +115,7 @@ class TaskMatcher:
         elif type(source) is wire.ShardResults:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
         matched = matched or self._match_batch(task, catalogue, may_send)
-        if len(matched.rows) > self._matches_max:
-            raise LimitError(
-                "the batch produces too many matches",
-                seen=len(matched.rows),
-                limit=self._matches_max,
-                remedy="Publish fewer events at a time.",
-                limit_name="matches_per_batch_max",
-            )
+        check_match_count(len(matched.rows), self._matches_max)
         return matched
 
     def costs(self, task: wire.Task) -> MeasuredCosts:
@@ -136,29 +132,20 @@ class TaskMatcher:
     def events(self, task: wire.Task) -> RawBatch:
         """Return the values of the task's events that subscriptions read; valid until the next task."""
         reader = self.catalogues.of(task.generation).reader
-        return self.engine.read(*self._payload(task), CatalogueCounts(*task.counts), reader).raw
+        return self.engine.read(*payload_of(task, self._slab), CatalogueCounts(*task.counts), reader).raw
 
     def own_rows(self, task: wire.Task) -> npt.NDArray[np.bool_]:
         """Return for every row whether it is visible and belongs to the task's tenant."""
         catalogue, counts = self.catalogues.of(task.generation), CatalogueCounts(*task.counts)
         tenants = catalogue.visibility.tenants
         tenants.follow(counts.owners)
-        is_own = np.isin(tenants.of(np.arange(counts.rows)), event_tenants(self._payload(task)[0]))
+        is_own = np.isin(tenants.of(np.arange(counts.rows)), event_tenants(payload_of(task, self._slab)[0]))
         return is_own & catalogue.visibility.mask(counts, task.version, task.now_us)
 
     def has_tenants(self, task: wire.Task) -> bool:
         """Return whether a named tenant has subscriptions, or events in this task."""
         tenants = self.catalogues.of(task.generation).visibility.tenants
-        return tenants.follow(0) or TENANTS_FIELD in self._payload(task)[0]
-
-    def _payload(self, task: wire.Task) -> tuple[Mapping[str, Any], Sequence[Buffer]]:
-        source = task.source
-        if isinstance(source, int):
-            return self._slab.read(source)
-        assert isinstance(source, wire.OneEvent)
-        offsets = struct.pack("<2q", 0, len(source.document))
-        tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}
-        return {"format": source.format, "event_count": 1, **tenants}, [offsets, source.document]
+        return tenants.follow(0) or TENANTS_FIELD in payload_of(task, self._slab)[0]
 
     def _match_one(self, task: wire.Task, event: wire.OneEvent, catalogue: Catalogue) -> Matched | None:
         """Match as `Engine.match` does; return None to leave an unusual case to `_match_batch`."""
@@ -186,7 +173,7 @@ class TaskMatcher:
 
     def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool) -> Matched:
         engine, counts = self.engine, self.counts
-        header, buffers = self._payload(task)
+        header, buffers = payload_of(task, self._slab)
         has_tenants = catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header
 
         def with_tenants(events: EventBatch, first: int = 0) -> EventBatch:
@@ -248,6 +235,29 @@ class TaskMatcher:
         """Report the work for a few events. This must precede the reply, which releases the batch's chunk."""
         seen = self.engine.observe(batch, generation, OBSERVED_EVENTS)
         self._send(wire.Observed(generation, seen.event_count, seen.work.reshape(-1).tolist()))
+
+
+def payload_of(task: wire.Task, slab: SlabReader) -> tuple[Mapping[str, Any], Sequence[Buffer]]:
+    """Return the header and the buffers of a task's events."""
+    source = task.source
+    if isinstance(source, int):
+        return slab.read(source)
+    assert isinstance(source, wire.OneEvent)
+    offsets = struct.pack("<2q", 0, len(source.document))
+    tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}
+    return {"format": source.format, "event_count": 1, **tenants}, [offsets, source.document]
+
+
+def check_match_count(count: int, limit: int) -> None:
+    """Raise `LimitError` if a batch has more matches than the limit."""
+    if count > limit:
+        raise LimitError(
+            "the batch produces too many matches",
+            seen=count,
+            limit=limit,
+            remedy="Publish fewer events at a time.",
+            limit_name="matches_per_batch_max",
+        )
 
 
 def _engine(catalogue: CatalogueReader, schema: Schema, limits: Limits, name: str) -> MatchEngine:

@@ -22,7 +22,7 @@ import click
 from pubsub_cluster.cli.cluster.status_summary import open_port_warning
 from pubsub_cluster.cli.common import LOG_NAME, data_option, emit_json, is_running, json_option, note
 from pubsub_cluster.cli.inline import FileOrJson
-from pubsub_cluster.cli.output.render import counted
+from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE, SUPERVISOR_MODULE
 from pubsub_cluster.system.log_setup import (
     FORMAT_VARIABLE,
@@ -253,7 +253,7 @@ def _await_report(pipe: BinaryIO, log: Path) -> bytes:
 
     Meanwhile the workers' compile progress is copied from the log to standard error.
     """
-    from pubsub_cluster.workers.compilation.progress import PREFIX
+    from pubsub_cluster.system.compiling import PREFIX, write_progress
 
     deadline_s = time.monotonic() + READY_WAIT_S_MAX
     shown = set()
@@ -263,7 +263,7 @@ def _await_report(pipe: BinaryIO, log: Path) -> bytes:
             for line in lines.readlines():
                 if PREFIX in line and line not in shown:
                     shown.add(line)
-                    note(line.rstrip())
+                    write_progress(printable(line.rstrip()))
                     deadline_s = time.monotonic() + READY_WAIT_S_MAX
             if is_readable:
                 return pipe.readline()

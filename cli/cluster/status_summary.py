@@ -32,7 +32,18 @@ def headline(status: dict[str, Any]) -> list[str]:
     ready = f"{sum(one['ready'] for one in workers)} of {counted(len(workers), 'worker')} ready"
     first = f"{verdict.upper()}  {ready}, up {timedelta(seconds=int(status['uptime_s']))}"
     notes = [*open_port_warning(status), *envelope_warning(status), *bottleneck_note(status)]
+    notes += compiling_note(status)
     return [first, *notes, *(f"  ! {printable(problem)}" for problem in problems)]
+
+
+def compiling_note(status: dict[str, Any]) -> list[str]:
+    """Return the lines that say that workers compile their kernels, if they do."""
+    if not (progress := status.get("compiling")):
+        return []
+    return [
+        f"NOTE     Compiling kernels: {progress['done']} of {progress['total']} are done.",
+        "         Until all are, matching is slow and large batches wait.",
+    ]
 
 
 def bottleneck_note(status: dict[str, Any]) -> list[str]:

@@ -29,6 +29,7 @@ from pubsub_cluster.cli.demo.screen import Screen
 from pubsub_cluster.cli.output.progress import Progress
 from pubsub_cluster.cli.output.render import counted
 from pubsub_cluster.pipeline.prepare.flight_tables import data_folder
+from pubsub_cluster.system.compiling import wait_for_kernels_at_start
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
@@ -219,6 +220,7 @@ def _cluster(options: DemoOptions, flights: Flights, screen: Screen) -> Iterator
     from pubsub_cluster.cluster import Cluster
 
     screen.step("Cluster", f"starting {counted(options.shards, 'shard')}, each with a share of the alerts.")
+    wait_for_kernels_at_start()
     data_dir = None
     if options.keep:
         data_dir = options.output_dir / f"cluster-{os.getpid()}"

@@ -26,6 +26,7 @@ import msgspec
 
 from pubsub_cluster.base.backoff import backoff_s
 from pubsub_cluster.base.errors import PoisonBatchError, PubSubError
+from pubsub_cluster.base.limits import WORKER_START_S_MAX
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX
 from pubsub_cluster.coordinator.scheduling.generations import Generation, Generations
 from pubsub_cluster.coordinator.scheduling.instructions import (
@@ -46,7 +47,6 @@ KILLS_PER_TASK_MAX = 2
 STARTS_APART_S = 0.25  # stagger starts: a new process briefly runs at normal priority
 RESPAWN_DELAY_S_MIN = 0.05
 RESPAWN_DELAY_S_MAX = 5.0
-START_S_MAX = 300.0  # a first start compiles the kernels
 STABLE_UPTIME_S = 30.0  # uptime that resets the restart backoff
 
 
@@ -115,7 +115,25 @@ class Scheduler(Generations):
     def worker_ready(self, worker_idx: int, now_s: float) -> list[Instruction]:
         """Kernels are compiled; the worker takes tasks."""
         worker = self.workers[worker_idx]
-        worker.ready, worker.heard_at_s = not worker.dismissed, now_s
+        worker.compiling, worker.heard_at_s = None, now_s
+        return self._admit(worker, now_s)
+
+    def worker_compiling(self, worker_idx: int, report: wire.Compiling) -> None:
+        """A worker is compiling its kernels, and could interpret tasks."""
+        self.workers[worker_idx].compiling = report
+
+    def admit_compiling_workers(self, now_s: float) -> list[Instruction]:
+        """Let the workers that still compile take tasks, unless others can do these with kernels."""
+        if self.pool_manager.pool.has_kernels:
+            return []
+        out: list[Instruction] = []
+        for worker in list(self.workers.values()):
+            if worker.compiling and not (worker.ready or worker.dismissed):
+                out += self._admit(worker, now_s)
+        return out
+
+    def _admit(self, worker: Worker, now_s: float) -> list[Instruction]:
+        worker.ready = not worker.dismissed
         worker.attaching.discard(0)
         worker.attached.add(0)
         worker.record(now_s, "ready")
@@ -151,6 +169,7 @@ class Scheduler(Generations):
         ended = [run.batch_no for run in runs]
         worker.running.clear()
         worker.alive = worker.greeted = worker.ready = False
+        worker.compiling = None
         worker.attached, worker.attaching = set(), set()
         worker.restarts += 1
         worker.quick_deaths = worker.quick_deaths + 1 if now_s - worker.started_at_s < STABLE_UPTIME_S else 0
@@ -170,8 +189,9 @@ class Scheduler(Generations):
         out: list[Instruction] = []
         for worker in self.workers.values():
             timeout_s = self.task_timeout_s if worker.running else self.idle_silence_s
-            timeout_s = timeout_s if worker.ready or worker.dismissed else START_S_MAX
-            if worker.alive and now_s - worker.heard_at_s > timeout_s:
+            timeout_s = timeout_s if worker.ready or worker.dismissed else WORKER_START_S_MAX
+            is_stuck = worker.compiling and now_s - worker.started_at_s > WORKER_START_S_MAX
+            if worker.alive and (is_stuck or now_s - worker.heard_at_s > timeout_s):
                 worker.heard_at_s = now_s  # avoid repeating the kill
                 out.append(KillWorker(worker.worker_idx))
         return out

@@ -14,7 +14,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
-from pubsub_cluster.workers.messages import Counts, Scan, Sharing, Source
+from pubsub_cluster.workers.messages import Compiling, Counts, Scan, Sharing, Source
 
 HISTORY_LENGTH = 64
 LEAVING_RETRY_AFTER_S = 0.1
@@ -39,7 +39,8 @@ class Worker:
     replica_idx: int
     alive: bool = False
     greeted: bool = False  # messages may be sent only after its hello
-    ready: bool = False
+    ready: bool = False  # it takes tasks
+    compiling: Compiling | None = None  # its latest report, until it has its kernels
     attached: set[int] = field(default_factory=set)
     attaching: set[int] = field(default_factory=set)
     running: dict[int, TaskAttempt] = field(default_factory=dict)  # by task, oldest first
@@ -96,6 +97,11 @@ class WorkerPool:
     def replica_count(self) -> int:
         """Replicas of each shard."""
         return len(self.replicas[0])
+
+    @property
+    def has_kernels(self) -> bool:
+        """Whether each shard has a ready worker that does not interpret."""
+        return all(any(one.ready and not one.compiling for one in workers) for workers in self.replicas)
 
     def grow(self, replicas: int, indices: list[int]) -> list[Worker]:
         """Grow to `replicas` using the worker indices `indices`; return the new workers."""

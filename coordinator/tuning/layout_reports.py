@@ -58,7 +58,8 @@ class LayoutReports:
 
     def attached(self, generation: int, lookups: list[AttributeLookup]) -> None:
         """A worker has mapped a generation; every worker looks values up in the same way."""
-        if generation > self.generation:
+        # A worker that still compiles reports no lookups, and reports again when it has them.
+        if generation > self.generation or (generation == self.generation and lookups):
             self.generation, self.lookups = generation, lookups
             self._observed = {
                 number: found for number, found in self._observed.items() if number >= generation - 1

@@ -102,3 +102,9 @@ def check_depth(depth: int, limits: Limits) -> None:
         "levels of nested connectives",
         "Flatten the expression: `and` and `or` take any number of operands.",
     )
+
+
+INTERPRETED_SUBSCRIPTIONS_MAX = 1_000
+"""An engine or a cluster with at most so many subscriptions matches in Python until it has its kernels."""
+WORKER_START_S_MAX = 300.0
+"""The time that a worker gets to load or compile its kernels. A client waits no longer for that."""

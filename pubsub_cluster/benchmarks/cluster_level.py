@@ -30,6 +30,7 @@ from pubsub_cluster.benchmarks.passes import Answer, Run, ratio, time_passes
 from pubsub_cluster.benchmarks.workloads.rules import Events, Rules
 from pubsub_cluster.client.operations.calls import PENDING_MAX
 from pubsub_cluster.shm.segments.owner import list_segments
+from pubsub_cluster.system.compiling import wait_for_kernels_at_start
 
 _PR_SET_TIMERSLACK, _PR_GET_TIMERSLACK = 29, 30
 SHM = Path("/dev/shm")
@@ -138,6 +139,7 @@ def run_cluster(
     shards, replicas, passes : int
     note : callable
     """
+    wait_for_kernels_at_start()
     workers = shards * replicas
     with (
         contextlib.closing(ParallelKernels(kernel, workers, PASS_REPEATS)) as kernels,

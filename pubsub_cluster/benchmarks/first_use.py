@@ -1,4 +1,4 @@
-"""CPU time of a first use with an empty kernel cache, and of the next one.
+"""The time of a first use with an empty kernel cache, and with a full one.
 
 ``python -m pubsub_cluster.benchmarks.first_use [--baseline CHECKOUT]`` prints medians and ranges. Each use is
 a new interpreter, timed from start to exit together with all its child processes.
@@ -24,6 +24,8 @@ from pubsub_cluster.benchmarks.runner import (
     benchmark,
     option,
 )
+from pubsub_cluster.system.compiling import WAIT_VARIABLE
+from pubsub_cluster.workers.precompile import precompile
 
 USES = {
     "start": """
@@ -41,17 +43,20 @@ assert engine.publish([{"price": 101}], ids=True).ids_of(0) == ["high"]
 }
 
 
-def cpu_seconds(program: str, checkout: Path, cache: str) -> float:
-    """Run a program against a checkout and a kernel cache; return the CPU time of its process tree."""
+def seconds_of(program: str, checkout: Path, cache: str) -> tuple[float, float]:
+    """Run a program against a checkout and a kernel cache; return its wall time and its total CPU time."""
     environment = dict(os.environ, PYTHONPATH=str(checkout), PUBSUB_CLUSTER_CACHE=cache)
+    environment.pop(WAIT_VARIABLE, None)
     command = [sys.executable, "-c", program]
-    return timed(lambda: subprocess.run(command, env=environment, cwd=cache, check=True), tree=True).cpu_s
+    took = timed(lambda: subprocess.run(command, env=environment, cwd=cache, check=True), tree=True)
+    return took.wall_s, took.cpu_s
 
 
-def first_uses_s(program: str, checkout: Path, count: int) -> list[float]:
-    """Return the CPU time of `count` successive runs that start with an empty cache."""
+def first_uses_s(program: str, checkout: Path, also_warm: bool) -> list[tuple[float, float]]:
+    """Return the times of a run with an empty cache, and if asked, of one with a full cache."""
     with tempfile.TemporaryDirectory() as cache:
-        return [cpu_seconds(program, checkout.absolute(), cache) for _ in range(count)]
+        caches = [cache, str(precompile().folder.parent)] if also_warm else [cache]
+        return [seconds_of(program, checkout.absolute(), each) for each in caches]
 
 
 @benchmark(
@@ -65,18 +70,19 @@ def main(options: Options) -> Iterator[Results]:
     if options.baseline and not (options.baseline / "pubsub_cluster").is_dir():
         raise UsageError(f"{options.baseline} has no pubsub_cluster folder")
     for use in options.use or USES:
-        checkouts = {"ours": partial(first_uses_s, USES[use], ROOT, 2)}
+        checkouts = {"ours": partial(first_uses_s, USES[use], ROOT, True)}
         if options.baseline:
-            checkouts["baseline"] = partial(first_uses_s, USES[use], options.baseline, 1)
+            checkouts["baseline"] = partial(first_uses_s, USES[use], options.baseline, False)
         seconds, results = alternate(checkouts, options.rounds), Results(use)
-        cold_s, warm_s = zip(*seconds["ours"], strict=True)
-        results.add("cold", "s", *cold_s)
-        results.add("warm", "s", *warm_s)
-        results.add_ratio("cold / warm", cold_s, warm_s)
-        if options.baseline:
-            baseline_s = [cold for (cold,) in seconds["baseline"]]
-            results.add("baseline cold", "s", *baseline_s)
-            results.add_ratio("cold / baseline cold", cold_s, baseline_s)
+        for clock, suffix in enumerate((", wall", "")):
+            cold_s, warm_s = ([run[clock] for run in runs] for runs in zip(*seconds["ours"], strict=True))
+            results.add(f"cold{suffix}", "s", *cold_s)
+            results.add(f"warm{suffix}", "s", *warm_s)
+            results.add_ratio(f"cold / warm{suffix}", cold_s, warm_s)
+            if options.baseline:
+                baseline_s = [cold[clock] for (cold,) in seconds["baseline"]]
+                results.add(f"baseline cold{suffix}", "s", *baseline_s)
+                results.add_ratio(f"cold / baseline cold{suffix}", cold_s, baseline_s)
         yield results
 
 

@@ -25,6 +25,7 @@ from typing import Any, Protocol, TypeVar
 
 from pubsub_cluster.benchmarks import quiet, record
 from pubsub_cluster.benchmarks.clock import timed
+from pubsub_cluster.system.compiling import wait_for_kernels_at_start
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -184,6 +185,7 @@ def _common_options(csv: str, keep: bool, defaults: Mapping[str, int | float | s
 
 def _run(csv: str, measure: Callable[[Options], Iterable[Measured]], options: Options) -> int:
     """Print and record each run as it ends. A disturbed run is not recorded, and the others go on."""
+    wait_for_kernels_at_start()
     status = 0
     if options.keep:
         quiet.await_quiet()

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.embedded.interpreter import MatchedRows
 from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.embedded.upkeep import Job, is_large
@@ -24,6 +23,7 @@ from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.builder import BUILD_S_PER_ROW, build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
+from pubsub_cluster.workers.matching.plain import MatchedRows
 from pubsub_cluster.workers.swap import SLICE_ROWS
 
 ATTACHED = 1

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.embedded.interpreter import Interpreter, MatchedRows
+from pubsub_cluster.embedded.interpreter import Interpreter
 from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.protocol.batch import Payload, check_payload
@@ -14,6 +14,7 @@ from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
+from pubsub_cluster.workers.matching.plain import MatchedRows
 
 if TYPE_CHECKING:
     from pubsub_cluster.embedded.index import Index

@@ -15,10 +15,9 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import CallerError, StartError, StoreError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_limit
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INTERPRETED_SUBSCRIPTIONS_MAX, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
-from pubsub_cluster.embedded.interpreter import SUBSCRIPTIONS_MAX
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.registry.registry import given_window
@@ -80,7 +79,7 @@ def _live_changes(table: SubscriptionTable) -> Iterator[Change]:
 
 def cache_of(table: SubscriptionTable, sample: PayloadSample) -> CacheWriter | None:
     """Return a writer of the table's present state, compiled; None if the file gets no cache."""
-    if table.registry.live_count <= SUBSCRIPTIONS_MAX:
+    if table.registry.live_count <= INTERPRETED_SUBSCRIPTIONS_MAX:
         return None
     from pubsub_cluster.embedded.cache import CacheWriter, can_be_cached  # loads the builder
 

@@ -68,7 +68,7 @@ def test_the_child_ends_with_its_parent(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("interpreted")
-@pytest.mark.parametrize("bound", ["SUBSCRIPTIONS_MAX", "BATCH_SIZE_BYTES_MAX", "CALL_S_MAX"])
+@pytest.mark.parametrize("bound", ["INTERPRETED_SUBSCRIPTIONS_MAX", "BATCH_SIZE_BYTES_MAX", "CALL_S_MAX"])
 def test_expensive_matching_switches_to_the_kernels(bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
     engine = Engine()
     engine.subscribe("a = 1", id="s")

@@ -215,6 +215,7 @@ def test_a_large_event_goes_to_the_index() -> None:
 @pytest.mark.usefixtures("interpreted")
 def test_the_interpreter_gives_up_within_an_event(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(interpreter, "time", SimpleNamespace(thread_time=itertools.count().__next__))
+    monkeypatch.setattr("pubsub_cluster.workers.matching.plain.time", interpreter.time)
     monkeypatch.setattr(interpreter, "CALL_S_MAX", 5)
     engine = Engine()
     engine.subscribe_many([{"expr": "a = 99"}] * 20)

@@ -92,7 +92,7 @@ def idle_loop(monkeypatch: Any) -> Iterator[WorkerLoop]:
     monkeypatch.setattr(loop, "_socket", SimpleNamespace(recv=nothing))
     monkeypatch.setattr(loop, "_send", lambda message: None)
     monkeypatch.setattr("pubsub_cluster.workers.tasks.SlabReader.attach", lambda *_, **__: None)
-    loop._matcher = TaskMatcher(SETUP, loop._send)
+    loop._matcher = TaskMatcher(SETUP, loop._send, Catalogues("c"))
     yield loop
     loop._context.destroy(linger=0)
 

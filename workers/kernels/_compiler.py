@@ -9,8 +9,9 @@ With Numba's own pipeline, the first start of a cluster takes 1.9 times as long.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
 
@@ -44,6 +45,21 @@ def runs_from_cache(run: Callable[[], None]) -> bool:
     finally:
         _MAY_COMPILE.reset(token)
     return True
+
+
+@contextlib.contextmanager
+def progress_hidden() -> Iterator[None]:
+    """Print nothing about the kernels that any thread compiles meanwhile."""
+    _PROGRESS.is_hidden = True
+    try:
+        yield
+    finally:
+        _PROGRESS.is_hidden = False
+
+
+def loaded_count() -> int:
+    """Return how many kernels this process has loaded or compiled, counting each signature."""
+    return sum(len(kernel.overloads) for kernel in KERNELS)
 
 
 def target_cpu() -> str:

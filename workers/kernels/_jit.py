@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 import os
 from collections.abc import Callable, Mapping
+from types import FunctionType
 from typing import Any, TypeVar, cast
 
 os.environ.setdefault("NUMBA_NUM_THREADS", "1")
@@ -84,6 +85,17 @@ def leaf(function: F) -> F:
     return function if _IS_INTERPRETED else cast(F, Helper(function, {**_OPTIONS, "forceinline": True}))
 
 
+def uncompiled(function: F) -> F:
+    """Return a kernel as plain Python. It may call only `prefetch` and functions of its own module."""
+    if not isinstance(function, Kernel):
+        return function
+    scope = {**function.py_func.__globals__, "prefetch": lambda _array, _at: None}
+    for name, value in list(scope.items()):
+        if isinstance(value, Kernel | Helper):
+            scope[name] = FunctionType(value.py_func.__code__, scope)
+    return cast(F, scope[function.py_func.__name__])
+
+
 class FixedSignature:
     """Calls a kernel's machine code directly, for the argument types of the first call.
 
@@ -112,7 +124,7 @@ class FixedSignature:
 
     def _compile(self, arguments: tuple[Any, ...]) -> Callable[..., Any]:
         self._types = _types_of(arguments)
-        if numba.config.DISABLE_JIT:  # type: ignore[attr-defined]
+        if isinstance(self._function, FunctionType):  # `uncompiled`, or under NUMBA_DISABLE_JIT
             return cast(Callable[..., Any], self._function)
         return cast(Callable[..., Any], self._function.compile(self._types))
 

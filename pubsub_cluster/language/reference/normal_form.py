@@ -1,19 +1,20 @@
 """Evaluates normal forms in plain Python.
 
 Tests and the tuner's self-check use this as the oracle for kernels, layouts and the delta, so it shares only
-the string operators with them.
+the string operators with them. Workers match with it while their kernels compile.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import cache, partial
 from typing import Any
 
 from pubsub_cluster.language.arithmetic import some_pair_compares
 from pubsub_cluster.language.checks.storage import check_of
 from pubsub_cluster.language.expression import Operator
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
-from pubsub_cluster.language.reference.naive import holds
+from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.strings.match import comparable, compile_text
 
 Values = Mapping[str, tuple[Any, ...]]
@@ -43,11 +44,30 @@ def predicate_holds(predicate: Predicate, values: Values) -> bool:
 
 def form_holds(form: NormalForm, values: Values) -> bool:
     """Return whether an event satisfies a normal form; `values` as `flatten_event` gives them."""
+    return compile_form(form)(values)
+
+
+def compile_form(form: NormalForm) -> Callable[[Values], bool]:
+    """Return `form_holds` for one form, with its patterns and its check compiled once."""
     check = check_of(form)
-    if check is not None and not holds(check, values):
-        return False
-    truth = [predicate_holds(predicate, values) for predicate in form.predicates]
-    return literals_hold(form, lambda literal: truth[literal >> 1] != bool(literal & 1))
+    check_holds = None if check is None else compile_expression(check)
+    tests = [_compile_predicate(predicate) for predicate in form.predicates]
+
+    def test(values: Values) -> bool:
+        if not literals_hold(form, lambda literal: tests[literal >> 1](values) != bool(literal & 1)):
+            return False
+        return check_holds is None or check_holds(values)
+
+    return test
+
+
+def _compile_predicate(predicate: Predicate) -> Callable[[Values], bool]:
+    if predicate.kind is not PredicateKind.TEXT:
+        return partial(predicate_holds, predicate)
+    text_test = cache(partial(compile_text, predicate))  # compiled when a text first reaches it
+    return lambda values: any(
+        isinstance(value, str) and text_test()(value) for value in _candidates(predicate, values)
+    )
 
 
 def literals_hold(form: NormalForm, literal_holds: Callable[[int], bool]) -> bool:

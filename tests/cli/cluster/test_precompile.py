@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from pubsub_cluster.workers.compilation.progress import PREFIX, PROGRESS_VARIABLE
+from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE
 
 ROOT = Path(__file__).parents[3]

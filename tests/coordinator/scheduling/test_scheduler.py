@@ -314,3 +314,32 @@ def test_a_start_does_not_wait_for_the_workers_of_a_resize() -> None:
         assert pools.has_started == (shape == (1, 1))
         pools.workers[1].ready = True
         assert pools.has_started
+
+
+def two_compiling_replicas():
+    scheduler = Scheduler(1, 2, 10.0)
+    for worker_idx in scheduler.workers:
+        scheduler.worker_spawned(worker_idx, 0.0)
+        scheduler.worker_hello(worker_idx, SETUP, 0.0)
+        scheduler.worker_compiling(worker_idx, wire.Compiling(1, 2, False, ""))
+    return scheduler
+
+
+def test_a_worker_interprets_only_while_no_other_has_kernels():
+    scheduler = two_compiling_replicas()
+    scheduler.worker_ready(0, 1.0)
+    scheduler.admit_compiling_workers(1.0)
+    assert not scheduler.workers[1].ready
+    scheduler.batch_accepted(((), 0, 0), Work(0), 1.0)
+    scheduler.worker_died(0, 0, 2.0)
+    (sent,) = scheduler.admit_compiling_workers(2.0)
+    assert sent.worker_idx == 1 and isinstance(sent.message, wire.Task)
+
+
+def test_a_worker_that_compiles_for_ever_is_killed():
+    scheduler = two_compiling_replicas()
+    scheduler.admit_compiling_workers(1.0)
+    scheduler.worker_ready(0, 299.0)
+    scheduler.worker_heard(1, 299.0)
+    assert not scheduler.tick(299.0)
+    assert [kill.worker_idx for kill in scheduler.tick(301.0)] == [1]

@@ -15,7 +15,8 @@ import numba
 import numpy as np
 import pytest
 
-from pubsub_cluster.workers.compilation.progress import INTERVAL_S, PREFIX, PROGRESS_VARIABLE, CompileProgress
+from pubsub_cluster.system.compiling import INTERVAL_S, PREFIX, PROGRESS_VARIABLE
+from pubsub_cluster.workers.compilation.progress import CompileProgress
 from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
 from pubsub_cluster.workers.kernels import _cache, _compiler, _passes
 from pubsub_cluster.workers.kernels._jit import kernel, leaf

@@ -1,0 +1,62 @@
+"""Follows the workers that compile their kernels: decides whether they may interpret, and shows progress."""
+
+from __future__ import annotations
+
+import logging
+import os
+
+from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX
+from pubsub_cluster.coordinator.scheduling.instructions import Instruction
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.system.compiling import INTERVAL_S, WAIT_VARIABLE, progress_bar, report_progress
+from pubsub_cluster.system.log_setup import event
+from pubsub_cluster.workers.messages import Compiling
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class Compilation:
+    """The compilation in all workers together."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._may_interpret = os.environ.get(WAIT_VARIABLE, "0") in ("", "0")
+        self._is_announced = False
+        self._shown: Compiling | None = None
+        self._show_at_s = 0.0
+
+    def status(self) -> dict[str, int] | None:
+        """Return how many kernels are compiled, out of how many; None if no worker compiles."""
+        report = self._furthest()
+        return None if report is None else {"done": report.done, "total": report.total}
+
+    def tick(self, subscription_count: int, now_s: float) -> list[Instruction]:
+        """Let compiling workers take tasks if the catalogue is small. Call it only after recovery."""
+        scheduler, instructions = self._scheduler, []
+        if (report := self._furthest()) is None:
+            self._finish()
+            return []
+        if not self._is_announced:
+            self._is_announced = True
+            report_progress(report.note)
+        if self._may_interpret and subscription_count <= INTERPRETED_SUBSCRIPTIONS_MAX:
+            instructions = scheduler.admit_compiling_workers(now_s)
+        members = scheduler.pool_manager.pool.members
+        is_awaited = any(one.compiling and (one.compiling.is_awaited or not one.ready) for one in members)
+        is_new = self._shown is None or (report.done > self._shown.done and now_s >= self._show_at_s)
+        if is_awaited and is_new and report.done < report.total:
+            self._shown, self._show_at_s = report, now_s + INTERVAL_S
+            report_progress(progress_bar(report.done, report.total))
+        return instructions
+
+    def _furthest(self) -> Compiling | None:
+        """Return the report of the worker that is ahead; the others load its kernels from the cache."""
+        reports = [one.compiling for one in self._scheduler.workers.values() if one.compiling]
+        return max(reports, key=lambda report: report.done, default=None)
+
+    def _finish(self) -> None:
+        if self._is_announced and all(one.ready for one in self._scheduler.pool_manager.pool.members):
+            if self._shown is not None:
+                report_progress(progress_bar(self._shown.total, self._shown.total))
+            log.info("the kernels are compiled", extra=event("compiled"))
+            self._is_announced, self._shown = False, None

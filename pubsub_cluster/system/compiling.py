@@ -1,0 +1,48 @@
+"""What users see and can set while kernels compile: the progress on standard error, and two variables."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import sys
+
+from pubsub_cluster.system.log_setup import event, logs_json
+
+PROGRESS_VARIABLE = "PUBSUB_CLUSTER_PROGRESS"
+WAIT_VARIABLE = "PUBSUB_CLUSTER_WAIT_FOR_KERNELS"
+PREFIX = "pubsub-cluster: compiling kernels"
+INTERVAL_S = 3.0
+"""Between two lines of progress."""
+BAR_WIDTH = 20
+log = logging.getLogger("pubsub_cluster.worker")
+
+
+def wait_for_kernels_at_start() -> None:
+    """Have the clusters that this process starts compile before they are ready, as a measurement needs."""
+    os.environ[WAIT_VARIABLE] = "1"
+
+
+def progress_bar(done: int, total: int) -> str:
+    """Return the text of a bar, for `report_progress`."""
+    return f" [{'#' * (BAR_WIDTH * done // total):-<{BAR_WIDTH}}] {done} of {total}"
+
+
+def report_progress(text: str) -> None:
+    """Show `PREFIX` and a text, unless progress is switched off."""
+    if os.environ.get(PROGRESS_VARIABLE) == "0":
+        return
+    if logs_json():
+        log.warning("%s%s", PREFIX, text, extra=event("compiling"))
+    else:
+        write_progress(PREFIX + text)
+
+
+def write_progress(line: str) -> None:
+    """Write a line to standard error. On a terminal, the next line replaces an unfinished bar."""
+    if sys.stderr is None:
+        return
+    with contextlib.suppress(OSError, ValueError):  # a closed stream must not stop matching
+        is_unfinished = line.startswith(f"{PREFIX} [") and "-]" in line
+        sys.stderr.write(line + ("\r" if is_unfinished and sys.stderr.isatty() else "\n"))
+        sys.stderr.flush()

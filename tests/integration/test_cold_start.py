@@ -1,0 +1,222 @@
+"""A cluster without compiled kernels interprets, and then switches to them with the same answers."""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from contextlib import ExitStack
+from random import Random
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from pubsub_cluster import AsyncClient, Cluster, LimitError
+from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX, Limits
+from pubsub_cluster.protocol.health import health
+from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARIABLE
+from pubsub_cluster.workers.cold_start import KERNEL_COUNT
+from pubsub_cluster.workers.compilation.store import CACHE_VARIABLE, KernelStore
+from pubsub_cluster.workers.matching.plain import ATTRIBUTE_VALUES_MAX
+from tests.integration.test_answers import DECLARED, check_against_naive
+from tests.support import computed, strategies
+from tests.support.clusters import ClusterAdapter, next_generation, wait_until
+from tests.support.gateways import tenant_client
+from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_matches
+from tests.support.vectors import load_vectors, run_vector
+
+pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
+LAST_KERNEL = "gather_visible"
+NEEDS_KERNELS = {"a": list(range(ATTRIBUTE_VALUES_MAX + 1))}
+
+
+@pytest.fixture(scope="module")
+def precompiled():
+    command = [sys.executable, "-m", "pubsub_cluster.cli", "precompile", "--json"]
+    return json.loads(subprocess.check_output(command))
+
+
+@pytest.fixture
+def empty_cache(tmp_path, monkeypatch):
+    monkeypatch.setenv(CACHE_VARIABLE, str(tmp_path))
+    monkeypatch.delenv(WAIT_VARIABLE)
+    return KernelStore([tmp_path])
+
+
+@pytest.fixture
+def finish_compiling(precompiled, empty_cache):
+    """Act as a process that compiles the workers' last kernel; the function returned delivers it."""
+    with ExitStack() as stack:
+        for name in precompiled["files"]:
+            paths = os.path.join(precompiled["folder"], name), empty_cache.writable
+            if name.startswith(f"{LAST_KERNEL}-"):
+                stack.enter_context(empty_cache.lock(name))
+                stack.callback(shutil.copy, *paths)
+            else:
+                shutil.copy(*paths)
+        yield stack.close
+
+
+def switch(client, finish_compiling):
+    assert client.status()["compiling"]
+    finish_compiling()
+    wait_until(lambda: not client.status()["compiling"], "the switch to the kernels")
+
+
+def outcome(client, batch):
+    found = client.publish(batch, ids=True)
+    refused = {event_idx: error.to_dict() for event_idx, error in found.refused.items()}
+    return found.ids, found.offsets.tolist(), found.handles.tolist(), refused
+
+
+def test_a_cluster_with_an_empty_cache_matches_and_delivers(empty_cache):
+    with Cluster(shards=2, http="127.0.0.1:0") as cluster, cluster.client() as client:
+        client.subscribe("delay > 60", id="late", owner="ann")
+        client.subscribe("delay > 70", id="later", owner="bob")
+        inbox = client.listen("ann", timeout_s=60)
+        next_generation(client)
+        assert client.publish([{"delay": 75}, {"delay": -3}], ids=True).ids == ["late", "later"]
+        assert client.publish([{"delay": 65}, {}], answer="counts").counts.tolist() == [1, 0]
+        assert next(inbox).event == {"delay": 75}
+        with tenant_client(cluster, "default", ["publisher", "subscriber"], owner="bob") as http:
+            reply = http.post("/v1/events", json={"delay": 99}).text
+            assert '"later"' in reply and '"late"' not in reply
+        status = client.status()
+        assert status["compiling"] and health(status).verdict == "healthy"
+
+
+def test_answers_and_refusals_are_the_same_before_and_after_the_switch(finish_compiling):
+    random = Random(1)
+    rules, events = mixed_rules(random), mixed_events(random, 10)
+    odd = [computed.event(random, is_odd=True) for _ in range(30)]
+    lines = b'{"a":9223372036854775809,"b":"\\ud800","":1}\n{"a":\n3\n{"d":{"e":1},"d.e":2}\n{"a":1,"a":2}'
+    batches = [events, events[:1], odd, lines, {"a": [1, 2.5, None], "b": ["x", "y", "z"]}]
+    with Cluster(shards=2) as cluster, cluster.client() as first, cluster.client(tenant="other") as second:
+        first.subscribe_many([{"id": name, "expr": text} for name, text in rules.items()])
+        first.subscribe("NOT z = 1", enabled=False)
+        first.subscribe("NOT z = 1", valid_from=2**53)
+        first.unsubscribe(first.subscribe("NOT z = 1").id)
+        second.subscribe("z = 1", id="updated")
+        next_generation(first)
+        second.subscribe_many([{"expr": computed.expression(random)} for _ in range(150)])
+        second.update("updated", "NOT z = 1")
+        found = first.publish(events, ids=True)
+        assert [sorted(found.ids_of(at)) for at in range(10)] == naive_matches(rules, events)
+        interpreted = [outcome(client, batch) for client in (first, second) for batch in batches]
+        switch(first, finish_compiling)
+        assert [outcome(client, batch) for client in (first, second) for batch in batches] == interpreted
+        assert first.status()["counters"]["worker_restarts"] == 0
+
+
+def test_the_interpreter_passes_the_vectors(finish_compiling):
+    with Cluster(injected_clock=True, durability="normal") as cluster, cluster.client() as client:
+        for vector in load_vectors():
+            adapter = ClusterAdapter(client, f"{vector['id']}:")
+            run_vector(vector, adapter)
+            adapter.clean()
+        assert client.status()["compiling"]
+
+
+def test_the_interpreter_agrees_with_the_naive_matcher_on_declared_attributes(finish_compiling):
+    @settings(max_examples=60, derandomize=True, suppress_health_check=list(HealthCheck))
+    @given(
+        st.lists(strategies.expressions(DECLARED), min_size=1, max_size=6),
+        st.lists(strategies.events(DECLARED, refusable=True), min_size=1, max_size=5),
+    )
+    def agrees(expressions, events):
+        check_against_naive(client, DECLARED, expressions, events, 1, set())
+
+    with Cluster(schema=DECLARED, durability="normal") as cluster, cluster.client() as client:
+        agrees()
+        assert client.status()["compiling"]
+
+
+def test_long_results_are_paged_and_too_many_matches_are_refused(finish_compiling):
+    small = {"result_slot_bytes": 1 << 16, "limits": Limits(matches_per_batch_max=5_000)}
+    with Cluster(**small) as cluster, cluster.client() as client:
+        ids = [one.id for one in client.subscribe_many([{"expr": "a = 1"}] * 100)]
+        assert client.publish([{"a": 1}] * 50, ids=True).ids == ids * 50
+        with pytest.raises(LimitError, match="too many matches"):
+            client.publish([{"a": 1}] * 51)
+        assert client.status()["compiling"]
+
+
+def test_every_way_to_publish_outlasts_its_timeout_while_the_cluster_compiles(finish_compiling):
+    def blocking(method):
+        with cluster.client(timeout_s=2) as client:
+            method(client)
+
+    async def asynchronous():
+        async with AsyncClient(cluster.data_dir, timeout_s=2) as client:
+            await client.publish([NEEDS_KERNELS])
+
+    large = [NEEDS_KERNELS, *[{"b": "x" * 1_000}] * 2_000]
+    ways = [
+        lambda client: client.publish([NEEDS_KERNELS]),
+        lambda client: client.publish_soon([NEEDS_KERNELS]),
+        lambda client: client.send(NEEDS_KERNELS),
+        *[lambda client: client.publish(large)] * 3,  # more than there are chunks, so some are told `busy`
+    ]
+    with Cluster(slab_chunks=2) as cluster, cluster.client() as control, ThreadPoolExecutor(8) as pool:
+        control.subscribe("a = 1")
+        calls = [*(pool.submit(blocking, way) for way in ways), pool.submit(asyncio.run, asynchronous())]
+        ended_early, _ = wait(calls, timeout=7, return_when=FIRST_COMPLETED)
+        next_generation(control)
+        switch(control, finish_compiling)
+        assert not ended_early and [call.result() for call in calls] == [None] * len(calls)
+        assert control.status()["counters"]["matches"] == len(calls)
+
+
+@pytest.mark.long
+def test_compaction_a_resize_a_crash_and_a_restore_need_no_kernels(finish_compiling, tmp_path):
+    def check():
+        assert client.publish([{"a": 1}, {"a": 2}], ids=True).ids == ["kept"]
+
+    def compact():
+        while not client.status()["epochs"]["moves"]:
+            made = client.subscribe_many([{"expr": "a = 2"}] * 50)
+            client.unsubscribe_many([one.id for one in made if not isinstance(one, Exception)])
+        check()
+
+    with Cluster(limits=Limits(subscriptions_max=200)) as cluster, cluster.client() as client:
+        client.subscribe("a = 1", id="kept")
+        client.backup(tmp_path / "backup")
+        client.restore(tmp_path / "backup")
+        check()
+        client.resize(shards=2)
+        compact()
+        os.kill(cluster.pids()["workers"][-1], signal.SIGKILL)
+        check()
+        switch(client, finish_compiling)
+        check()
+        next_generation(client)
+        check()
+        assert client.status()["counters"]["worker_restarts"] == 1
+
+
+@pytest.mark.parametrize("reason", ["many subscriptions", "the variable"])
+def test_a_start_that_waits_shows_one_bar(reason, finish_compiling, tmp_data_dir, monkeypatch, capfd):
+    if reason == "the variable":
+        monkeypatch.setenv(WAIT_VARIABLE, "1")
+    else:
+        with Cluster(tmp_data_dir) as cluster, cluster.client() as client:
+            client.subscribe_many([{"expr": "a = 1"}] * (INTERPRETED_SUBSCRIPTIONS_MAX + 1))
+    monkeypatch.setenv(PROGRESS_VARIABLE, "1")
+    cluster, shown = Cluster(tmp_data_dir, shards=2), []
+
+    def has_shown(count):
+        shown.extend(line for line in capfd.readouterr().err.splitlines() if line.startswith(PREFIX))
+        return shown and shown[-1].endswith(f"] {count} of {KERNEL_COUNT}")
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        stack.callback(cluster.stop)
+        started = pool.submit(cluster.start)
+        wait_until(lambda: has_shown(KERNEL_COUNT - 1), "all kernels but one; is KERNEL_COUNT right?", 60)
+        assert not started.done()
+        finish_compiling()
+        assert started.result().started["compiling"] is None and has_shown(KERNEL_COUNT)
+    assert "first use only" in shown[0] and len(set(shown)) == len(shown)
