@@ -100,6 +100,16 @@ def test_the_size_includes_conjunctions_without_predicates(query: Callable[[Any]
     assert core.bytes > before
 
 
+@pytest.mark.parametrize("count", [4_095, 4_096, 4_097, 9_000])
+@pytest.mark.parametrize("domain", [1, 10, 200], ids=["full", "dense", "sparse"])
+def test_bit_matrix_counts_across_blocks_of_words(count, domain):
+    constants = np.random.default_rng(count).integers(domain, size=count)
+    core = Counting(PredicateTable(), BitMatrix())
+    core.build(conjunctions_of([(owner, ((0, EQ, float(one)),)) for owner, one in enumerate(constants)]))
+    events, owners = core.match(np.arange(float(domain)).reshape(-1, 1))
+    assert sorted(owners.tolist()) == list(range(count)) and (constants[owners] == events).all()
+
+
 def state_of(core: Counting) -> list[Any]:
     """All that a core holds."""
     mine: Any = core.predicates, core.association
