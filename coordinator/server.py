@@ -117,6 +117,10 @@ class Coordinator:
             drained_s = time.monotonic() + DRAIN_S_MAX
             while not (parts.changes.idle and parts.publishing.idle) and time.monotonic() < drained_s:
                 self._serve_once()
+            if not parts.publishing.idle:
+                log.warning(
+                    "batches are still unanswered after %g s; their publishers must resend them", DRAIN_S_MAX
+                )
             return AGAIN if parts.maintenance.exchange() and not self._stop_asked else 0
         finally:
             parts.close()
@@ -272,7 +276,7 @@ class Coordinator:
                 self.carry_out(parts.scheduler.worker_ready(worker_idx, now_s))
                 self._follow_start(now_s)
             case worker_wire.Compiling():
-                parts.scheduler.worker_compiling(worker_idx, message)
+                parts.scheduler.worker_compiling(worker_idx, message, now_s)
                 self._follow_start(now_s)
             case worker_wire.LayoutAttached(generation, lookups):
                 parts.layouts.attached(generation, lookups)

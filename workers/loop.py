@@ -219,7 +219,8 @@ class WorkerLoop:
             pages=self._pages,
             counters=self._counters,
         )
-        self._running = cold.serve_during(partial(run, warm_up))
+        # Not at low priority: a starved thread would hold the interpreter lock that tasks need.
+        self._running = cold.serve_during(warm_up)
         return cold
 
     def _take_over(self, cold: ColdStart) -> None:

@@ -118,9 +118,12 @@ class Scheduler(Generations):
         worker.compiling, worker.heard_at_s = None, now_s
         return self._admit(worker, now_s)
 
-    def worker_compiling(self, worker_idx: int, report: wire.Compiling) -> None:
+    def worker_compiling(self, worker_idx: int, report: wire.Compiling, now_s: float) -> None:
         """A worker is compiling its kernels, and could interpret tasks."""
-        self.workers[worker_idx].compiling = report
+        worker = self.workers[worker_idx]
+        if worker.compiling is None or report.done > worker.compiling.done:
+            worker.compiled_at_s = now_s
+        worker.compiling = report
 
     def admit_compiling_workers(self, now_s: float) -> list[Instruction]:
         """Let the workers that still compile take tasks, unless others can do these with kernels."""
@@ -190,7 +193,7 @@ class Scheduler(Generations):
         for worker in self.workers.values():
             timeout_s = self.task_timeout_s if worker.running else self.idle_silence_s
             timeout_s = timeout_s if worker.ready or worker.dismissed else WORKER_START_S_MAX
-            is_stuck = worker.compiling and now_s - worker.started_at_s > WORKER_START_S_MAX
+            is_stuck = worker.compiling and now_s - worker.compiled_at_s > WORKER_START_S_MAX
             if worker.alive and (is_stuck or now_s - worker.heard_at_s > timeout_s):
                 worker.heard_at_s = now_s  # avoid repeating the kill
                 out.append(KillWorker(worker.worker_idx))

@@ -49,6 +49,7 @@ class Worker:
     quick_deaths: int = 0
     started_at_s: float = 0.0
     heard_at_s: float = 0.0
+    compiled_at_s: float = 0.0  # when it last reported one more kernel
     surplus: bool = False  # takes no more tasks and leaves after those it has
     dismissed: bool = False  # asked to exit, so its death is expected
     history: deque[str] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
@@ -57,6 +58,12 @@ class Worker:
     def place(self) -> int:
         """Zero-based position in its pool."""
         return self.replica_idx * self.pool.shards + self.shard_idx
+
+    def is_quicker_than(self, other: Worker) -> bool:
+        """Return whether it would probably answer a new task sooner."""
+        if (self.compiling is None) != (other.compiling is None):
+            return self.compiling is None
+        return len(self.running) < len(other.running)
 
     def record(self, now_s: float, what: str) -> None:
         """Append to the worker's diagnostic history."""
@@ -127,7 +134,7 @@ class WorkerPool:
         best: Worker | None = None
         for worker in self.replicas[shard_idx]:
             able = worker.ready and worker.free_slots and generation in worker.attached
-            if able and (best is None or len(worker.running) < len(best.running)):
+            if able and (best is None or worker.is_quicker_than(best)):
                 best = worker
         return best
 

@@ -107,4 +107,4 @@ def check_depth(depth: int, limits: Limits) -> None:
 INTERPRETED_SUBSCRIPTIONS_MAX = 1_000
 """An engine or a cluster with at most so many subscriptions matches in Python until it has its kernels."""
 WORKER_START_S_MAX = 300.0
-"""The time that a worker gets to load or compile its kernels. A client waits no longer for that."""
+"""How long a starting worker may show no progress, and how long a request may wait for its kernels."""

@@ -201,11 +201,12 @@ class Session:
     async def wait_for_events(self) -> None:
         """Wait for the events of `publish_soon`, those that its callbacks add, and those of `send`."""
         self._follow_fork()
-        if (self.connection.hello or {}).get("compiling"):  # the deadlines move, and `end_s` would not
-            for request in self.connection.publications:
-                await self.wait_until(partial(self._is_over, request))
         end_s = time.monotonic() + self.timeout_s  # callbacks may go on publishing for ever
-        while (requests := self.connection.publications) and time.monotonic() < end_s:
+        while requests := self.connection.publications:
+            if time.monotonic() >= end_s:
+                if not any(request.may_renew or request.is_renewed for request in requests):
+                    break
+                end_s = time.monotonic() + self.timeout_s  # they wait for the cluster's kernels
             await self._pump(partial(self._is_over, requests[-1]), end_s)
         if self.outgoing is not None:
             await self.outgoing.wait_for_all()

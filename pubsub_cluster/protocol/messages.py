@@ -156,6 +156,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
             "schema",
             "bulk",
             "unopened",
+            "compiling",
         }
     ),
     Op.PING: frozenset({"position"}),

@@ -96,6 +96,7 @@ class Request(msgspec.Struct, eq=False):
     submitted_s: float = 0.0
     timeout_s: float = 0.0
     may_renew: bool = False
+    is_renewed: bool = False
     silent_checks: int = 0
     resend_count: int = 0
     resend_at_s: float | None = None
@@ -444,7 +445,8 @@ class Connection:
         """Give overdue requests more time if they may wait for kernels; return whether there were any."""
         overdue = [one for one in self._pending.values() if one.may_renew and now_s >= one.deadline_s]
         for request in overdue:
-            request.deadline_s, request.may_renew = now_s + request.timeout_s, False
+            request.deadline_s = now_s + request.timeout_s
+            request.may_renew, request.is_renewed = False, True
         if overdue and not self._has_warned_of_compiling:
             self._has_warned_of_compiling = True
             log.warning("waiting for the cluster to compile its kernels (first use only)")

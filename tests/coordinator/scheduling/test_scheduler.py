@@ -321,7 +321,7 @@ def two_compiling_replicas():
     for worker_idx in scheduler.workers:
         scheduler.worker_spawned(worker_idx, 0.0)
         scheduler.worker_hello(worker_idx, SETUP, 0.0)
-        scheduler.worker_compiling(worker_idx, wire.Compiling(1, 2, False, ""))
+        scheduler.worker_compiling(worker_idx, wire.Compiling(1, 2, False, ""), 0.0)
     return scheduler
 
 
@@ -336,10 +336,19 @@ def test_a_worker_interprets_only_while_no_other_has_kernels():
     assert sent.worker_idx == 1 and isinstance(sent.message, wire.Task)
 
 
-def test_a_worker_that_compiles_for_ever_is_killed():
+def test_a_replica_with_kernels_is_preferred():
     scheduler = two_compiling_replicas()
     scheduler.admit_compiling_workers(1.0)
-    scheduler.worker_ready(0, 299.0)
-    scheduler.worker_heard(1, 299.0)
+    scheduler.worker_ready(1, 2.0)
+    _, (sent,) = scheduler.batch_accepted(((), 0, 0), Work(0), 2.0)
+    assert sent.worker_idx == 1
+
+
+def test_a_worker_that_compiles_without_progress_is_killed():
+    scheduler = two_compiling_replicas()
+    scheduler.admit_compiling_workers(1.0)
+    for worker_idx, done in enumerate((2, 1)):
+        scheduler.worker_heard(worker_idx, 299.0)
+        scheduler.worker_compiling(worker_idx, wire.Compiling(done, 3, False, ""), 299.0)
     assert not scheduler.tick(299.0)
     assert [kill.worker_idx for kill in scheduler.tick(301.0)] == [1]
