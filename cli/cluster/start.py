@@ -231,6 +231,9 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
         except BaseException:
             child.terminate()  # Ctrl-C: do not leave an unannounced cluster running
             raise
+        finally:
+            if sys.stderr.isatty():
+                click.echo("\r\x1b[K", err=True, nl=False)  # erases an unfinished progress bar
     report = json.loads(line) if line else {}
     if "error" in report:
         raise error_from_dict(report["error"])
@@ -241,16 +244,17 @@ def _start_detached(config: ClusterConfig, as_json: bool, supervise: bool) -> No
         return
     child.terminate()
     raise StartError(
-        "the cluster did not become ready",
+        "the cluster did not become ready" + ("" if line is None else ": it was stopped, or it crashed"),
         seen=_tail(log) or f"nothing in {log}",
-        limit=f"{READY_WAIT_S_MAX:.0f} s",
+        limit=f"{READY_WAIT_S_MAX:.0f} s" if line is None else None,
         remedy=f"The whole log is in {log}; `pubsub-cluster doctor` checks this machine.",
     )
 
 
-def _await_report(pipe: BinaryIO, log: Path) -> bytes:
-    """Return the line that the coordinator writes when it is ready or cannot start; empty without any.
+def _await_report(pipe: BinaryIO, log: Path) -> bytes | None:
+    """Return the line that the coordinator writes when it is ready or cannot start.
 
+    The line is empty if the coordinator has ended without one, and None after a timeout.
     Meanwhile the workers' compile progress is copied from the log to standard error.
     """
     from pubsub_cluster.system.compiling import PREFIX, write_progress
@@ -267,7 +271,7 @@ def _await_report(pipe: BinaryIO, log: Path) -> bytes:
                     deadline_s = time.monotonic() + READY_WAIT_S_MAX
             if is_readable:
                 return pipe.readline()
-    return b""
+    return None
 
 
 def _print_ready(config: ClusterConfig, status: dict[str, Any], as_json: bool, how_to_stop: str) -> None:

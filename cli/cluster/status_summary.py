@@ -42,7 +42,7 @@ def compiling_note(status: dict[str, Any]) -> list[str]:
         return []
     return [
         f"NOTE     Compiling kernels: {progress['done']} of {progress['total']} are done.",
-        "         Until all are, matching is slow and large batches wait.",
+        "         Until all are, batches are matched slowly or have to wait.",
     ]
 
 

@@ -43,6 +43,9 @@ def write_progress(line: str) -> None:
     if sys.stderr is None:
         return
     with contextlib.suppress(OSError, ValueError):  # a closed stream must not stop matching
-        is_unfinished = line.startswith(f"{PREFIX} [") and "-]" in line
-        sys.stderr.write(line + ("\r" if is_unfinished and sys.stderr.isatty() else "\n"))
+        if line.startswith(f"{PREFIX} [") and "-]" in line and sys.stderr.isatty():
+            width = os.get_terminal_size(sys.stderr.fileno()).columns or 80
+            sys.stderr.write(f"{line[1 - width :]}\r")  # a line that wraps cannot be replaced
+        else:
+            sys.stderr.write(f"{line}\n")
         sys.stderr.flush()
