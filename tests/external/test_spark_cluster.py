@@ -111,6 +111,23 @@ write_result(planned, "s3a://lake/replaced")
     assert pq.read_table("lake/replaced", filesystem=s3.files)["event_id"].to_pylist() == [1]
 
 
+def test_a_record_can_be_read_while_it_is_replaced(driver):
+    seen = driver.python("""
+from concurrent.futures import ThreadPoolExecutor
+from pubsub_cluster.pipeline.storage.files import load_json, store_json
+from pubsub_cluster.pipeline.storage.remote import RemotePath
+record, answer = RemotePath("s3a://lake/replaced.json", spark), []
+store_json(record, {"text": ""})
+with ThreadPoolExecutor(1) as pool:
+    writer = pool.submit(lambda: [store_json(record, {"text": "x" * size}) for size in range(1, 61)])
+    while not writer.done():
+        answer.append(len(load_json(record)["text"]))
+    writer.result()
+answer.append(len(load_json(record)["text"]))
+""")
+    assert seen == sorted(seen) and seen[-1] == 60
+
+
 def test_kafka_to_kafka_resumes_from_a_checkpoint_on_s3(driver, kafka):
     broker = f"kafka://{kafka.servers}"
     command = f"stream {broker}/in --layout rules --checkpoint s3a://lake/state --once --output {broker}/"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from pubsub_cluster.base.errors import CallerError, StoreError
@@ -20,6 +20,21 @@ if TYPE_CHECKING:
 
 _COPY_BYTES = 1 << 16
 _CONNECT_ROW_BYTES = 4 << 20
+READ_ATTEMPTS_MAX = 20
+_REPLACED = re.compile(r"RemoteFileChangedException|Status Code: 412")
+"""How S3A reports that an object was replaced between opening and reading it."""
+T = TypeVar("T")
+
+
+def _read_latest(read: Callable[[], T]) -> T:
+    """Read again if a writer has replaced the file meanwhile, as a stream does with its records."""
+    for _ in range(READ_ATTEMPTS_MAX - 1):
+        try:
+            return read()
+        except StoreError as error:
+            if not _REPLACED.search(str(error.seen)):
+                raise
+    return read()
 
 
 def escape_glob(path: object) -> str:
@@ -74,6 +89,9 @@ class RemotePath:
 
     def read_bytes(self, size_max: int = -1) -> bytes:
         """Return the content of a small file, or the beginning of any."""
+        return _read_latest(lambda: self._read_once(size_max))
+
+    def _read_once(self, size_max: int) -> bytes:
         commons = self._jvm().org.apache.commons.io
         with self._opened() as (system, path):
             stream = system.open(path)
