@@ -313,7 +313,14 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
     ),
     "first-use": Table(
-        "first_use", _part("first-use"), {"cold": "empty cache, CPU s", "warm": "filled cache, CPU s"}
+        "first_use",
+        _part("first-use"),
+        {
+            "cold, wall": "empty cache, s",
+            "warm, wall": "full cache, s",
+            "cold / warm, wall": "empty / full",
+            "cold / warm": "empty / full, in CPU time",
+        },
     ),
     "fan-out": Table(
         "fan_out",
