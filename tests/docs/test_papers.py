@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import re
 
 import pytest
 
@@ -10,7 +11,7 @@ pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
 from pubsub_cluster.benchmarks.paper_figures import PAPERS, VERDICTS
-from pubsub_cluster.benchmarks.record import RESULTS, read
+from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
 from pubsub_cluster.benchmarks.reproductions.mechanisms import check_mechanisms
 from pubsub_cluster.benchmarks.reproductions.noise import reviewed
@@ -38,6 +39,13 @@ def test_recorded_verdicts_refer_to_existing_claims_and_experiments() -> None:
         assert row["verdict"] != "fails" or row["why"].startswith(("Measured: ", "Conjecture: "))
         claim = FIGURES[row["experiment"]].claims[row["claim"]]
         assert claim.columns().items() <= row.items() and claim.caveat == row["caveat"]
+
+
+def test_each_failing_claim_has_one_cause():
+    page = (ROOT / "docs/papers/README.md").read_text()
+    cells = re.findall(r"^\| (?:the paper|the hardware|our implementation) \| (.*?) \|", page, re.M)
+    failing = [row["claim"] for row in read("claims") if row["verdict"] == "fails"]
+    assert sorted(", ".join(cells).split(", ")) == sorted(failing)
 
 
 @pytest.mark.parametrize("name", FIGURES)

@@ -111,7 +111,7 @@ CLAIMS: dict[str, Claim] = {
         "R: t(Forgy) < t(pairwise), 200 cells; the spanning tree's is reported only, because A.3 also "
         "calls it fast",
         "Judged with the `mean` distance. It fails with `total`, which the product uses: Forgy's recorded "
-        "20 to 23 ms do not beat pairwise grouping's 17 to 20 ms.",
+        "32 to 35 ms do not beat pairwise grouping's 25 to 31 ms.",
     ),
     "RIABOV-20": Claim(
         "A.3",
