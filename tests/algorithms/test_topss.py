@@ -322,6 +322,14 @@ def test_tables_grow_by_rebuilding() -> None:
     assert declared.bytes == 2 * 32 + 4 * 4 * (10 + 1)
 
 
+def test_a_refused_build_keeps_the_predicate_table() -> None:
+    table = PredicateTable()
+    table.build(conjunctions_of([(0, ((0, EQ, 1.0),))]))
+    with pytest.raises(CallerError, match="does not fit"):
+        table.build(conjunctions_of([(0, ((0, EQ, 1.5),))]))
+    assert table.bits(np.array([[1.0], [2.0]])).tolist() == [[1], [0]]
+
+
 def test_ordered_lists_are_equal_after_bulk_and_single_insertion() -> None:
     draw = random.Random(3)
     every = [

@@ -16,6 +16,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.conjunctions import ConjunctionMatcher, Conjunctions
 from pubsub_cluster.algorithms.topss.association import Association
+from pubsub_cluster.algorithms.topss.counting_kernels import write_sizes
 from pubsub_cluster.algorithms.topss.predicate_book import Predicates
 from pubsub_cluster.algorithms.topss.predicate_table import PredicateTable, unsupported_reason
 from pubsub_cluster.algorithms.topss.recycled import SubscriptionIds
@@ -53,18 +54,18 @@ class Counting:
             A conjunction has too many predicates, or one that the predicates' structure cannot hold; or the
             association table would be too large. Of these, only the last changes something.
         """
-        _check(catalogue)
+        sizes = _checked_sizes(catalogue)
         numbers = self.predicates.build(catalogue)
         self.association.build(self.predicates.bound, len(catalogue.owner))
         self.ids.build(catalogue.owner)
         self._sizes = np.full(self.association.room, NEVER, np.uint8)
         self._hits = np.zeros(self.association.room, np.uint8)
-        self._sizes[: self.ids.bound] = np.diff(catalogue.stops)
+        self._sizes[: self.ids.bound] = sizes
         self.association.put(numbers, catalogue.stops, np.arange(self.ids.bound))
 
     def insert(self, more: Conjunctions) -> None:
         """See `Core`; raises as `build`, and changes nothing then."""
-        _check(more)
+        sizes = _checked_sizes(more)
         if not len(more.owner):
             return
         numbers = self.predicates.add(more)
@@ -78,7 +79,7 @@ class Counting:
         added = self.association.room - len(self._sizes)
         self._sizes = np.append(self._sizes, np.full(added, NEVER, np.uint8))
         self._hits = np.append(self._hits, np.zeros(added, np.uint8))
-        self._sizes[columns] = np.diff(more.stops)
+        self._sizes[columns] = sizes
         self.association.put(numbers, more.stops, columns)
 
     def delete(self, owner: int) -> None:
@@ -102,10 +103,11 @@ class Counting:
         return self.association.count(bits, (self._sizes, self._hits), self.ids.bound, counters)
 
 
-def _check(catalogue: Conjunctions) -> None:
-    reason = _too_many(catalogue)
-    if reason is not None:
-        raise CallerError("a conjunction cannot be counted", seen=reason, limit=PREDICATES_MAX)
+def _checked_sizes(catalogue: Conjunctions) -> U1:
+    sizes = np.empty(len(catalogue.owner), np.uint8)
+    if write_sizes(catalogue.stops, sizes) > PREDICATES_MAX:
+        raise CallerError("a conjunction cannot be counted", seen=_too_many(catalogue), limit=PREDICATES_MAX)
+    return sizes
 
 
 def _too_many(conjunctions: Conjunctions) -> str | None:

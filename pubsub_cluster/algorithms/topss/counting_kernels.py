@@ -156,6 +156,17 @@ def count_lists(
 
 
 @kernel
+def write_sizes(stops: I8, sizes: U1) -> int:
+    """Write each subscription's number of predicates; return the largest, which may not fit in a byte."""
+    most = 0
+    for one in range(sizes.shape[0]):
+        size = stops[one + 1] - stops[one]
+        sizes[one] = size & 0xFF
+        most = max(most, size)
+    return most
+
+
+@kernel
 def set_bytes(matrix: U1, numbers: I4, stops: I8, columns: I8) -> None:
     """Associate each of the subscriptions int64[n] with its predicates numbers[stops[i]:stops[i + 1]]."""
     for one in range(columns.shape[0]):

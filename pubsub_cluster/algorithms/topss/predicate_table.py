@@ -35,6 +35,10 @@ from pubsub_cluster.base.arrays import F8, I4, I8, U1
 from pubsub_cluster.base.errors import CallerError
 
 BYTES_MAX = 1 << 30
+FIRST_CAPACITY_MAX = 1 << 12
+"""Predicate ids that a build reserves at once. Each later doubling interrupts the kernel."""
+NO_TABLE = ((BOUND_MAX + 1,), (-BOUND_MAX - 1,), (0,))
+"""The shape of an attribute without predicates."""
 
 
 def unsupported_reason(conjunctions: Conjunctions) -> str | None:
@@ -57,8 +61,10 @@ class PredicateTable(Predicates):
 
     def __init__(self, bounds: npt.NDArray[np.int64] | None = None) -> None:
         super().__init__()
-        self._bounds: I8 = np.zeros((0, 2), np.int64) if bounds is None else np.asarray(bounds, np.int64)
-        self._lay_out(self._bounds, np.full(len(self._bounds), PAPER_SLICES))
+        self._declared: I8 = np.full((3, 0 if bounds is None else len(bounds)), PAPER_SLICES)
+        if bounds is not None:
+            self._declared[:2] = np.transpose(bounds)
+        self._lay_out(self._declared)
 
     @property
     def bytes(self) -> int:
@@ -68,18 +74,25 @@ class PredicateTable(Predicates):
     @property
     def cell_bytes(self) -> int:
         """Bytes of a cell."""
-        return self._cells.itemsize
+        return np.dtype(np.int32).itemsize
 
     def build(self, catalogue: Conjunctions) -> I4:
         """See `Predicates`; the tables are as wide as the declared domains and the constants demand."""
-        self.book = new_book()
-        self._lay_out(self._bounds, np.full(len(self._bounds), PAPER_SLICES))
-        self._fit(catalogue, exactly=True)
+        self._lay_out(_widened(_padded(self._declared, catalogue), catalogue))
+        most = min(len(self._cells), len(catalogue.attribute), FIRST_CAPACITY_MAX)
+        self.book = new_book(max(most, 1))
         return self._add(catalogue)
 
     def add(self, more: Conjunctions) -> I4:
         """See `Predicates`."""
-        self._fit(more, exactly=False)
+        before = _padded(self._shapes, more)
+        wanted = _widened(before, more)
+        if not np.array_equal(before, wanted):
+            span = np.maximum(before[1] - before[0] + 1, 0)  # so that bounds that creep are rebuilt rarely
+            wanted[0] = np.where(wanted[0] < before[0], np.maximum(wanted[0] - span, -BOUND_MAX), wanted[0])
+            wanted[1] = np.where(wanted[1] > before[1], np.minimum(wanted[1] + span, BOUND_MAX), wanted[1])
+            self._lay_out(wanted)
+            self._put_back()
         return self._add(more)
 
     def _add(self, more: Conjunctions) -> I4:
@@ -103,33 +116,12 @@ class PredicateTable(Predicates):
     def _table(self) -> tuple[Any, Any]:
         return self._directory, self._cells
 
-    def _lay_out(self, bounds: I8, slices: I8) -> None:
-        """Make empty tables; an attribute without slices has none."""
-        width = np.where(slices > 0, bounds[:, 1] - bounds[:, 0] + 1, 0)
+    def _lay_out(self, shapes: I8) -> None:
+        """Make empty tables from each attribute's least constant, greatest constant and slice count."""
+        low, high, slices = shapes
+        width = np.maximum(high - low + 1, 0)
         sizes = slices * width
-        self._directory: I8 = np.stack((np.cumsum(sizes) - sizes, bounds[:, 0], width, slices), axis=1)
-        self._cells: I4 = np.full(int(sizes.sum()), EMPTY, np.int32)
-
-    def _fit(self, more: Conjunctions, exactly: bool) -> None:
-        """Widen tables, and give them slices, as new predicates demand; then put all predicates back."""
-        _, low, width, slices = self._directory.T
-        count = max(len(low), int(more.attribute.max(initial=-1)) + 1)
-        wanted = np.zeros((3, count), np.int64)  # least, greatest constant, slices
-        wanted[0], wanted[1] = BOUND_MAX + 1, -BOUND_MAX - 1
-        wanted[0, : len(low)] = np.where(slices > 0, low, BOUND_MAX + 1)
-        wanted[1, : len(low)] = np.where(slices > 0, low + width - 1, -BOUND_MAX - 1)
-        wanted[2, : len(low)] = slices
-        before = wanted.copy()
-        if not widen_bounds(more.attribute, more.comparison, more.constant, wanted):
-            reason = unsupported_reason(more)
-            raise CallerError("a predicate does not fit in a lookup table", seen=reason, limit=BOUND_MAX)
-        if np.array_equal(before, wanted):
-            return
-        if not exactly:  # so that bounds that creep are rebuilt rarely
-            span = np.maximum(before[1] - before[0] + 1, 0)
-            wanted[0] = np.where(wanted[0] < before[0], np.maximum(wanted[0] - span, -BOUND_MAX), wanted[0])
-            wanted[1] = np.where(wanted[1] > before[1], np.minimum(wanted[1] + span, BOUND_MAX), wanted[1])
-        bytes_wanted = self.cell_bytes * int((wanted[2] * np.maximum(wanted[1] - wanted[0] + 1, 0)).sum())
+        bytes_wanted = self.cell_bytes * int(sizes.sum())
         if bytes_wanted > BYTES_MAX:
             raise CallerError(
                 "the predicate tables would be too large",
@@ -137,8 +129,9 @@ class PredicateTable(Predicates):
                 limit=BYTES_MAX,
                 remedy="Choose ordered lists, whose size does not depend on how wide domains are.",
             )
-        self._lay_out(wanted[:2].T, wanted[2])
-        self._put_back()
+        self._shapes = shapes
+        self._directory: I8 = np.array((sizes.cumsum() - sizes, low, width, slices)).T.copy()
+        self._cells: I4 = np.full(bytes_wanted // self.cell_bytes, EMPTY, np.int32)
 
     def _put_back(self) -> None:
         """Write the numbers of all live predicates into new tables."""
@@ -146,3 +139,18 @@ class PredicateTable(Predicates):
         first, low, width, _ = self._directory[self.book.attribute[live]].T
         place = self.book.constant[live].astype(np.int64) - low
         self._cells[first + np.array(SLICES)[self.book.comparison[live]] * width + place] = live
+
+
+def _padded(shapes: I8, more: Conjunctions) -> I8:
+    """Return the shapes of tables, int64[3, attributes], with a column for every attribute of `more`."""
+    missing = int(more.attribute.max(initial=-1)) + 1 - shapes.shape[1]
+    return np.hstack((shapes, np.tile(NO_TABLE, missing))) if missing > 0 else shapes
+
+
+def _widened(shapes: I8, more: Conjunctions) -> I8:
+    """Return the smallest shapes that include the given ones and have a cell for each predicate."""
+    wanted = shapes.copy()
+    if not widen_bounds(more.attribute, more.comparison, more.constant, wanted):
+        reason = unsupported_reason(more)
+        raise CallerError("a predicate does not fit in a lookup table", seen=reason, limit=BOUND_MAX)
+    return wanted
