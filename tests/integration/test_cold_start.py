@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from pubsub_cluster import AsyncClient, Cluster, LimitError
+from pubsub_cluster import AsyncClient, Cluster, LimitError, QuotaError
 from pubsub_cluster.base.limits import INTERPRETED_SUBSCRIPTIONS_MAX, Limits
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.system.compiling import PREFIX, PROGRESS_VARIABLE, WAIT_VARIABLE
@@ -85,6 +85,9 @@ def test_a_cluster_with_an_empty_cache_matches_and_delivers(empty_cache):
         with tenant_client(cluster, "default", ["publisher", "subscriber"], owner="bob") as http:
             reply = http.post("/v1/events", json={"delay": 99}).text
             assert '"later"' in reply and '"late"' not in reply
+        client.quota("default", subscriptions=2)
+        with pytest.raises(QuotaError):
+            client.subscribe("delay > 80")
         status = client.status()
         assert status["compiling"] and health(status).verdict == "healthy"
 
@@ -169,6 +172,29 @@ def test_every_way_to_publish_outlasts_its_timeout_while_the_cluster_compiles(fi
         switch(control, finish_compiling)
         assert not ended_early and [call.result() for call in calls] == [None] * len(calls)
         assert control.status()["counters"]["matches"] == len(calls)
+
+
+def test_http_verify_and_a_shared_index_wait_for_the_kernels(finish_compiling):
+    def over_http():
+        with tenant_client(cluster, "default") as http:
+            return http.post("/v1/events", json=NEEDS_KERNELS).raise_for_status().text
+
+    def verify():
+        with cluster.client(timeout_s=2) as client:
+            return client.verify(10)
+
+    def from_a_shared_index():
+        code = "import sys, pubsub_cluster; print(pubsub_cluster.SharedIndex(sys.argv[1]).match({'a': 1}))"
+        return subprocess.check_output([sys.executable, "-c", code, cluster.data_dir], text=True)
+
+    with Cluster(http="127.0.0.1:0") as cluster, cluster.client() as control, ThreadPoolExecutor(3) as pool:
+        control.subscribe("a = 1", id="kept")
+        posted, verified, shared = (pool.submit(way) for way in (over_http, verify, from_a_shared_index))
+        ended_early, _ = wait([posted], timeout=3)
+        switch(control, finish_compiling)
+        assert not ended_early and '"kept"' in posted.result()
+        assert verified.result()["differences"] == 0
+        assert shared.result() == "['kept']\n"
 
 
 @pytest.mark.long
