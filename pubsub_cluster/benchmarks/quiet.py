@@ -1,7 +1,8 @@
 """Check that a benchmark has the machine to itself.
 
 The measure is the CPU time of all processes outside the benchmark's own tree. The load average would not
-do, because the benchmark raises it. Processes of other containers and virtual machines are invisible.
+do, because the benchmark raises it. Other containers are invisible. Other virtual machines show only as steal
+time: how long our cores had work while the hypervisor ran something else.
 """
 
 from __future__ import annotations
@@ -34,16 +35,27 @@ def _usage_of_others() -> dict[int, Usage]:
     return usage
 
 
+def _steal_s() -> float:
+    return float(psutil.cpu_times().steal)
+
+
 class OtherLoad:
     """Measures the CPU time of other processes from its creation."""
 
     def __init__(self) -> None:
         self._before, self._watch = _usage_of_others(), Stopwatch()
+        self._steal_before_s = _steal_s()
 
     def check(self, when: str) -> float:
         """Return the cores that they used on average; raise `BusyMachine` above `OTHER_CORES_MAX`."""
-        after = _usage_of_others()
-        cores = spent_s(self._before, after) / max(self._watch.wall_s(), WINDOW_S)
+        after, wall_s = _usage_of_others(), max(self._watch.wall_s(), WINDOW_S)
+        if (stolen := (_steal_s() - self._steal_before_s) / wall_s) > OTHER_CORES_MAX:
+            raise BusyMachine(
+                f"the host of this virtual machine is busy: steal time was {stolen:.0%} of a core {when}, "
+                f"and the limit for recording is {OTHER_CORES_MAX:.0%}. "
+                "Use a quieter host, or pass --no-keep to only print the results."
+            )
+        cores = spent_s(self._before, after) / wall_s
         if cores <= OTHER_CORES_MAX:
             return cores
         pid = max(after, key=lambda pid: sum(after[pid]) - sum(self._before.get(pid, ())))

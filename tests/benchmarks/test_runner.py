@@ -65,6 +65,9 @@ class Machine:
 def machine(monkeypatch):
     machine = Machine()
     monkeypatch.setattr(quiet, "_usage_of_others", machine.read)
+    machine.steal_s = 50.0
+    times = psutil.cpu_times()
+    monkeypatch.setattr(psutil, "cpu_times", lambda: times._replace(steal=machine.steal_s))
     monkeypatch.setattr(quiet, "WINDOW_S", 0.001)
     return machine
 
@@ -141,6 +144,15 @@ def test_disturbed_run_is_printed_but_only_the_next_is_recorded(machine, tmp_pat
     assert declared(disturb)(["--keep", f"--results={tmp_path}"]) == 1
     out, err = capsys.readouterr()
     assert out.startswith("A, 1,000") and "during the run" in err
+    assert recorded(tmp_path) == [("B", "2", "1 to 9")]
+
+
+def test_a_run_that_loses_time_to_other_virtual_machines_is_not_recorded(machine, tmp_path, capsys):
+    def disturb(name):
+        machine.steal_s += 1_000.0 * (name == "A")
+
+    assert declared(disturb)(["--keep", f"--results={tmp_path}"]) == 1
+    assert "steal time" in capsys.readouterr().err
     assert recorded(tmp_path) == [("B", "2", "1 to 9")]
 
 
