@@ -29,9 +29,21 @@ def _interrupt(signal_number: int, frame: FrameType | None) -> None:
 def _interrupt_again(unraisable: sys.UnraisableHookArgs) -> None:
     """Re-raise an interrupt that was swallowed in a callback, as happens during imports."""
     if unraisable.exc_type is KeyboardInterrupt and _interrupted:
-        signal.setitimer(signal.ITIMER_REAL, AGAIN_S)
+        # It repeats: the first alarm may come inside this hook, or just before a blocking call.
+        signal.setitimer(signal.ITIMER_REAL, AGAIN_S, AGAIN_S)
     else:
         sys.__unraisablehook__(unraisable)
+
+
+def _on_alarm(signal_number: int, frame: FrameType | None) -> None:
+    """Raise the interrupt once, but not inside `_interrupt_again`, whose exceptions Python discards."""
+    caller = frame
+    while caller is not None:
+        if caller.f_code is _interrupt_again.__code__:
+            return
+        caller = caller.f_back
+    signal.setitimer(signal.ITIMER_REAL, 0)
+    _interrupt(signal_number, frame)
 
 
 def run_interruptibly(load: Callable[[], Callable[[], int]]) -> None:
@@ -39,8 +51,8 @@ def run_interruptibly(load: Callable[[], Callable[[], int]]) -> None:
     signal.signal(signal.SIGINT, _leave)
     run = load()
     sys.unraisablehook = _interrupt_again
-    for number in (signal.SIGINT, signal.SIGALRM):
-        signal.signal(number, _interrupt)
+    signal.signal(signal.SIGINT, _interrupt)
+    signal.signal(signal.SIGALRM, _on_alarm)
     try:
         exit_code = run()
     except BaseException:

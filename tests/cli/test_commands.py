@@ -265,16 +265,21 @@ def test_ctrl_c_at_any_time_ends_without_a_traceback(delay_s: float, tmp_path: P
     assert err == "Stopped.\n"
 
 
-def test_ctrl_c_in_a_callback_of_the_interpreter_is_not_lost() -> None:
-    code = """
+@pytest.mark.parametrize("pause_s", [0, 0.02], ids=["at once", "descheduled after setting the timer"])
+def test_ctrl_c_in_a_callback_of_the_interpreter_is_not_lost(pause_s: float) -> None:
+    code = f"""
 import signal, time, weakref
 from pubsub_cluster.cli import __main__ as entry, main
+def set_timer(*arguments, real=signal.setitimer):
+    real(*arguments)
+    time.sleep({pause_s})
+signal.setitimer = set_timer
 class Module: pass
 def run():
     module = Module()
     watched = weakref.ref(module, lambda _: signal.raise_signal(signal.SIGINT))
     del module
-    time.sleep(60)
+    time.sleep(10)
     return 0
 main.run = run
 entry.main()
