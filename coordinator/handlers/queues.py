@@ -209,6 +209,8 @@ class QueueHandler:
             if action in ("put", "rotate"):
                 is_new = after.secret not in (None, before and before.secret)
                 after = replace(after, last_command=LastCommand(digest, time.time(), before is None, is_new))
+            is_bound = after.is_bound or (action == "put" and scope.owner is not None)
+            after = replace(after, is_bound=is_bound and after.sole_owner is not None)
             return self.accounts.attributed(before, after, account)
 
         if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):

@@ -59,6 +59,8 @@ class Definition(msgspec.Struct, frozen=True):
         Who chose the webhook's URL, and who was shown its secret. None if an earlier release stored them.
     key_changes : int
         How often the setting ``key`` has changed. What was remembered before a change must not count again.
+    is_bound : bool
+        An account that is bound to `sole_owner` has made or changed it.
     """
 
     number: int
@@ -74,6 +76,7 @@ class Definition(msgspec.Struct, frozen=True):
     secret_account: str | None = None
     last_command: LastCommand | None = None
     key_changes: int = 0
+    is_bound: bool = False
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets
@@ -186,7 +189,7 @@ class Queue:
         """Whether it is one owner's own, and so loses notifications rather than get a publication refused."""
         if self.definition is None:
             return self.is_bound
-        return self.definition.sole_owner is not None and not self.refuses
+        return self.definition.is_bound and not self.refuses
 
     @property
     def held_count(self) -> int:

@@ -24,8 +24,9 @@ SIZE_BYTES = 10  # of one notification
 
 def make(outbox, owner, on_full="drop_oldest", tenant="acme"):
     settings = QueueSettings(owners=owner and (owner,), on_full=on_full)
+    own = {"sole_owner": owner, "is_bound": owner is not None}
     queue = outbox.make(
-        "", f"q{outbox.queues.revision}", lambda n: Definition(n, tenant, "t", settings, sole_owner=owner)
+        "", f"q{outbox.queues.revision}", lambda n: Definition(n, tenant, "t", settings, **own)
     )
     queue.is_open = True
     return queue

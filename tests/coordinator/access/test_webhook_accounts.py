@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import time
+from types import SimpleNamespace
 
 import msgspec
 import orjson
 import pytest
 
+from pubsub_cluster.base.errors import QuotaError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
@@ -152,8 +155,34 @@ def test_a_webhook_of_an_earlier_release_counts_as_the_bound_accounts(start):
         queue = one.outbox.service.create("", "q", define, bool)
         one.outbox.until(lambda: queue.is_open)
     with start() as one:
+        assert not one.defined.is_bound, "a guess must not make it drop notifications at a quota"
         assert one.revoke("ann") == ["q"]
         assert "secret" in one.ask(LOCAL_OWNER, "put", settings={"webhook": OURS})
+
+
+@pytest.mark.parametrize(
+    ("steps", "drops"),
+    [
+        ([(LOCAL_OWNER, "put", {})], False),
+        ([(DEPLOY, "put", {}), (ANN, "resume", {}), (ANN, "rotate", {})], False),
+        ([(ANN, "put", {})], True),
+        ([(DEPLOY, "put", {}), (ANN, "put", {})], True),
+        ([(ANN, "put", {}), (DEPLOY, "put", {"attempts_max": 3})], True),
+        ([(ANN, "put", {}), (DEPLOY, "put", {"on_full": "refuse"})], False),
+        ([(ANN, "put", {}), (DEPLOY, "put", {"owners": ["ann", "bob"]}), (DEPLOY, "put", {})], False),
+    ],
+)
+def test_only_a_bound_accounts_queue_drops_at_a_backlog_quota(start, steps, drops):
+    with start() as one:
+        for who, action, changes in steps:
+            one.ask(who, action, settings={"owners": ["ann"], "webhook": HERS} | changes)
+        one.outbox.publish("b", list(range(30)))
+    with start() as one:
+        outbox = one.outbox.service.outbox
+        quotas = PublishQuotas(SimpleNamespace(quotas={"default": {"durable_backlog": 5}}), outbox)
+        with contextlib.nullcontext() if drops else pytest.raises(QuotaError):
+            quotas.check("default", 1, 0.0)
+        assert (bool(outbox.dropped.total()), quotas.blocked_count()) == (drops, not drops)
 
 
 def test_a_command_resent_after_a_restart_gets_its_first_reply(start, monkeypatch):

@@ -50,7 +50,8 @@ class Catalogue:
 
 def add(queues, tenant, sole_owner=None, **settings):
     number = len(queues) + 1
-    definition = Definition(number, tenant, "t", QueueSettings(**settings), sole_owner=sole_owner)
+    own = {"sole_owner": sole_owner, "is_bound": sole_owner is not None}
+    definition = Definition(number, tenant, "t", QueueSettings(**settings), **own)
     queues.enter(Queue(number, "", f"q{number}", definition, is_open=True))
     return number
 
