@@ -4,9 +4,10 @@ The backlog is indexed by owner only as far as consumers need (`unindexed`, `ind
 notifications has a *lane*, which is ready, leased, or held for a digest or a retry. A leased or held lane
 hands out nothing: that keeps its owner's order, and leaves other owners alone.
 
-A consumer that crashes, or rejects a whole receive, does not say which notification was at fault. So a retry
-is leased alone, and only the bad notification fails again. A notification that was singled out by its
-consumer may share its first retry. A digest is retried whole, but instead of becoming dead letters together,
+A consumer that crashes, or rejects a whole receive, does not say which notification was at fault. So retries
+are leased apart from first attempts: one after a failure, and more as they succeed (`_retries_max`). A last
+attempt is leased alone, so only a bad notification dies. One that was singled out by its consumer may share
+its first retry with first attempts. A digest is retried whole, but instead of becoming dead letters together,
 its notifications get one more attempt each. The webhook process splits failed requests itself.
 
 Leases and delays are not stored; after a restart every unsettled notification is due again.
@@ -35,9 +36,7 @@ from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 LEASE_SIZE_BYTES_MAX = 16 << 20
 DIGEST_SIZE_BYTES_MAX = 128 << 20
 REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed together
-# After this many retries have succeeded in a row, a receive may hold one more. Otherwise the backlog of a
-# consumer that was down would drain one notification at a time.
-SUCCESSES_PER_SHARED_RETRY = 128
+SUCCESSES_PER_SHARED_RETRY = 128  # at most; see `Leases._retries_max`
 SAME_TIME_S = 1e-3
 EXPIRED = "the lease expired"
 SKIPPED = "skipped on request"
@@ -282,17 +281,15 @@ class Leases:
         """Lease first attempts or retries; return the lease's number and them, each owner's in order.
 
         The two take turns, so that bad notifications cannot crowd out new ones. A retry that succeeds gives
-        the turn to the next retry.
+        the turn to the next retry, unless it was a last attempt: those come one by one however many succeed.
         """
         is_retry = bool(self._retries) and (self._is_turn_of_retries or not self._ready)
         self._is_turn_of_retries = not is_retry
         lanes = self._retries if is_retry else self._ready
-        if is_retry:
-            count_max = min(count_max, 1 + self._retry_success_count // SUCCESSES_PER_SHARED_RETRY)
         is_digest = self.queue.defined.settings.is_digest
         items: list[Item] = []
-        sizes, is_open = _Sizes(), True
-        while lanes and is_open and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
+        sizes = _Sizes()
+        while lanes and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
             lane = lanes[0]
             count = len(lane.pending) - lane.start
             if is_digest and items and len(items) + count > count_max:
@@ -300,7 +297,7 @@ class Leases:
             lanes.popleft()
             self._ready_count -= count * lane.is_ready
             lane.is_ready = False
-            is_open = self._take(lane, items, count_max, sizes, now_s + lease_s, is_retry)
+            count_max = self._take(lane, items, count_max, sizes, now_s + lease_s, is_retry)
             if not lane.leased:
                 self._schedule(lane, now_s)
         number = next(self._numbers)
@@ -312,14 +309,17 @@ class Leases:
 
     def _take(
         self, lane: Lane, items: list[Item], count_max: int, sizes: _Sizes, deadline_s: float, is_retry: bool
-    ) -> bool:
-        """Add a lane's next notifications to `items`; return whether those of other lanes may follow."""
+    ) -> int:
+        """Add a lane's next notifications to `items`; return `count_max`, which retries may lower."""
         pending, settings = lane.pending, self.queue.defined.settings
         is_digest = settings.is_digest
         bytes_max = DIGEST_SIZE_BYTES_MAX if is_digest else LEASE_SIZE_BYTES_MAX
-        count_max = len(items) + RECEIVE_MAX if is_digest else count_max
-        is_open, last_whole = True, self._last_whole_attempt()
-        while lane.start < len(pending) and len(items) < count_max and sizes.total < bytes_max:
+        digest_end, last_whole = len(items) + RECEIVE_MAX, self._last_whole_attempt()
+        while (
+            lane.start < len(pending)
+            and len(items) < (digest_end if is_digest else count_max)
+            and sizes.total < bytes_max
+        ):
             sequence = pending[lane.start]
             share = self.deliverable(sequence)
             if share is None:
@@ -333,10 +333,8 @@ class Leases:
                     break
                 if (attempt > 1 and self._is_suspect(lane, attempt - 1)) != is_retry:
                     break
-                if is_retry and attempt >= settings.attempts_max:  # never shared, whatever has succeeded
-                    if items:
-                        return False
-                    is_open = False
+                if is_retry and (count_max := min(count_max, self._retries_max(attempt))) <= len(items):
+                    break
             states[offset] = attempt
             chunk, row = share.locate(sequence)
             if sizes.add(share, chunk):
@@ -344,9 +342,19 @@ class Leases:
             items.append(Item(sequence, share, chunk, row, attempt, lane, deadline_s))
             lane.start += 1
             lane.leased += 1
-            if not (is_open or is_whole):
+            if is_digest and not is_whole:
                 break
-        return is_open
+        return count_max
+
+    def _retries_max(self, attempt: int) -> int:
+        """Return how many notifications a lease may hold if one of them has this attempt.
+
+        Leases of second attempts double while they succeed. Each further attempt needs twice the successes,
+        so that a good notification does not use up its attempts beside a bad one.
+        """
+        if attempt >= self.queue.defined.settings.attempts_max:
+            return 1
+        return 1 + self._retry_success_count // min(1 << (attempt - 2), SUCCESSES_PER_SHARED_RETRY)
 
     def _add_deadline(self, number: int, deadline_s: float) -> None:
         heapq.heappush(self._deadlines, (deadline_s, number))
@@ -364,7 +372,7 @@ class Leases:
             was_open = self._outbox.settle(self.queue, item.share, sequence)
             if item.attempt > 1:
                 self._retry_success_count += 1
-                self._is_turn_of_retries = True
+                self._is_turn_of_retries |= item.attempt < self.queue.defined.settings.attempts_max
             self._leave(item, now_s)
             return True, was_open
         share = self.queue.shares.find(sequence) if sequence <= self.queue.kept else None

@@ -243,7 +243,7 @@ def test_only_bad_notifications_become_dead_letters(seed):
     assert {item.sequence for item in driver.leases.dead_letters(0, 1_000)} == bad
     assert accepted.keys() == driver.owners.keys() - bad
     troubled = {driver.owners[sequence] for sequence in bad} if digest_s else set()
-    assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 3
+    assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 5
     assert max(accepted.values()) <= max(attempts_max + 1, 3)
     for owner in range(30):
         own = [sequence for sequence in accepted if driver.owners[sequence] == owner]
@@ -270,7 +270,36 @@ def test_retries_share_receives_again_while_they_succeed_unless_they_are_the_las
         sizes.append(len(lease[1]))
         for item in lease[1]:
             driver.leases.ack(lease[0], item.sequence, driver.now_s)
-    assert (sizes[0], max(sizes), sum(sizes)) == (1, 1 if attempts_max == 2 else 5, 600)
+    assert (sizes[0], max(sizes), sum(sizes)) == (1, 1 if attempts_max == 2 else 100, 600)
+
+
+@pytest.mark.parametrize("failed_runs", [{0}, {0, 1, 2}, {0, 6}, {0, 4, 9}])
+def test_a_consumer_with_one_receive_per_run_catches_up_after_failures(failed_runs):
+    driver = Driver()
+    driver.publish(range(95))
+    for run in range(max(failed_runs) + 13):
+        driver.publish(range(100 + 5 * run, 105 + 5 * run))
+        number, items = driver.receive(500)
+        for item in items:
+            if run in failed_runs:
+                driver.leases.nack(number, item.sequence, 0, "down", driver.now_s)
+            else:
+                driver.leases.ack(number, item.sequence, driver.now_s)
+    assert not driver.queue.waiting_count
+
+
+def test_last_attempts_do_not_hold_up_new_notifications():
+    driver, attempts = Driver(attempts_max=2), []
+    driver.publish(range(50))
+    driver.receive()
+    driver.now_s += 11
+    for run in range(4):
+        driver.publish([f"new{run}"])
+        number, items = driver.receive()
+        attempts.append(items[0].attempt)
+        for item in items:
+            driver.leases.ack(number, item.sequence, driver.now_s)
+    assert attempts == [2, 1, 2, 1]
 
 
 @pytest.mark.parametrize(("owners", "sizes"), [("a", [1, 1]), ("aa", [2, 2, 1, 1])])
