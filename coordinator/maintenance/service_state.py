@@ -41,6 +41,7 @@ from pubsub_cluster.system.fault_points import fault_point
 COLUMN = "service"
 NOT_ALLOWED = "restored with an address that `webhook_allow` does not permit here"
 OTHER_ACCOUNT = "restored, but the account that chose its URL is missing or has changed"
+DELETED = "restored, but it may have been deleted on purpose after the backup"
 StoredQueues = list[tuple[StoredQueue, Definition | None]]
 
 
@@ -184,8 +185,12 @@ def install(
         here = read_accounts(data_dir).accounts
         unchanged = {name for name, account in state.accounts.items() if here.get(name) == account}
         missing = enumerate(_missing(state, outbox.queues()), outbox.state.last_receiver + 1)
+        # Deletions leave no names behind, and a restore changes numbers and tokens, so any deletion counts.
+        has_deleted = outbox.state.last_receiver > outbox.state.receiver_count
         for number, (name, definition) in missing:
             renewed = _renewed(definition, number, unchanged, check_webhook)
+            if has_deleted and renewed.settings.webhook is not None:
+                renewed = replace(renewed, suspended=renewed.suspended or DELETED)
             added.append(AddQueue(StoredQueue(number, "", name, 0, 1, 0), renewed))
         outbox.add_queues(added)
     reasons = [one.definition.suspended for one in added if one.definition and one.definition.suspended]
@@ -196,6 +201,8 @@ def install(
         "`queue resume` or `queue delete`",
         NOT_ALLOWED: "have an address that is not allowed here. Restart with --webhook-allow, then run "
         "`queue resume`",
+        DELETED: "may have been deleted on purpose after the backup. Find them with `queue list`, then run "
+        "`queue resume` or `queue delete`",
     }
     warnings += [
         f"Webhooks are suspended ({reasons.count(reason):,}) because they {remedy}."
@@ -246,7 +253,9 @@ def _renewed(
 ) -> Definition:
     """Return the definition of a new queue that takes the place of one in a backup."""
     # Its sequences begin again, so it needs another token to keep receipts and webhook ids distinct.
-    definition = replace(definition, number=number, token=secrets.token_hex(6), last_command=None)
+    definition = replace(
+        definition, number=number, token=secrets.token_hex(6), last_command=None, moved_through=0
+    )
     if (webhook := definition.settings.webhook) is None:
         return definition
     # The target would reject every request until the notifications were dead letters, so they wait instead.

@@ -16,7 +16,12 @@ from msgspec.structs import replace
 from pubsub_cluster import Engine, StoreError
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.accounts import Accounts
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, AddQueue, OutboxStore
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+    OUTBOX_FILE,
+    AddQueue,
+    OutboxStore,
+    RemoveQueue,
+)
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredQueue
 from pubsub_cluster.coordinator.maintenance import backup, process, service_state
@@ -134,6 +139,23 @@ def test_existing_queues_accounts_and_quotas_are_kept(old: Path, new: Path) -> N
 def test_restore_does_not_undo_the_revocation_of_the_last_account(old: Path) -> None:
     Accounts(old).answer({"action": "revoke", "name": "shop"})
     assert restore(old)["accounts"] == 0 and "shop" not in Accounts(old).by_name
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_deleted_webhook_returns_suspended(old: Path, new: Path, has_moved: bool) -> None:
+    if has_moved:
+        restore(new)
+    data_dir = new if has_moved else old
+    for _ in range(2):  # the second time it has another number and token than in the backup
+        with outbox_of(data_dir) as outbox:
+            numbers = [row.number for row, _ in outbox.queues()]
+            outbox.start()
+            for number in numbers:
+                outbox.put(RemoveQueue(number, "default", 0))
+        answer, found = restore(data_dir), queues_of(data_dir)
+        assert answer["queues_suspended"] == 1 and "deleted on purpose" in answer["warnings"][0]
+        assert [found[key].suspended for key in QUEUES] == [None, service_state.DELETED]
+        assert found["acme", "mail"].secret == SECRET
 
 
 def test_webhook_of_an_account_that_was_replaced_is_suspended(old: Path, new: Path) -> None:
