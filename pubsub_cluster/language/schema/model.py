@@ -22,6 +22,7 @@ from pubsub_cluster.language.schema.attribute import (
 )
 from pubsub_cluster.language.schema.declarations import check_keys, flag
 from pubsub_cluster.language.schema.event_types import EVENT_TYPE, EventTypes, read_event_type
+from pubsub_cluster.language.schema.spelling import is_slip
 
 __all__ = ["EMPTY_SCHEMA", "Attribute", "Domain", "DomainKind", "Schema"]
 
@@ -144,6 +145,11 @@ class Schema:
         """Return the declared name that looks most like `name`, if one does."""
         near = difflib.get_close_matches(name, self._by_name, n=1) if self._by_name else None
         return near[0] if near else None
+
+    def misspelt(self, name: str) -> str | None:
+        """Return the declared name of which `name` is a slip; a mere `suggestion` is no reason to refuse."""
+        near = difflib.get_close_matches(name, self._by_name, n=len(self._by_name)) if self._by_name else ()
+        return next((each for each in near if is_slip(name, each)), None)
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -101,7 +101,7 @@ class Cursor:
         except DomainError as refused:
             advice = f"{refused.remedy or ''} {otherwise}".strip()
             raise error_at(self.text, token.position, refused.condition, seen=name, advice=advice) from None
-        near = self.schema.suggestion(name) if token.kind is TokenKind.WORD else None
+        near = self.schema.misspelt(name) if token.kind is TokenKind.WORD else None
         if near is not None:
             raise error_at(
                 self.text,

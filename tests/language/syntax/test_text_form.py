@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 
 import orjson
 import pytest
@@ -259,6 +260,35 @@ def test_a_misspelt_attribute_is_suggested() -> None:
     with pytest.raises(TextSyntaxError, match="Did you mean 'origin'"):
         parse_text("dep_delay < orgin", SCHEMA)
     assert parse_text("`orgin` = 1 AND price < 5", SCHEMA) == parse_text("orgin = 1 AND price < 5")
+
+
+@pytest.mark.parametrize("declared", ["price", "dep_delay", "order.customerName", "temperature", "größe"])
+def test_each_slip_of_one_letter_is_refused(declared: str) -> None:
+    schema = Schema((Attribute(declared, "string"),))
+    for at in range(1, len(declared) - 1):
+        start, letter, rest = declared[:at], declared[at], declared[at + 1 :]
+        if start[-1].isalpha() and (letter + rest[0]).islower() and (letter + rest[0]).isalpha():
+            for slip in ("", letter * 2, "x", None):
+                name = start + (rest[0] + letter + rest[1:] if slip is None else slip + rest)
+                if name != declared:
+                    with pytest.raises(TextSyntaxError, match=f"Did you mean '{declared}'"):
+                        parse_text(f"{name} = 1", schema)
+
+
+@pytest.mark.parametrize("name", ["Price", "rpice", "depDelay", "depdelay", "tempratur"])
+def test_other_slips_are_refused(name: str) -> None:
+    schema = Schema(tuple(Attribute(each, "float") for each in ("price", "dep_delay", "temperature")))
+    with pytest.raises(TextSyntaxError, match="misspelt"):
+        parse_text(f"{name} = 1", schema)
+
+
+def test_a_name_that_only_resembles_a_declared_one_is_accepted() -> None:
+    names = """price service device place prime_rate min_price max_price price_eur price_usd price2 price.x
+    rate dep_delay arr_delay src_ip dst_ip src_id line1 line2 latitude altitude longitude user.name user.age
+    date cpc cpm status state country amount account pos_x pos_y created_at updated_at created_by type time"""
+    for name, declared in itertools.permutations(names.split(), 2):
+        schema = Schema((Attribute(declared, "string"),))
+        assert parse_text(f'{name} = "web"', schema) == parse_text(f'{name} = "web"')
 
 
 def test_closed_schema_refuses_unknown_names() -> None:
