@@ -39,10 +39,11 @@ _DECLARED_BOOLEANS = {**BOOLEANS, "1": True, "0": False, "yes": True, "no": Fals
 # Exports write these so that a spreadsheet neither runs a formula nor drops a leading zero.
 _GUARD = re.compile(r"""="(?P<text>[^"]*)"|'(?P<digits>\d+)|'(?P<signed>[-+=@].*(?<!'))""", re.DOTALL)
 _CODE = re.compile(r"0\d+|\+\d{8,}")  # postal codes and telephone numbers
+_CODE_WIDTH_MIN = 4  # 05 among 10 and 12 is a month or an amount
 _QUANTITY = re.compile(r"[-+]?([$€£¥] ?-?\d[\d.,]*|\d[\d.,]*(\s?[%$€£¥]|\s[^\d\s]{1,4}|-))|\(\d[\d.,]*\)")
 _UNSORTABLE_TIME = re.compile(r"\d{4}-\d\d-\d\d( \d\d:[-+\d:.Z]+|T[\d:.]+[-+][\d:]+)")
 _DATE_NAME = re.compile(r"(?i)(\b|_)(date|day|datum|timestamp)(\b|_)")
-_DAY_NUMBER = re.compile(r"[345]\d{4}([.,]\d+)?")  # 1982 to 2064 in a spreadsheet
+DAY_NUMBER = re.compile(r"[345]\d{4}([.,]\d+)?")  # 1982 to 2064 in a spreadsheet
 _USUAL_MARKS = {";": ",", ",": "."}  # by separator
 
 
@@ -99,12 +100,14 @@ class CellReader:
     ----------
     is_point_plain : bool
         1.234 is a fraction in a column that shows no decimal mark of its own.
+    stores_numbers : bool
+        The file has a type for numbers, so a number that is stored as text may be meant as text.
     """
 
     def __init__(self, source: Source, dialect: CsvDialect) -> None:
         names = column_names(dialect.columns, source.options.lower_names)
         self.columns = [Column(name, i, source) for i, name in enumerate(names) if name]
-        self.dates = source.dates
+        self.dates, self.stores_numbers = source.dates, False
         self._separator = dialect.separator
         self._source = source
         self._examples = self._detect_marks(dialect.sample)
@@ -120,8 +123,9 @@ class CellReader:
         numbers = [cell for cell in sample if marks_of(cell)]
         if self.dates.formats and any(map(self.dates.iso, sample)):
             column.kind = Kind.DATE
-        elif any(type(cell) is TextCell or _CODE.fullmatch(cell) for cell in numbers):
+        elif _are_codes(numbers):
             column.kind = Kind.TEXT
+            self._note_codes(column, numbers)
         elif len(numbers) >= half:
             column.kind = Kind.NUMBER
             column.decimal = column.decimal or self._mark_of(numbers)
@@ -139,6 +143,7 @@ class CellReader:
             return str(cell) or None
         if type(cell) is NumberCell and kind is Kind.NUMBER:
             return cell.number
+        is_marked = type(cell) is TextCell
         cell = str(cell) if kind is Kind.STRING else cell.strip()
         if cell[:1] in GUARD_STARTS and _GUARD.fullmatch(cell):
             self._source.note(
@@ -156,6 +161,12 @@ class CellReader:
         value: Any
         if kind is Kind.NUMBER:
             value = self._number(column, cell)
+            if is_marked and value is not None and column.domain is None:
+                self._source.note(
+                    f"column {column.name!r} has numbers, so {cell[:40]!r} on line {line} was read as one, "
+                    f"although it is formatted as text. --text {shlex.quote(column.name)} keeps all as text.",
+                    topic=f"text in {column.name}",
+                )
         elif kind is Kind.BOOLEAN:
             value = (_DECLARED_BOOLEANS if column.domain else BOOLEANS).get(cell.lower())
         elif (value := self.dates.iso(cell)) is None and kind is Kind.TIMESTAMP:
@@ -218,7 +229,7 @@ class CellReader:
         )
 
     def _note_numbers(self, column: Column, numbers: list[str]) -> None:
-        if _DATE_NAME.search(column.name) and all(map(_DAY_NUMBER.fullmatch, numbers)):
+        if _DATE_NAME.search(column.name) and all(map(DAY_NUMBER.fullmatch, numbers)):
             self._source.note(
                 f"column {column.name!r} may hold a spreadsheet's day numbers, like {numbers[0]}. "
                 "To compare them as dates, save them like 2026-01-31."
@@ -227,6 +238,23 @@ class CellReader:
             self._source.note(
                 f"column {column.name!r} was read with a decimal comma, and {self._examples['.']!r} with a "
                 "point. If one of them holds no numbers, name it with --text."
+            )
+        elif self.stores_numbers and (pair := _equal_numbers(numbers, column.decimal or ".")):
+            self._source.note(
+                f"the texts {pair[0]!r} and {pair[1]!r} in column {column.name!r} were read as the same "
+                f"number. --text {shlex.quote(column.name)} keeps them apart."
+            )
+
+    def _note_codes(self, column: Column, numbers: list[str]) -> None:
+        """Say so if a column became text although it has stored numbers, or what may be amounts."""
+        marked = list(filter(_is_code, numbers))
+        amounts = [cell for cell in marked if not cell.lstrip("+").isdecimal()]
+        if amounts or any(type(cell) is NumberCell for cell in numbers):
+            example = (amounts or marked)[0]
+            self._source.note(
+                f"column {column.name!r} was read as text: it has text cells like {example[:40]!r}. "
+                "To compare it as numbers, convert those cells, or declare it in a schema.",
+                topic=column.name,
             )
 
     def _note_misfit(self, column: Column, cell: str, line: int) -> None:
@@ -256,6 +284,34 @@ class CellReader:
             f"column {column.name!r} was read as text: it has values like {example[:40]!r}. {advice}",
             topic=column.name,
         )
+
+
+def _equal_numbers(numbers: list[str], mark: str) -> tuple[str, str] | None:
+    """Return two texts that differ only as text, such as the versions 3.1 and 3.10."""
+    first: dict[int | float, str] = {}
+    for cell in numbers:
+        number = None if type(cell) is NumberCell else parse_number(cell, mark)
+        if number is not None and first.setdefault(number, cell) != cell:
+            return first[number][:40], cell[:40]
+    return None
+
+
+def _is_code(cell: str) -> bool:
+    return type(cell) is TextCell or (type(cell) is not NumberCell and _CODE.fullmatch(cell) is not None)
+
+
+def _are_codes(numbers: list[str]) -> bool:
+    """Return whether cells that look like numbers are text, such as postal codes or versions.
+
+    One such cell decides, unless the file stores others as numbers. They are then text if most are, or if
+    all have the same width: a spreadsheet stores 10115 as a number, and 01067 as text.
+    """
+    marked = list(filter(_is_code, numbers))
+    if not marked or not any(type(cell) is NumberCell for cell in numbers):
+        return bool(marked)
+    width = len(marked[0])
+    is_fixed = width >= _CODE_WIDTH_MIN and all(len(cell) == width and cell.isdecimal() for cell in numbers)
+    return 2 * len(marked) > len(numbers) or (is_fixed and any(map(_CODE.fullmatch, marked)))
 
 
 def _bare(cell: str) -> str:

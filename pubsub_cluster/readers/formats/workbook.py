@@ -120,6 +120,7 @@ class Sheet:
             return
         check_header(self._source, dialect)
         table, width = TableRows(self._source, dialect), len(dialect.columns)
+        table.cells.stores_numbers = True
         rows: NumberedRows = []
         size_bytes, cells = 0, list[str]()
         for line, cells in self._rows(is_sample=False):

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from pubsub_cluster.readers.formats.csv_cells import NumberCell, TextCell
+from pubsub_cluster.readers.numerals import marks_of
 
 SIGNIFICANT_DIGITS = 15
 """Excel shows and exports no more, so ``=3*1.1`` is 3.3."""
@@ -69,7 +70,7 @@ def cell_text(kind: str, value: str, shape: NumberFormat, counts_from_1904: bool
         return value if value in ("true", "false") else str(bool(int(value))).lower()
     if kind == "d":
         return _iso_date(value, shape)
-    return TextCell(value) if shape.is_text and value.isdecimal() else value
+    return TextCell(value.strip()) if shape.is_text and marks_of(value.strip()) else value
 
 
 def _parsed(value: str) -> int | float:

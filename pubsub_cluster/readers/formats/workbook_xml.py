@@ -10,6 +10,7 @@ escaped text in a way that cannot be undone.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import posixpath
 import re
 import zipfile
@@ -87,7 +88,23 @@ class WorkbookXml:
                 self._read_strings(part)
 
     def rows(self, sheet: SheetPart) -> Iterator[tuple[int, list[StoredCell]]]:
-        """Yield the number and cells of each stored row."""
+        """Yield the number and cells of each row.
+
+        Some writers store a row in pieces that have the same number. Pieces that share a column stay apart.
+        """
+        for line, pieces in itertools.groupby(self._stored_rows(sheet), lambda row: row[0]):
+            cells: list[StoredCell] = []
+            taken: set[int] = set()
+            for _, more in pieces:
+                columns = {cell.column_idx for cell in more}
+                if taken & columns:
+                    yield line, cells
+                    cells, taken = [], set()
+                cells += more
+                taken |= columns
+            yield line, cells
+
+    def _stored_rows(self, sheet: SheetPart) -> Iterator[tuple[int, list[StoredCell]]]:
         found = _Rows(self._strings)
         with _parsing():
             for _ in self._parse(sheet.part, found.start, found.end, found.text):
