@@ -47,7 +47,6 @@ class RuleFiles:
 
         self.queues: dict[str, dict[str, Any]] = {}
         self.bad: list[BadLine] = []
-        self._queue_paths: set[str] = set()
         reader = SubscriptionReader(
             paths,
             options,
@@ -58,7 +57,7 @@ class RuleFiles:
         )
         self._entries = list(reader.items(id_prefix=f"{name}/")) if paths else []
         self.rules = [rule for _, _, rule in self._entries]
-        used = self._queue_paths | {block.path for block, _, _ in self._entries}
+        used = reader.other_paths | {block.path for block, _, _ in self._entries}
         self.without_rules = [place for path, place in reader.rule_files.items() if path not in used]
         self.doubts = reader.doubts
 
@@ -74,7 +73,6 @@ class RuleFiles:
     def _declare(self, block: Block, number: int, name: str, settings: dict[str, Any]) -> None:
         from pubsub_cluster.readers import BadLine
 
-        self._queue_paths.add(block.path)
         if self.queues.setdefault(name, settings) != settings:
             error = DuplicateIdError("this queue is declared twice", seen=name, remedy="Remove one.")
             self.bad.append(BadLine(block.file, number, error, block.path))

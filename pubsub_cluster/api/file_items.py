@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from typing import Any
 
 from pubsub_cluster.base.errors import CallerError
@@ -16,11 +16,18 @@ class FileItems(Generator[dict[str, Any], None, None]):
     incomplete : list of CallerError
         The reasons why rules may be missing, as far as the files have been read. `Client.apply` raises the
         first.
+    include_disabled : callable
+        Makes it yield the disabled rules of AWS exports too, as paused.
     """
 
-    def __init__(self, items: Iterable[dict[str, Any]], incomplete: list[CallerError]) -> None:
+    def __init__(
+        self,
+        items: Iterable[dict[str, Any]],
+        incomplete: list[CallerError],
+        include_disabled: Callable[[], None],
+    ) -> None:
         self._items = items if isinstance(items, Generator) else (item for item in items)
-        self.incomplete = incomplete
+        self.incomplete, self.include_disabled = incomplete, include_disabled
 
     def __iter__(self) -> Generator[dict[str, Any], None, None]:
         return self._items
@@ -32,3 +39,12 @@ class FileItems(Generator[dict[str, Any], None, None]):
     def throw(self, *arguments: Any) -> dict[str, Any]:
         """Raise an exception in the generator."""
         return self._items.throw(*arguments)
+
+
+def keep_disabled(items: object) -> None:
+    """Ask files for their disabled rules too.
+
+    A call that replaces stored rules needs them: it would otherwise remove them, or leave them active.
+    """
+    if isinstance(items, FileItems):
+        items.include_disabled()

@@ -63,7 +63,9 @@ def _bulk(method: Callable[Concatenate[Client, P], R]) -> Callable[Concatenate[C
         def unlocked(given: Any) -> Any:
             if isinstance(given, Iterable) and not isinstance(given, Sized):
                 items = self._session.items(iter(given))
-                return FileItems(items, given.incomplete) if isinstance(given, FileItems) else items
+                if isinstance(given, FileItems):
+                    return FileItems(items, given.incomplete, given.include_disabled)
+                return items
             return self._session.callback(given) if callable(given) else given
 
         call: Callable[..., R] = method

@@ -22,6 +22,7 @@ from pubsub_cluster.api.changes import (
     subscriptions_from,
 )
 from pubsub_cluster.api.explanation import Explanation, explain_event
+from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.api.splitting import split_batch
@@ -154,6 +155,8 @@ class Engine:
         replace : bool
             As for `Client.subscribe`.
         """
+        if replace:
+            keep_disabled(items)
         return self._change_many(Op.SUBSCRIBE, SUBSCRIBE_ITEM_FIELDS, items, on_progress, replace)
 
     def update(

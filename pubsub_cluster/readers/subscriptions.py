@@ -12,12 +12,12 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Any, TypeAlias
 
 from pubsub_cluster.api.file_items import FileItems
-from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError, WindowError
+from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete, is_export
-from pubsub_cluster.language.record import ITEM_KEYS
+from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS
 from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
-from pubsub_cluster.protocol.subscription_lines import content_id, read_item
+from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
 from pubsub_cluster.readers.containers import Place, UnsupportedFormatError
 from pubsub_cluster.readers.fields import FieldReader
@@ -26,8 +26,13 @@ from pubsub_cluster.readers.formats.registry import XLSX, Format
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules import cdk
-from pubsub_cluster.readers.rules.collections import items_of
-from pubsub_cluster.readers.rules.enabled_column import truth_value, with_enabled_role
+from pubsub_cluster.readers.rules.collections import declares_other_things, items_of
+from pubsub_cluster.readers.rules.enabled_column import (
+    is_other_value,
+    odd_cell_error,
+    truth_value,
+    with_enabled_role,
+)
 from pubsub_cluster.readers.rules.file_kinds import (
     DOCUMENT_SUFFIXES,
     LINES,
@@ -37,7 +42,7 @@ from pubsub_cluster.readers.rules.file_kinds import (
     rule_workbook,
     what_it_holds,
 )
-from pubsub_cluster.readers.rules.gaps import comment_gap
+from pubsub_cluster.readers.rules.gaps import Lost, comment_gap
 from pubsub_cluster.readers.rules.other_files import (
     FORMATS_REMEDY,
     DoubtfulFileError,
@@ -47,7 +52,7 @@ from pubsub_cluster.readers.rules.other_files import (
 )
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.standby import without_disabled_copies
-from pubsub_cluster.readers.rules.validity import advise_format, with_iso_bounds
+from pubsub_cluster.readers.rules.validity import advise_format, bound_of_cell, with_iso_bounds
 from pubsub_cluster.readers.source import Source, encode_record
 
 Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
@@ -87,6 +92,8 @@ class SubscriptionReader(Reader):
     ----------
     rule_files : dict of str to Place
         By path, the files so far that may be meant to hold rules, whether or not any were found.
+    other_paths : set of str
+        Those of them that declare something else, such as a queue, a schedule or a bucket.
     doubts : dict of str to str
         By path, what each skipped file is that may be a rule file with an error.
     """
@@ -112,6 +119,7 @@ class SubscriptionReader(Reader):
         self._faulty_paths: set[str] = set()
         self._inventory = cdk.Inventory()
         self.rule_files: dict[str, Place] = {}
+        self.other_paths: set[str] = set()
         self.doubts: dict[str, str] = {}
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
@@ -138,6 +146,17 @@ class SubscriptionReader(Reader):
         self._faulty_paths.add(bad.path)
         super().bad(bad)
 
+    def include_disabled(self) -> None:
+        """Yield the disabled rules from here on."""
+        self._include_disabled = True
+
+    def refuse_among_others(self, note: Note) -> None:
+        """Report a note as its file's error if there are other files, whose rules would pass for all."""
+        place = self.rule_files.get(note.path)
+        if len(self._inputs) > 1 or place is None or not place.is_named:
+            error = EventError(note.text.removeprefix("skipped: ").removesuffix("."))
+            self._report(BadLine(Path(note.path).name, 0, error, note.path))
+
     def _with_ids(self, entries: Iterator[Entry], prefix: str) -> Iterator[Entry]:
         for path, of_file in itertools.groupby(entries, lambda entry: entry[0].path):
             first = list(itertools.islice(of_file, 2))
@@ -162,7 +181,7 @@ class SubscriptionReader(Reader):
         shifts: dict[str, int] = {}
         for block, is_switch in with_enabled_role(self.blocks(), _TABLES, self._on_note):
             is_table, on_skip = block.format in _TABLES, partial(self._note, block.path)
-            shift = shifts.get(block.path, 0)
+            shift, is_workbook = shifts.get(block.path, 0), block.format == XLSX.name
             if block.format == "json":  # where a forgotten "}, {" joins two rules
                 for line in block.lines:
                     if line.count(b'"expr"') > 1 and (gap := repeated_key_gap(line)):
@@ -170,7 +189,7 @@ class SubscriptionReader(Reader):
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
-                    record = _row_item(line, self._dialect, is_switch) if is_table else line
+                    record = _row_item(line, self._dialect, is_switch, is_workbook) if is_table else line
                     if self._dates.formats:
                         record = with_iso_bounds(record, self._dates)
                     item = read_item(
@@ -185,7 +204,7 @@ class SubscriptionReader(Reader):
                     )
                 except CallerError as error:
                     if isinstance(error, WindowError):
-                        advise_format(error)
+                        advise_format(error, is_workbook)
                     self.bad(BadLine(block.file, number, error, block.path))
                     continue
                 if item is not None:
@@ -200,6 +219,8 @@ class SubscriptionReader(Reader):
                     shift = shifts[block.path] = shift + step * (count - 1)
                 elif line and (gap := comment_gap(line, number)):
                     on_skip(gap)
+                elif (text := line.strip()) and not text.startswith(COMMENT_STARTS):
+                    self.other_paths.add(block.path)
             self.last_numbers[block.path] = block.numbers[-1] + shift
         gaps = self._inventory.gaps() if self.options.member is None else ()
         for note in (*gaps, *self._own_parameters.unused_notes()):
@@ -209,18 +230,20 @@ class SubscriptionReader(Reader):
         self, block: Block, numbers: Iterator[int], document: dict[str, Any], owner: str | None
     ) -> Generator[Entry, None, int]:
         """Yield the rules of a document, and return the number of its records."""
-        on_note, count = partial(self._note, block.path), 0
+        on_note, count, has_rules = partial(self._note, block.path), 0, False
         stage = cdk.stage_prefix(block.folder, block.file)
         if place := self.rule_files.get(block.path):
             self._inventory.expect_nested(place, document)
         for item, number in zip(items_of(document, owner, on_note, self._parameters), numbers, strict=False):
-            count += 1
+            count, has_rules = count + 1, has_rules or item is not None
             if stage and isinstance(item, dict) and item.get("id") is not None:
                 item["id"] = f"{stage}{item['id']}"
             if isinstance(item, CallerError):
                 self.bad(BadLine(block.file, number, item, block.path))
             elif item is not None and not self._skip_disabled(block, item):
                 yield block, number, item
+        if not has_rules and declares_other_things(document):
+            self.other_paths.add(block.path)
         return count
 
     def _skip_disabled(self, block: Block, item: dict[str, Any], record: bytes | None = None) -> bool:
@@ -230,7 +253,8 @@ class SubscriptionReader(Reader):
         if record is not None and ("expr" in (given := parse_line(record) or {}) or not is_export(given)):
             return False  # paused in our own format
         name = item.get("id", "without a name")
-        self._note(block.path, f"skipped the disabled rule {name}. Pass include_disabled=True to read it.")
+        remedy = "Pass include_disabled=True to read it, or `apply` would remove it instead of pausing it."
+        self._note(block.path, f"skipped the disabled rule {name}. {remedy}")
         return True
 
     def _note(self, path: str, text: str) -> None:
@@ -286,7 +310,7 @@ class SubscriptionReader(Reader):
             elif holds is Holds.LOST and not place.is_named:
                 self.skipped_count += 1
                 text = f"skipped: this is {failure}, and not what its name says. Replace or remove it."
-                self._note(place.path, Incomplete(text))
+                self._note(place.path, Lost(text))
                 return
         super()._on_failure(place, failure)
 
@@ -308,7 +332,7 @@ def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[T
     yield from others
 
 
-def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
+def _row_item(line: bytes, dialect: str | None, is_switch: bool, is_workbook: bool) -> bytes:
     """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata.
 
     So does the column ``enabled``, unless `is_switch`.
@@ -324,6 +348,10 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool) -> bytes:
         elif key == "enabled" and value is not None:
             if (is_enabled := truth_value(value)) is not None:
                 item[key] = is_enabled
+            elif is_other_value(value):
+                raise odd_cell_error(value)
+        elif key in WINDOW_KEYS and isinstance(value, str) and value:
+            item[key] = bound_of_cell(key, value, is_workbook)
         elif value != "":
             item[key] = value
     if "expr" not in item:
@@ -350,11 +378,12 @@ def read_subscriptions(
     """Yield the subscriptions of files, folders or archives, for `subscribe_many`.
 
     `owner` and `dialect` apply to those that name none. A rule that an AWS export or template marks as
-    disabled is skipped with a warning; with `include_disabled` it is yielded with ``"enabled": False``. The
-    other arguments are those of `read_events`.
+    disabled is skipped with a warning; with `include_disabled` it is yielded with ``"enabled": False``.
+    `Client.apply` and ``subscribe_many(replace=True)`` always get it, if they are given the result itself.
+    The other arguments are those of `read_events`.
 
-    If a file is not whole, such as one page of an export, there is a warning, and `Client.apply` refuses the
-    result.
+    If one of several files has lost its content, such as an empty JSON file, that is an error. If a file is
+    not whole, such as one page of an export, there is a warning, and `Client.apply` refuses the result.
     """
     incomplete: list[CallerError] = []
 
@@ -362,6 +391,8 @@ def read_subscriptions(
         if isinstance(note.text, Incomplete):
             incomplete.append(Incomplete(note).error())
         warnings.warn(str(note), stacklevel=2)
+        if isinstance(note.text, Lost):
+            reader.refuse_among_others(note)
 
     reader = SubscriptionReader(
         inputs,
@@ -371,4 +402,4 @@ def read_subscriptions(
         dialect=dialect,
         include_disabled=include_disabled,
     )
-    return FileItems((item for _, _, item in reader.items(owner)), incomplete)
+    return FileItems((item for _, _, item in reader.items(owner)), incomplete, reader.include_disabled)

@@ -162,12 +162,12 @@ def test_input_without_the_fields_of_the_rules_fails_only_on_request(tmp_path):
 
 @pytest.mark.parametrize("other", ["2024-03-01", "Y"])
 @pytest.mark.parametrize("row_count", [1, 6_000])
-def test_one_other_value_makes_the_whole_column_enabled_metadata(other, row_count, tmp_path):
-    rows = "".join(f"r{n},n = 1,no,{'x' * 200}\n" for n in range(row_count))  # the larger has several blocks
+def test_another_value_makes_a_column_enabled_without_false_metadata(other, row_count, tmp_path):
+    rows = "".join(f"r{n},n = 1,yes,{'x' * 200}\n" for n in range(row_count))  # the larger has several blocks
     (tmp_path / "a.csv").write_text(f"id,expr,enabled,note\n{rows}last,n = 1,{other},x\n")
     (tmp_path / "b.csv").write_text("id,expr,enabled\noff,n = 1,no\nblank,n = 1,\non,n = 1,TRUE\n")
     (*items, off, blank, on), notes = read(tmp_path)
-    assert [item["metadata"]["enabled"] for item in items] == ["no"] * row_count + [other]
+    assert [item["metadata"]["enabled"] for item in items] == ["yes"] * row_count + [other]
     assert not any("enabled" in item for item in items)
     assert notes.count("pauses no rule") == 1 and f"row {row_count + 2}: '{other}'" in notes
     engine = Engine()

@@ -1,7 +1,5 @@
 """One release read rule files whatever their names, and the next skipped documentation and configuration."""
 
-import warnings
-
 import pytest
 from click.testing import CliRunner
 
@@ -72,10 +70,8 @@ def test_the_other_files_of_a_project_are_skipped(tmp_path, dialect):
     assert ([rule["id"] for rule in files.rules], files.bad, files.without_rules) == (["a"], [], [])
 
 
-def test_an_empty_json_file_does_not_fail_a_folder(tmp_path):
+def test_an_empty_json_file_does_not_fail_the_load_of_a_folder(tmp_path):
     (tmp_path / "empty.json").touch()
     (tmp_path / "rules.txt").write_text("a > 1\n")
-    with warnings.catch_warnings(record=True, action="always") as notes:
-        assert next(read_subscriptions(tmp_path)) == {"expr": "a > 1"}
-    assert "the file is empty" in str(notes[0].message)
-    assert CliRunner().invoke(cli, ["load", "--dry-run", str(tmp_path)]).exit_code == 0
+    done = CliRunner().invoke(cli, ["load", "--dry-run", str(tmp_path)])
+    assert done.exit_code == 0 and "the file is empty" in done.output

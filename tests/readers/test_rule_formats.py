@@ -344,6 +344,15 @@ def test_damaged_documents_in_a_folder_are_errors(tmp_path: Path) -> None:
     assert not items and "not valid JSON" in commented and "empty.json: the file is empty" in str(notes)
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["expr: ! (a = 1)", "- ! (a = 1)", "{id: a, expr: ! flag}", "expr: ! 'a = 1'", "expr: ! >\n  a = 1"],
+)
+def test_yaml_drops_no_negation(text: str) -> None:
+    items, [error], _ = read(text, "rules.yaml")
+    assert not items and "write NOT" in error
+
+
 def test_an_exponent_that_yaml_1_1_takes_as_text_is_noted() -> None:
     items, _, [first, second] = read("4e4: [12e3, '1e2', 1.5e+3, !!float 2e1, 1.5e3]", dialect="eventbridge")
     assert pattern_of(items[1]) == {"4e4": [12000.0, "1e2", 1500.0, 20.0, 1500.0]}

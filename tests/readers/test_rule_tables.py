@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,15 @@ def test_an_error_cell_stops_apply_unless_it_is_metadata(tmp_path: Path, error: 
     assert error in Read(saved(Data=[["a", "b"], [1, error]])).notes
 
 
+def test_a_date_that_lost_its_format_is_refused(tmp_path: Path) -> None:
+    for name, data in (
+        ("r.csv", b"expr,valid_until\na > 1,51166\n"),
+        ("r.xlsx", saved(Rules=[["expr", "Valid from"], ["a > 1", 51166.5]])),
+    ):
+        files = files_of(tmp_path / name, data)
+        assert not files.rules and ["day number" in str(bad.error) for bad in files.bad] == [True]
+
+
 def table(cells: list[str]) -> bytes:
     return "".join(["id,expr,enabled\n", *(f"r{i},a > 1,{cell}\n" for i, cell in enumerate(cells))]).encode()
 
@@ -57,5 +67,17 @@ def test_a_false_value_among_other_values_stops_apply(
 ) -> None:
     monkeypatch.setattr(source, "CHUNK_SIZE_BYTES", 1)  # a block for each row
     files = files_of(tmp_path / "r.csv", table(cells))
-    assert len(files.rules) == len(cells) and not any("enabled" in rule for rule in files.rules)
+    assert len(files.rules) == len(cells) - is_stopped
     assert ["not a truth value" in str(bad.error) for bad in files.bad] == [True] * is_stopped
+
+
+def test_a_rule_marked_false_is_never_active(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(source, "CHUNK_SIZE_BYTES", 1)
+    for cells in itertools.product(["yes", "no", "tbd", ""], repeat=3):
+        rules = files_of(tmp_path / "r.csv", table(list(cells))).rules
+        states = {rule["id"]: rule.get("enabled", True) for rule in rules}
+        is_switch = "no" in cells
+        assert states == {
+            f"r{i}": cell != "no" for i, cell in enumerate(cells) if cell != "tbd" or not is_switch
+        }
+        assert any("metadata" in rule for rule in rules) == ("tbd" in cells and not is_switch)

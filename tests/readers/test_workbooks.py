@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import random
 import zipfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta
 from typing import Any
 
@@ -14,6 +14,7 @@ from openpyxl import Workbook
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
 from pubsub_cluster import read_subscriptions
+from pubsub_cluster.base.errors import WindowError
 from pubsub_cluster.readers.formats import workbook, workbook_xml
 from tests.readers.reading import Read, zipped
 
@@ -172,3 +173,56 @@ def test_a_distant_cell_costs_one_row() -> None:
         by_hand('<c><v>1</v></c></x:row><x:row r="1048576"><c r="XFD1048576" s="1"/><c r="B9"><v>2</v></c>')
     )
     assert (read.events, read.numbers) == ([{"a": 1}, {"b": 2}], [2, 1048576])
+
+
+def column_of(cells: list[Any], text_rows: Iterable[int]) -> Read:
+    rows = [["item", "value"], *(["x", cell] for cell in cells)]
+    return Read(saved({f"B{row + 2}": "@" for row in text_rows}, Data=rows))
+
+
+def test_a_few_text_cells_do_not_retype_stored_numbers() -> None:
+    chance = random.Random(1)
+    for _ in range(12):
+        numbers: list[Any] = [chance.randrange(1, 9_999) / chance.choice([1, 4]) for _ in range(4)]
+        odd, value, is_formatted = chance.choice([("60", 60, True), ("6.5", 6.5, True), ("05", "05", False)])
+        at = chance.randrange(5)
+        read = column_of([*numbers[:at], odd, *numbers[at:]], [at] * is_formatted)
+        assert [event["value"] for event in read.events] == [*numbers[:at], value, *numbers[at:]]
+        assert f"{odd!r} on line {at + 2}" in read.notes
+
+
+@pytest.mark.parametrize(
+    ("cells", "text_rows", "is_noted"),
+    [
+        (["3.10", "3.1", "12E3"], range(3), True),
+        (["17", "18"], range(2), False),
+        (["17", "18", 19], range(2), True),
+        ([10115, "01067", 80331], [], True),
+    ],
+)
+def test_a_column_of_codes_is_text(cells: list[Any], text_rows: Iterable[int], is_noted: bool) -> None:
+    read = column_of(cells, text_rows)
+    assert [event["value"] for event in read.events] == list(map(str, cells))
+    assert ("was read as text" in read.notes) == is_noted
+
+
+def test_texts_that_become_one_number_are_noted() -> None:
+    assert "'3.10' and '3.1'" in column_of(["3.10", "3.2", "3.1"], []).notes
+    assert not column_of(["19.90", "5.00", 19.9], []).notes
+
+
+def test_midnight_in_a_rule_is_that_date() -> None:
+    def rules(moment: datetime) -> io.BytesIO:
+        return io.BytesIO(saved(Rules=[["expr", "Valid until"], ["a = 1", moment]]))
+
+    (item,) = read_subscriptions(rules(datetime(2100, 1, 1)))
+    assert item["valid_until"] == 4_102_444_800_000_000
+    with pytest.raises(WindowError, match="write text like 2100-01-01T09:30:00Z"):
+        list(read_subscriptions(rules(datetime(2100, 1, 1, 9, 30))))
+
+
+def test_pieces_of_a_row_are_joined_unless_they_share_a_column() -> None:
+    pieces = [(2, "A"), (2, "B"), (3, "B"), (3, "A"), (3, "A"), (3, "B"), (4, "A")]
+    rows = (f'</x:row><x:row r="{row}"><c r="{at}{row}"><v>{n}</v></c>' for n, (row, at) in enumerate(pieces))
+    events = Read(by_hand("".join(rows))).events
+    assert events == [{"a": 0, "b": 1}, {"a": 3, "b": 2}, {"a": 4, "b": 5}, {"a": 6}]

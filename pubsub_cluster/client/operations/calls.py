@@ -25,6 +25,7 @@ from pubsub_cluster.api.encoding import (
     coalesced_publication,
     publication_of,
 )
+from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches, matches_from_reply
 from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
@@ -175,6 +176,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         list of Subscription or PubSubError
             In the order of the items.
         """
+        if replace:
+            keep_disabled(items)
         found = self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
         return await _collected(found, on_progress)
 

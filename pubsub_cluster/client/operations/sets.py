@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from pubsub_cluster.api.file_items import FileItems
+from pubsub_cluster.api.file_items import FileItems, keep_disabled
 from pubsub_cluster.api.plans import Definition, Plan, refusal
 from pubsub_cluster.base.errors import CallerError, LimitError, PreconditionError, PubSubError, UnknownIdError
 from pubsub_cluster.base.tenants import check_label
@@ -68,6 +68,7 @@ class SetCalls(PreviewCalls, QueueCalls):
             A rule or queue is refused, and nothing has changed. ``fields["errors"]`` lists ``id`` and
             ``error`` of the refused rules.
         """
+        keep_disabled(rules)
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
         if isinstance(rules, FileItems) and rules.incomplete:
             raise rules.incomplete[0]

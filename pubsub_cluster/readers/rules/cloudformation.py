@@ -20,6 +20,7 @@ from pubsub_cluster.readers.rules.parameters import Parameters
 
 _RULE, _SUBSCRIPTION = "AWS::Events::Rule", "AWS::SNS::Subscription"
 _WITH_EVENTS = ("AWS::Serverless::Function", "AWS::Serverless::StateMachine")
+_WITH_RULES = (_RULE, _SUBSCRIPTION, LAMBDA_MAPPING, PIPE, *_WITH_EVENTS)
 _NESTED = ("AWS::CloudFormation::Stack", "AWS::Serverless::Application")
 _SAM_TYPES = {"EventBridgeRule": _RULE, "CloudWatchEvent": _RULE, "SNS": _SUBSCRIPTION} | dict.fromkeys(
     ("SQS", "Kinesis", "DynamoDB", "MSK", "MQ", "SelfManagedKafka", "DocumentDB"), LAMBDA_MAPPING
@@ -53,6 +54,19 @@ def template_items(
         )
 
 
+def has_other_resources(template: dict[str, Any]) -> bool:
+    """Return whether a template has resources, and none may be a rule that is cut off or switched off."""
+
+    def is_other(resource: Any) -> bool:
+        kind = resource.get("Type") if isinstance(resource, dict) else None
+        if kind in _WITH_RULES:  # such as a schedule
+            return "Condition" not in resource
+        return isinstance(kind, str) and not any(each.startswith(kind) for each in _WITH_RULES)
+
+    resources = template.get("Resources")
+    return isinstance(resources, dict) and bool(resources) and all(map(is_other, resources.values()))
+
+
 class _Template:
     def __init__(self, evaluator: Evaluator, on_note: Callable[[str], None]) -> None:
         self._evaluator, self._on_note = evaluator, on_note
@@ -68,7 +82,7 @@ class _Template:
                 raise ExpressionError("the resource has no Type", remedy="Check its indentation.")
             if kind in _NESTED:
                 self._on_note(f"skipped the nested stack {name}: its template is a file of its own.")
-            if kind not in (_RULE, _SUBSCRIPTION, LAMBDA_MAPPING, PIPE, *_WITH_EVENTS):
+            if kind not in _WITH_RULES:
                 return
             place = self._place = f"{place}.Properties"
             properties = self._evaluator.members(resource.get("Properties"))

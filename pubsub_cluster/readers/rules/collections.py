@@ -9,12 +9,12 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.language.dialects.exports import Collection, Incomplete, collection_of
 from pubsub_cluster.protocol.disabled_rules import unless_disabled_and_invalid
 from pubsub_cluster.protocol.subscription_lines import read_item
-from pubsub_cluster.readers.rules.cloudformation import template_items
+from pubsub_cluster.readers.rules.cloudformation import has_other_resources, template_items
 from pubsub_cluster.readers.rules.parameters import Parameters
-from pubsub_cluster.readers.rules.terraform import terraform_items
+from pubsub_cluster.readers.rules.terraform import has_resources, terraform_items
 from pubsub_cluster.readers.source import encode_record
 
-__all__ = ["Incomplete", "items_of"]
+__all__ = ["Incomplete", "declares_other_things", "items_of"]
 
 
 def items_of(
@@ -50,3 +50,13 @@ def items_of(
             yield error
     if is_empty:
         on_note(f"no rules were found in {kind}.")
+
+
+def declares_other_things(document: dict[str, Any]) -> bool:
+    """Return whether a template or list that gave no rule has other content, and so was not emptied."""
+    kind = collection_of(document)
+    if kind is Collection.TEMPLATE:
+        return has_other_resources(document)
+    if kind is Collection.TERRAFORM:
+        return has_resources(document)
+    return bool(document["Rules" if kind is Collection.RULES else "EventSourceMappings"])

@@ -8,8 +8,7 @@ from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from pubsub_cluster.base.errors import EventError
-from pubsub_cluster.language.dialects.exports import Incomplete
+from pubsub_cluster.base.errors import EventError, ExpressionError
 from pubsub_cluster.readers.blocks import Block, Note, OnNote, parse_line
 from pubsub_cluster.readers.formats.csv_cells import MISSING
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
@@ -41,13 +40,24 @@ def no_switch_reason(cell: Any) -> str:
     )
 
 
+def odd_cell_error(cell: Any) -> ExpressionError:
+    """Return the error for a row of a column that pauses other rules."""
+    return ExpressionError(
+        "the cell in the column enabled is not a truth value",
+        seen=str(cell)[:_CELL_SHOWN_MAX],
+        limit="true, false, yes, no, on, off, 1, 0 or an empty cell",
+        remedy="Correct it. If the column is not meant to pause rules, rename it.",
+    )
+
+
 def with_enabled_role(
     blocks: Iterable[Block], tables: Container[str], on_note: OnNote
 ) -> Iterator[tuple[Block, bool]]:
-    """Yield each block, and whether its file's column ``enabled`` has only truth values and empty cells.
+    """Yield each block, and whether its file's column ``enabled`` pauses rules.
 
-    The last row can decide that, so the blocks of a table that has the column are held until it is known.
-    `tables` are the names of the formats that have columns.
+    It does unless it has other values than truth values, and no false one. The last row can decide that, so
+    the blocks of a table that has the column are held until it is known. `tables` are the names of the
+    formats that have columns.
     """
     for path, of_file in itertools.groupby(blocks, lambda block: block.path):
         held: list[Block] = []
@@ -57,22 +67,18 @@ def with_enabled_role(
             if block.format not in tables:
                 yield block, False
                 continue
-            for number, cell in _cells(block):
+            for number, cell in () if has_false else _cells(block):
                 has_false |= truth_value(cell) is False
                 if other is None and is_other_value(cell):
                     other = number, cell
-            if other is not None:
-                yield from zip([*held, block], itertools.repeat(False))
-                held = []
-            elif held or any(map(_has_column, block.lines)):
+            if not has_false and (held or any(map(_has_column, block.lines))):
                 held.append(block)
             else:
-                yield block, True
-        yield from zip(held, itertools.repeat(True))
-        if other is not None:
-            text = f"row {other[0]}: {no_switch_reason(other[1])} It is kept as metadata."
-            # With a false value, the column is probably a switch with a typo, and its rules would resume.
-            on_note(Note(path, Incomplete(text) if has_false else text))
+                yield from zip([*held, block], itertools.repeat(True))
+                held = []
+        yield from zip(held, itertools.repeat(other is None))
+        if other is not None and not has_false:
+            on_note(Note(path, f"row {other[0]}: {no_switch_reason(other[1])} It is kept as metadata."))
 
 
 def _cells(block: Block) -> Iterator[tuple[int, Any]]:

@@ -14,6 +14,7 @@ from itertools import islice
 from typing import Any, TypeAlias
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.dialects.exports import Incomplete
 from pubsub_cluster.language.syntax.json_form import expression_from_any
 from pubsub_cluster.readers.containers import UnsupportedFormatError
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
@@ -59,7 +60,8 @@ _RULE_LIKE = re.compile(rb'(?m)^\(?[\w.]+ *([=<>]|!=| (IN|LIKE|BETWEEN|CONTAINS)
 _RULE_DOCUMENT = re.compile(
     rb'(?s)[\s\[]*\{.*?"(expr|EventPattern|FilterPolicy|Resources|format_version)" *:'
 )
-_SETTING = re.compile(r"""[\w.-]+ *= *("[^"]*"|'[^']*'|\S+)""")
+_SETTING = re.compile(r"""[\w.-]+\s*=\s*("([^"\\]|\\.)*"|'[^']*'|\S+)(\s+#.*)?""")
+_SETTINGS_NAME = re.compile(r"(deploy(ment)?|cluster|settings|config(uration)?|env(ironment)?)\.\w+", re.I)
 _TERRAFORM_RULE = re.compile(rb"\b(event_pattern|filter_policy|filter_criteria)\b")
 
 
@@ -120,9 +122,17 @@ def refuse_other_file(source: Source, dialect: str | None, trial: Trial) -> None
         if rule_count and not refused_count:
             return
         raise _doubt(what, line, remedy) if rule_count and has_own_rules() else NoRulesError(what, remedy)
+    may_be_settings = what == _CONFIGURATION and valid_count and not rule_count and not source.is_named
+    if may_be_settings and _SETTINGS_NAME.fullmatch(source.name):
+        raise NoRulesError(what, remedy)
     if not refused_count and (valid_count or (source.is_named and not is_known)):
-        if not rule_count and not source.is_named:
-            source.note("its lines were read as rules. If they are settings, move it out of the folder.")
+        if may_be_settings:  # reading them and skipping them may both be wrong
+            source.note(
+                Incomplete(
+                    "its lines may be rules or settings. If they are rules, give it the ending .txt or name "
+                    "it directly. Otherwise, move it out of the folder."
+                )
+            )
         return
     is_example = what == _DOCUMENTATION and re.search(rb"(?m)^(    |\t)\S", head)
     if (rule_count or source.is_named) and valid_count > refused_count and not is_example:

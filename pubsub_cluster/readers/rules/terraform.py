@@ -120,6 +120,15 @@ def terraform_items(
             yield error
 
 
+def has_resources(document: dict[str, Any]) -> bool:
+    """Return whether a state or plan has any resource."""
+    try:
+        output = msgspec.convert(document, _Output)
+    except msgspec.ValidationError:
+        return False
+    return any(_resources((output.planned_values or output.values or _Values()).root_module))
+
+
 def _why_partial(output: _Output, planned: list[_Resource]) -> str | None:
     """Return the sign that a plan leaves resources out. Older versions and OpenTofu have no ``complete``."""
     accounted = {each.address for each in planned}

@@ -101,7 +101,9 @@ class _Builder:
         else:
             self._grow(event, _VALUE_SIZE)
             value = self._mapping(depth + 1)
-        if event.tag not in (None, "!") and not event.tag.startswith(_STANDARD_TAG):
+        if event.tag == "!":  # YAML drops it, and with it the negation in `! (a = 1)`
+            self._tag = self._tag or event.tag
+        elif event.tag is not None and not event.tag.startswith(_STANDARD_TAG):
             self._tag, name = self._tag or event.tag, event.tag.removeprefix("!")
             value = {name if name in ("Ref", "Condition") else f"Fn::{name}": value}
         if event.anchor is not None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
 import os
@@ -12,7 +13,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import CallerError, Cluster, read_subscriptions
+from pubsub_cluster import AsyncClient, CallerError, Cluster, read_subscriptions
 from pubsub_cluster.cli.main import cli
 from tests.support.clusters import wait_until
 
@@ -143,6 +144,30 @@ def test_a_file_loses_all_its_rules_only_with_confirmation(run, client, tmp_path
     (tmp_path / "c.json").unlink()
     (tmp_path / name).unlink()
     assert "1 removed" in run(*apply).stdout
+
+
+def test_a_rule_is_edited_beside_a_template_and_settings(run, client, tmp_path):
+    (tmp_path / "buckets.yaml").write_text("Resources:\n  Uploads:\n    Type: AWS::S3::Bucket\n")
+    (tmp_path / "deploy.toml").write_text('env = "prod"\n')
+    for limit in (100, 200):
+        (tmp_path / "rules.txt").write_text(f"total > {limit}\n")
+        run("apply", tmp_path, "--name", "s")
+    assert client.sets() == {"s": 1} and not matching(client, env="prod", total=150)
+
+
+def test_a_program_keeps_a_disabled_rule_paused(run, client, cluster, where, tmp_path):
+    async def deploy():
+        async with AsyncClient(cluster.data_dir, tenant=where[-1]) as other:
+            return await other.apply("s", read_subscriptions(tmp_path))
+
+    (tmp_path / "a.json").write_text(exported("a"))
+    (tmp_path / "b.json").write_text(exported("b", "DISABLED"))
+    run("apply", tmp_path, "--name", "s")
+    assert not client.apply("s", read_subscriptions(tmp_path)) and not asyncio.run(deploy())
+    assert client.set_members("s") == ["a", "b"] and matching(client, n=1) == ["a"]
+    (tmp_path / "a.json").write_text(exported("a", "DISABLED"))
+    client.subscribe_many(read_subscriptions(tmp_path), replace=True)
+    assert not matching(client, n=1)
 
 
 def test_the_question_names_the_line_that_made_a_file_be_skipped(run, client, tmp_path):
