@@ -49,6 +49,7 @@ from pubsub_cluster.coordinator.notifications.match_counters import MatchCounter
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
@@ -103,6 +104,7 @@ class Components:
     def _open(self) -> None:
         resources = self.resources
         self.access = AccessControl(Accounts(resources.data_dir))
+        had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
         self.store = open_store(self.config, resources.data_dir)
         given_schema = self.config.schema
         self.config = config = with_stored_schema(resources.config, self.store)
@@ -129,7 +131,7 @@ class Components:
         clock = Clock(config.injected_clock, self.store.marks)
         self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
-        self._open_queues(outbox, clock)
+        self._open_queues(outbox, clock, is_log_new=not (had_log and self.store.end.version))
         self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)
@@ -185,7 +187,7 @@ class Components:
             report_restore(self._jobs, summary)
         return outbox
 
-    def _open_queues(self, outbox: OutboxStore, clock: Clock) -> None:
+    def _open_queues(self, outbox: OutboxStore, clock: Clock, is_log_new: bool) -> None:
         config, frontend = self.config, self.frontend
         texts = RuleTextCache(self.resources, self.registry, self.store)
         self.durable = DurableService(
@@ -199,6 +201,8 @@ class Components:
             RuleFacts(self.resources, self.registry, self.store, texts),
             clock.peek_us,
         )
+        if is_log_new:
+            self.durable.note_new_change_log()
         self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
         self.webhook_feed = WebhookFeed(self.durable.outbox.queues, frontend.send)
         self.durable.on_backlog = self.webhook_feed.touch

@@ -11,6 +11,7 @@ from pubsub_cluster.base.tenants import DEFAULT_SCOPE
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
 from pubsub_cluster.coordinator.notifications.listeners import stream_of
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
@@ -67,7 +68,8 @@ class ListenHandler:
             case Op.UNLISTEN:
                 durable.unlisten(identity, owner, name)
             case _:
-                fields = durable.forget(identity, message.request, owner, name)
+                digest = digest_of(who.account, owner, header)
+                fields = durable.forget(identity, message.request, owner, name, digest)
         return None if fields is None else Reply(fields)
 
     def _answer_operator(self, identity: bytes, header: dict[str, Any], op: Op, tenant: str) -> Reply:

@@ -30,12 +30,14 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
+from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
 from pubsub_cluster.coordinator.delivery.durable.queues import NO_SECRET, Definition, LastCommand, Queue
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
-from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
+from pubsub_cluster.coordinator.transport.command_replies import KEPT_S, READING_ACTIONS
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import Buffer, Message, Op
@@ -93,8 +95,14 @@ class QueueHandler:
         action = header["action"]
         if action not in ACTIONS:
             raise ProtocolError("no such action for queues", seen=action, limit=list(ACTIONS))
+        digest = ""
+        if action not in READING_ACTIONS:
+            digest = digest_of(self.accounts.name_of(who), scope.tenant, header)
+            if (first := self._first_reply(header, scope, digest)) is not None:
+                self.reply(identity, first.frames(message.request))
+                return None
         if action in SEARCHES:
-            self._search(identity, message, self._find(header, scope), now_s)
+            self._search(identity, message, self._find(header, scope), digest, now_s)
             return None
         if unused := sorted(header.keys() & {"owner", "all_owners", "through"}):  # `purge` would take all
             raise ProtocolError(f"`{action}` has no field `{unused[0]}`", remedy="Omit it.")
@@ -112,12 +120,13 @@ class QueueHandler:
                 consumers.dead_letters(self._find(header, scope), identity, message.request, page)
             case "replay" | "purge":
                 leases = consumers.of(queue := self._find(header, scope)).leases
-                result = {"count": (leases.replay if action == "replay" else leases.purge)(page.sequences)}
+                count = (leases.replay if action == "replay" else leases.purge)(page.sequences)
                 self._wake(queue)
+                self._answer_when_stored(identity, message, Command(digest, {"count": count}))
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
-                result = self._change(identity, message, scope, self.accounts.name_of(who))
+                result = self._change(identity, message, scope, self.accounts.name_of(who), digest)
         return None if result is None else Reply({"result": result})
 
     def tick(self) -> None:
@@ -149,13 +158,12 @@ class QueueHandler:
         following = page[-1].number if len(page) == LISTED_MAX else None
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
 
-    def _search(self, identity: bytes, message: Message, queue: Queue, now_s: float) -> None:
+    def _search(self, identity: bytes, message: Message, queue: Queue, digest: str, now_s: float) -> None:
         """List, skip or discard waiting notifications. A change is answered once it is stored."""
         action, durable = message.header["action"], self.durable
         options = _search_options(message.header)
 
-        def respond(result: dict[str, Any], error: PubSubError | None) -> None:
-            self.reply(identity, Reply({"result": result}, error=error).frames(message.request))
+        respond = partial(self._respond, identity, message)
 
         def done(search: Search, error: StoreError | None) -> None:
             if queue not in durable.outbox.queues:
@@ -169,7 +177,7 @@ class QueueHandler:
                 durable.consumers.list_waiting(queue, identity, message.request, search)
             else:
                 result = {"count": search.count, "next": search.next, "through": search.through}
-                durable.when_settled(partial(respond, result))
+                self._answer_when_stored(identity, message, Command(digest, result))
 
         if action == "discard" and queue.filters:  # the owner may have left
             durable.sweeper.request()
@@ -181,24 +189,29 @@ class QueueHandler:
 
     # ---- changes, which are answered once they are stored --------------------------------------
 
-    def _change(self, identity: bytes, message: Message, scope: Scope, account: str) -> dict[str, Any] | None:
+    def _respond(
+        self, identity: bytes, message: Message, result: dict[str, Any], error: PubSubError | None
+    ) -> None:
+        self.reply(identity, Reply({"result": result}, error=error).frames(message.request))
+
+    def _answer_when_stored(self, identity: bytes, message: Message, command: Command) -> None:
+        """Answer a request that has changed notifications after the next checkpoint."""
+        if command.result["count"]:  # otherwise a resend would be its first effect
+            self.durable.outbox.carried_out(command)
+        self.durable.when_settled(partial(self._respond, identity, message, command.result))
+
+    def _change(
+        self, identity: bytes, message: Message, scope: Scope, account: str, digest: str
+    ) -> dict[str, Any] | None:
         header = message.header
         action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
         if key in self._changing:
             raise _being_changed()
         named = self.durable.outbox.queues.named
-        digest = hashlib.blake2b(msgspec.json.encode([account, header]), digest_size=16).hexdigest()
-        if (known := named(*key)) is not None and (
-            first := self._first_result(known, action, digest)
-        ) is not None:
-            self.reply(identity, Reply({"result": first, "tag": _tag(known)}).frames(message.request))
-            return None
         if "if_tag" in header and header["if_tag"] != _tag(
             None if named(*key) is None else self._find(header, scope)
         ):
-            raise PreconditionError(
-                "the queue was changed by another request", seen=key[1], remedy="Read it again."
-            )
+            raise _changed_by_another(key[1])
 
         def respond(result: dict[str, Any], error: StoreError | None) -> None:
             self._changing.remove(key)
@@ -221,7 +234,7 @@ class QueueHandler:
                 outbox.bounds.check_owner_share(outbox.queues, owner, is_named=True)
             self._create(*key, self._settings(header, scope), partial(signed, None), respond)
         elif action == "delete":
-            self._delete(self._find(header, scope), respond)
+            self._delete(self._find(header, scope), digest, respond)
         else:
             queue = self._find(header, scope)
             if header.get("version", queue.version) != queue.version:  # a late answer of a replaced URL
@@ -231,15 +244,27 @@ class QueueHandler:
         self._changing.add(key)
         return None
 
-    def _first_result(self, queue: Queue, action: str, digest: str) -> dict[str, Any] | None:
-        """Return the result of a command that was carried out before a restart; None for a new one."""
-        last = queue.defined.last_command
-        if last is None or last.digest != digest or abs(time.time() - last.at) > KEPT_S:
+    def _first_reply(self, header: dict[str, Any], scope: Scope, digest: str) -> Reply | None:
+        """Return the reply to a command that was carried out before a restart; None for a new one."""
+        action, result = header["action"], self.durable.earlier_result(digest)
+        if action not in ("put", "rotate"):
+            tag = {"tag": _tag(None)} if action == "delete" else {}
+            return None if result is None else Reply({"result": result, **tag})
+        name = check_label(header.get("name"), "queue")
+        queue = self.durable.outbox.queues.named(scope.tenant, name)
+        last = None if queue is None else queue.defined.last_command
+        if last is not None and last.digest == digest and abs(time.time() - last.at) <= KEPT_S:
+            result = {"created": last.created_queue}
+        else:
+            last = None  # a later command may have replaced the secret, so it must not be shown
+        if result is None:
             return None
-        result = describe(self.durable, queue, time.monotonic(), True)
-        if action == "put":
-            result["created"] = last.created_queue
-        return result | {"secret": queue.defined.secret} if last.created_secret else result
+        if queue is None or not _is_visible(queue, scope) or (last is None and action == "rotate"):
+            raise _changed_by_another(name)
+        result = describe(self.durable, queue, time.monotonic(), True) | (result if action == "put" else {})
+        if last is not None and last.created_secret:
+            result["secret"] = queue.defined.secret
+        return Reply({"result": result, "tag": _tag(queue)})
 
     def _settings(self, header: dict[str, Any], scope: Scope) -> QueueSettings:
         given = header.get("settings", {})
@@ -336,14 +361,14 @@ class QueueHandler:
         result, secret = describe(self.durable, queue, time.monotonic(), True), queue.defined.secret
         return result if secret in (None, known_secret) else result | {"secret": secret}
 
-    def _delete(self, queue: Queue, respond: Respond) -> None:
+    def _delete(self, queue: Queue, digest: str, respond: Respond) -> None:
         def done(error: StoreError | None) -> None:
             if error is None:
                 self.durable.consumers.remove(queue, _unknown(queue.name))
                 self.feed.touch(queue)
             respond({"deleted": True}, error)
 
-        self.durable.delete(queue, done)
+        self.durable.delete(queue, done, Command(digest, {"deleted": True}))
 
 
 def _scope(header: dict[str, Any], who: Principal) -> Scope:
@@ -405,6 +430,10 @@ def _tag(queue: Queue | None) -> str:
     # With the secret in it, a reader cannot use the tag to test guesses of a webhook's headers.
     parts = defined.token, defined.settings, defined.secret, defined.suspended
     return hashlib.blake2b(msgspec.json.encode(parts), digest_size=12).hexdigest()
+
+
+def _changed_by_another(name: str) -> PreconditionError:
+    return PreconditionError("the queue was changed by another request", seen=name, remedy="Read it again.")
 
 
 def _being_changed() -> BusyError:

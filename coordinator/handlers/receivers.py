@@ -10,6 +10,7 @@ from pubsub_cluster.base.errors import ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
 
@@ -83,8 +84,15 @@ class ReceiverHandler:
         if receiver is not None:
             self._queues.disconnect(receiver, identity)
 
-    def forget(self, identity: bytes, request: str, owner: str, name: str) -> dict[str, Any] | None:
-        """Remove a receiver and its notifications; return the reply, or None if it is deferred."""
+    def forget(
+        self, identity: bytes, request: str, owner: str, name: str, digest: str | None = None
+    ) -> dict[str, Any] | None:
+        """Remove a receiver and its notifications; return the reply, or None if it is deferred.
+
+        With a `digest`, the request is recognised after a restart.
+        """
+        if digest is not None and (first := self._durable.earlier_result(digest)) is not None:
+            return first
         receiver = self._queues.find(owner, name)
         if receiver is None or not receiver.is_open:
             return {"forgotten": False}
@@ -94,7 +102,7 @@ class ReceiverHandler:
                 self._on_owner(owner, False)
             self._reply(identity, Reply({"forgotten": True}, error=error).frames(request))
 
-        self._durable.delete(receiver, done)
+        self._durable.delete(receiver, done, None if digest is None else Command(digest, {"forgotten": True}))
         return None
 
     def acknowledge(

@@ -13,7 +13,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
@@ -142,6 +142,8 @@ def _check_outbox(data_dir: Path, report: DamageReport) -> None:
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} progress rows are damaged", damaged_count)
         if damaged_count := sum(one is None for one in pair_log.scan(connection, state.pairs)):
             report.add("outbox", f"{OUTBOX_FILE}: what queues remember of keys is damaged", damaged_count)
+        if damaged_count := sum(one is None for one in command_log.scan(connection)):
+            report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored requests are damaged", damaged_count)
         if not report.outbox:
             check_structure(connection)
 

@@ -220,18 +220,19 @@ class ChangeLog:
         )
         return {change.version: change.expression for change in changes if change.expression is not None}
 
-    def changes_near(self, versions: Iterable[int]) -> Iterator[Change]:
+    def changes_near(self, versions: Iterable[int], skip_damaged: bool = False) -> Iterator[Change]:
         """Yield the changes of some versions and all that share a row with them; raises `StoreError`."""
-        for row, _ in self._rows_with(sorted(versions)):
+        for row, _ in self._rows_with(sorted(versions), skip_damaged):
             yield from decode_changes(row.body, self.path)
 
-    def _rows_with(self, versions: list[int]) -> Iterator[tuple[Row, list[int]]]:
+    def _rows_with(self, versions: list[int], skip_damaged: bool = False) -> Iterator[tuple[Row, list[int]]]:
         """Yield the rows that cover ascending versions, each with its share of them."""
         first = 0
         with self.reading() as connection:
             while first < len(versions):
                 stop = first + 1
-                for row in map(intact, select_rows(connection, _COVERING, versions[first])):
+                found = select_rows(connection, _COVERING, versions[first])
+                for row in (intact(one) for one in found if isinstance(one, Row) or not skip_damaged):
                     stop = max(stop, bisect_right(versions, row.last_version))
                     yield row, versions[first:stop]
                 first = stop

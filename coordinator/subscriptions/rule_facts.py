@@ -12,7 +12,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U4, U8
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest
@@ -26,6 +26,7 @@ from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.files.change_groups import Change
 
 _LOW_HALF = 0xFFFFFFFF
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
@@ -49,7 +50,7 @@ class RuleFacts:
 
         Raises
         ------
-        BusyError, StoreError
+        BusyError
             As `RuleTextCache.of`.
         """
         if not len(rows):
@@ -63,7 +64,8 @@ class RuleFacts:
         self._make_room(rows)
         if not (found := self._of_row[rows]).all():
             if is_present:
-                self._learn(np.unique(rows[found == 0]))
+                self._learn(unknown := np.unique(rows[found == 0]))
+                self._invent(unknown[self._of_row[unknown] == 0])
             if not (found := self._of_row[rows]).all():
                 raise compacted()
         return found
@@ -76,7 +78,10 @@ class RuleFacts:
         """Read the change log for some rows, and also learn the live rows that are stored beside them."""
         registry = self._registry
         versions = registry.row_versions.versions_of(rows).tolist()
-        changes = [one for one in self._store.changes_near(versions) if one.expression is not None]
+        changes: list[Change] = []
+        with contextlib.suppress(StoreError):  # the background check reports damage
+            changes += self._store.changes_near(versions, skip_damaged=True)
+        changes = [one for one in changes if one.expression is not None]
         near = np.array(registry.rows_of([one.subscription_id for one in changes]), np.int32)
         rows = np.append(rows, near[near >= 0])
         self._make_room(rows)
@@ -87,6 +92,14 @@ class RuleFacts:
         }
         learnt = [known.get(version, 0) for version in registry.row_versions.versions_of(rows).tolist()]
         self._of_row[rows] |= np.array(learnt, np.uint64)
+
+    def _invent(self, rows: I4) -> None:
+        """Identify live rows with unreadable changes by their versions: a repeat beats a refusal."""
+        columns = self._registry.catalogue.columns
+        if len(rows := rows[columns.removed_version[rows] == 0]):
+            versions = self._registry.row_versions.versions_of(rows).astype(np.uint64)
+            handles = columns.handle[rows].astype(np.uint64)
+            self._of_row[rows] = handles << np.uint64(32) | versions % np.uint64(_LOW_HALF) + np.uint64(1)
 
     def removed(self) -> RemovedTest:
         """Return a test for the handles that have been removed by now."""

@@ -7,6 +7,7 @@ import math
 import random
 import re
 import runpy
+import shutil
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -14,7 +15,7 @@ import pyarrow
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import Client, Cluster, attr
+from pubsub_cluster import Attribute, Client, Cluster, Schema, attr
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
@@ -81,6 +82,38 @@ def test_a_model_agrees_across_kills_retries_expiry_and_changing_rules():
                 next_generation(client)
         received = [(one.event["n"], name) for one in drain(client, "q") for name in one.ids]
     assert sorted(received) == [(n, rule[0]) for n, rule in model.drain()]
+
+
+def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    rules = [{"id": f"u{n}", "owner": f"u{n}", "expr": "price < 900"} for n in range(20)]
+    with Cluster(old, pin=False) as cluster, cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
+        client.unsubscribe(client.subscribe("price < 1").id)  # so that the others get new handles
+        client.subscribe_many(rules)
+        for name in "early", "late":
+            client.queue_put(name, key="id", digest_s=1e-3)
+        client.publish({"id": 7, "price": 850})
+    new.mkdir(0o700)
+    shutil.copy(old / "outbox.sqlite", new)
+    schema = Schema((Attribute("price", "float"),))
+    with Cluster(new, pin=False, schema=schema, snapshot_after=10) as cluster:
+        with cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
+            assert len(drain(client, "early")) == 20, "it is due before the subscriptions are loaded"
+            client.subscribe("room = 'greenhouse'", id="damaged")
+            client.subscribe_many(rules)
+            client.queue_put("rooms", key="room")
+            client.publish({"id": 8, "price": 850, "room": "hall"})
+            client.unsubscribe("u0")
+        with cluster.client() as owner:
+            wait_until(lambda: owner.status()["durable"]["snapshot_version"], "a snapshot")
+    log = new / "catalogue.sqlite"
+    log.write_bytes(log.read_bytes().replace(b"greenhouse", b"freenhouse"))
+    with Cluster(new, pin=False) as cluster, cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
+        assert sorted(one.event["id"] for one in drain(client, "late")) == [7] * 20 + [8] * 19
+        drain(client, "rooms")
+        for _ in range(2):
+            client.publish([{"room": "greenhouse"}, {"room": "hall", "price": 850}])
+        assert [one.ids for one in drain(client, "rooms")] == [("damaged",)], "intact rules repeat nothing"
 
 
 def test_a_digest_is_current(client):

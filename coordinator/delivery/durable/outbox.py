@@ -20,10 +20,12 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Record, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Command,
     Progress,
     RecordHeader,
     Settled,
@@ -74,6 +76,7 @@ class Outbox:
         self._changed: dict[Share, Queue] = {}
         self._thinned: set[Record] = set()
         self._finished: list[int] = []
+        self._commands: list[Command] = []
         self._has_loss = False
         self._failed: Settled | None = None
         self.died_count = 0  # notifications whose failure has made them dead letters since the start
@@ -319,6 +322,10 @@ class Outbox:
         """Have the next checkpoint store a share's `states`."""
         self._changed[share] = queue
 
+    def carried_out(self, command: Command) -> None:
+        """Have the next checkpoint store the request that has just changed some shares."""
+        self._commands.append(command)
+
     def settle(self, queue: Queue, share: Share, sequence: int) -> bool:
         """Settle one notification; return False if it was settled already."""
         states, offset = share.own_states(), sequence - share.first
@@ -494,9 +501,10 @@ class Outbox:
             [one for one in progress.values() if one.record in self._records],
             before.chunks + [chunk for record in self._thinned for chunk in self._trim(record)],
             before.has_loss or self._has_loss,
+            (*before.commands, *self._commands)[-COMMANDS_MAX:],
         )
         self._moved, self._changed, self._thinned, self._finished = set(), {}, set(), []
-        self._has_loss = False
+        self._has_loss, self._commands = False, []
         return settled if any(settled) else None
 
     def settle_again(self, settled: Settled) -> None:

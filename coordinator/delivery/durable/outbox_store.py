@@ -24,11 +24,17 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable import outbox_format, outbox_migration
+from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration
 from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, Settled, StoredQueue
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Command,
+    Progress,
+    RecordHeader,
+    Settled,
+    StoredQueue,
+)
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
@@ -68,6 +74,7 @@ class RemoveQueue(NamedTuple):
     number: int
     tenant: str
     dropped: int
+    command: Command | None = None
 
 
 class ReadChunks(NamedTuple):
@@ -236,6 +243,13 @@ class OutboxStore:
                     self.health.damaged_records += 1
                 yield entry
 
+    def commands(self) -> dict[str, Command]:
+        """Return the latest requests that changed a queue, by digest; raises `StoreError`."""
+        with self._file.explained("read"):
+            found = list(command_log.scan(self._own_connection()))
+        self.health.damaged_records += found.count(None)
+        return {one.digest: one for one in found if one is not None}
+
     def _discard(self, connection: sqlite3.Connection, damaged: list[int], intact_count: int) -> None:
         lost_count = max(len(damaged), abs(self.state.record_count - intact_count))
         try:
@@ -251,8 +265,8 @@ class OutboxStore:
             outbox_format.delete_orphans(connection, self.state)
             write_state(connection, self.state)
 
-    def add_queues(self, queues: Sequence[AddQueue]) -> None:
-        """Store new queues in one transaction, before `start`; raises `StoreError`."""
+    def add_queues(self, queues: Sequence[AddQueue | Definition]) -> None:
+        """Store new queues or definitions in one transaction, before `start`; raises `StoreError`."""
         if queues:
             with self._file.explained("written"):
                 self._commit(queues)
@@ -327,6 +341,7 @@ class OutboxStore:
             finished = [number for job in checkpoints for number in job.finished]
             chunks = [chunk for job in checkpoints for chunk in job.chunks]
             progress = [one for job in checkpoints for one in job.progress]
+            commands = [one for job in checkpoints for one in job.commands]
             with self._using_reserve() as step:
                 # Queues first: a record must not vanish from a queue that still holds it.
                 self._commit(
@@ -338,6 +353,8 @@ class OutboxStore:
                     self._commit([Settled([], [], progress[first : first + step], [])])
                 for first in range(0, len(chunks), step):
                     self._commit([Settled([], [], [], chunks[first : first + step])])
+                for first in range(0, len(commands), step):
+                    self._commit([Settled([], [], [], [], commands=commands[first : first + step])])
 
     @contextlib.contextmanager
     def _using_reserve(self) -> Iterator[int]:
@@ -442,8 +459,20 @@ def _write(
                     outbox_format.delete_records(connection, finished, state)
                     if has_loss:
                         outbox_format.delete_orphans(connection, state)
+        command_log.append(connection, [one for job in jobs for one in _commands_of(job)])
         write_state(connection, state)
     return state
+
+
+def _commands_of(job: Addition | Deletion) -> Sequence[Command]:
+    match job:
+        case AddQueue(definition=Definition(last_command=last)) | Definition(last_command=last) if last:
+            return [Command(last.digest, {"created": last.created_queue}, last.at)]
+        case RemoveQueue(command=Command() as command):
+            return [command]
+        case Settled():
+            return job.commands
+    return ()
 
 
 def _shrink(connection: sqlite3.Connection, pages: int) -> None:

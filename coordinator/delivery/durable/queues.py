@@ -61,6 +61,8 @@ class Definition(msgspec.Struct, frozen=True):
         How often the setting ``key`` has changed. What was remembered before a change must not count again.
     is_bound : bool
         An account that is bound to `sole_owner` has made or changed it.
+    moved_through : int
+        The last sequence from before the outbox was moved to another change log, whose handles differ.
     """
 
     number: int
@@ -77,6 +79,7 @@ class Definition(msgspec.Struct, frozen=True):
     last_command: LastCommand | None = None
     key_changes: int = 0
     is_bound: bool = False
+    moved_through: int = 0
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets

@@ -14,7 +14,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import accumulate, islice
-from typing import Protocol
+from typing import Any, Protocol
+
+from msgspec.structs import replace
 
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
@@ -29,6 +31,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     RuleTexts,
     check_record_size,
 )
+from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_DECISION
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, Plan
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
@@ -47,7 +50,8 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
-from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue
+from pubsub_cluster.coordinator.delivery.durable.stored import Command, RecordHeader, Settled, StoredQueue
+from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -132,6 +136,7 @@ class DurableService:
         self.outbox.restore(
             store.queues(), store.records(), store.state.last_receiver, lambda at: now_s - max(0, wall_s - at)
         )
+        self._earlier_commands = store.commands()
         self._intake = QueueIntake(self.outbox.queues, rule_texts)
         self._cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
@@ -176,6 +181,21 @@ class DurableService:
         """True when something can be sent at once."""
         return self.sender.busy or self.consumers.busy or self.searches.busy
 
+    def note_new_change_log(self) -> None:
+        """Mark what waits in keyed digests, or could come to, as matched elsewhere; call it before `start`.
+
+        Otherwise its subscriptions would look removed. Raises `StoreError`.
+        """
+        waiting = [one for one in self.outbox.queues if one.definition is not None and one.waiting_count]
+        for queue in waiting:
+            queue.definition = replace(queue.defined, moved_through=queue.kept)
+        self._store.add_queues([queue.defined for queue in waiting])
+        if self.memory.table.size:
+            log.warning(
+                "the queues come from another data directory: for those with a key or a cooldown, each "
+                "thing that matches may be news once more"
+            )
+
     def start(self) -> None:
         """Start the commit thread."""
         self._store.start()
@@ -187,6 +207,11 @@ class DurableService:
         self.searches.work(now_s)
 
     # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
+
+    def earlier_result(self, digest: str) -> dict[str, Any] | None:
+        """Return the result of a request that was carried out shortly before the start, if it was."""
+        found = self._earlier_commands.get(digest)
+        return found.result if found is not None and abs(time.time() - found.at) <= KEPT_S else None
 
     def create(self, owner: str, name: str, define: Callable[[int], Definition] | None, done: Done) -> Queue:
         """Make a queue as `Outbox.make` does, and open it once it is stored."""
@@ -222,7 +247,7 @@ class DurableService:
         """Store a definition that is in effect already."""
         self._submit(copy.copy(queue.defined), done)  # jobs are told apart by their identity
 
-    def delete(self, queue: Queue, done: Done) -> None:
+    def delete(self, queue: Queue, done: Done, command: Command | None = None) -> None:
         """Remove a queue and its notifications once that is stored."""
 
         def finish(error: StoreError | None) -> None:
@@ -235,7 +260,7 @@ class DurableService:
                     self.sender.end(queue, identity, "forgotten")
             done(error)
 
-        self._submit(RemoveQueue(queue.number, queue.tenant, queue.dropped), finish)
+        self._submit(RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
 
     def when_settled(self, done: Done) -> None:
         """Call `done` once the queues' present progress is stored."""
@@ -261,7 +286,9 @@ class DurableService:
         if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
             plan = self.memory.plan(matched, self._intake.offered(matched))
         routed = self._intake.route(matched, plan and plan.news)
-        if routed is None and plan is None:
+        if routed is None and (plan is None or plan.decision is NO_DECISION):
+            if plan is not None:
+                self.memory.origins.pass_over(plan.origin)
             return 0
         routed = routed or Routed([], [])
         number = self.store_routed(*matched[:3], routed, plan)
@@ -285,8 +312,9 @@ class DurableService:
         header, now_s = self.outbox.without_known(header), time.monotonic()
         change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
         if not (header.shares or (plan and self.memory.needs_record(plan))):
-            if change is not None:
+            if plan is not None and change is not None:
                 self.memory.count(change)
+                self.memory.origins.pass_over(plan.origin)
             return 0
         if self.outbox.queues.named_count:
             self._check_room(header, size_bytes, change.entry.withdrawals if change else ())
@@ -297,6 +325,8 @@ class DurableService:
 
     def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
         header = self.outbox.stage(header, now_s)
+        if change is not None:
+            self.memory.origins.complete(change.entry)
         try:
             self._store.put(StoredRecord(header, chunks, change and change.entry))
         except StoreError:
@@ -319,6 +349,8 @@ class DurableService:
     def _current(
         self, queue: Queue, block: Block, rows: Sequence[Row], sequences: Sequence[int]
     ) -> list[Row]:
+        if sequences[0] <= queue.defined.moved_through:  # the rows are of one publication
+            return list(rows)
         current = self._rules.current(queue.tenant, block, rows)
         left_out = [
             (block.events[row.event_index], sequence, handle)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import time
+from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -93,6 +95,20 @@ class Progress(NamedTuple):
     errors: dict[int, str] | None
 
 
+class Command(msgspec.Struct, frozen=True):
+    """A request that has changed a queue; see `command_log`.
+
+    Attributes
+    ----------
+    at : float
+        Seconds since the epoch.
+    """
+
+    digest: str
+    result: dict[str, Any]
+    at: float = msgspec.field(default_factory=time.time)
+
+
 class Settled(NamedTuple):
     """A checkpoint: progress, and what can be deleted.
 
@@ -104,6 +120,8 @@ class Settled(NamedTuple):
         Each by its record and its index.
     has_loss : bool
         A record was lost, so the stored count of chunks may be wrong.
+    commands : sequence of Command
+        The requests whose changes it stores.
     """
 
     queues: list[StoredQueue]
@@ -111,3 +129,4 @@ class Settled(NamedTuple):
     progress: list[Progress]
     chunks: list[tuple[int, int]]
     has_loss: bool = False
+    commands: Sequence[Command] = ()

@@ -21,6 +21,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U4, U8
 from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
+    NO_PAIRS,
     Found,
     Mask,
     Pairs,
@@ -73,6 +74,11 @@ class Decision(NamedTuple):
     digested: I8
     was_waiting: Mask
     has_started: Mask
+
+
+_NONE, _NO_INDICES = np.zeros(0, np.bool_), np.zeros(0, np.int64)
+NO_DECISION = Decision(_NONE, Found(NO_PAIRS, []), _NONE, NO_PAIRS, NO_PAIRS, _NO_INDICES, _NONE, _NONE)
+"""For a publication without offers, while nothing is remembered."""
 
 
 def decide(

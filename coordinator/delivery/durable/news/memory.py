@@ -6,15 +6,12 @@ record is staged, the plan is applied, so that the next publication sees it. A f
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache
-from itertools import islice
 from typing import NamedTuple
 
-import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U4, U8
@@ -23,12 +20,14 @@ from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.decision import (
+    NO_DECISION,
     NO_KEY,
     NO_OFFER,
     Decision,
     Offers,
     decide,
 )
+from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     Found,
@@ -43,7 +42,6 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-ORIGINS_KEPT = 50_000
 ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
 REPLAYED_PAIRS = 1 << 18  # at a time
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
@@ -95,7 +93,7 @@ class Memory:
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.log_weight = 0.0
-        self._origins: dict[int, bool] = {}  # the oldest first; True if from before the start
+        self.origins = Origins()
         self._staged: dict[int, Change] = {}  # by record
         self._policies, self._revision = Policies(()), -1
 
@@ -107,10 +105,6 @@ class Memory:
             self._policies = Policies(queue for queue in queues if queue.is_open)
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
-
-    def recent_origins(self) -> list[int]:
-        """Return the origins that a rewrite of the log must keep."""
-        return list(self._origins)
 
     def restore(self, entries: Iterable[Entry | None]) -> bool:
         """Replay the log; return whether it was intact.
@@ -137,14 +131,12 @@ class Memory:
     # ---- publications --------------------------------------------------------------------------
 
     def plan(self, matched: Matched, offered: QueueMatches) -> Plan | None:
-        """Decide which of the offered matches are news; None if the publication cannot change anything."""
+        """Decide which of the offered matches are news; None if no queue needs to see the publication."""
         policies, tenant = self.policies, tenant_of(matched.publisher)
-        if tenant not in policies.sources or not (len(offered.match) or self.table.size or self._staged):
+        if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
             return None
-        text = msgspec.msgpack.encode(matched[:3])
-        origin = int.from_bytes(hashlib.blake2b(text, digest_size=8).digest())
-        if self._origins.get(origin):
-            return None
+        if not (len(offered.match) or self.table.size or self._staged):
+            return Plan(offered, NO_DECISION, origin, offered.queue, offered.queue)
         slots, matches = policies.slots(offered.queue), matched.matches
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
@@ -229,8 +221,7 @@ class Memory:
         while self._staged and next(reversed(self._staged)) >= record:
             _, change = self._staged.popitem()
             self.table.put(change.before)
-            for origin in () if change.entry.ends_rewrite else change.entry.origins:
-                self._origins.pop(origin, None)
+            self.origins.take_back(change.entry)
 
     def count(self, change: Change) -> None:
         """Add a change's figures."""
@@ -247,10 +238,8 @@ class Memory:
 
     def _note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
         self.log_weight += ENTRY_WEIGHT + pair_count + len(entry.withdrawals)
-        for origin in entry.origins:
-            self._origins.setdefault(origin, is_earlier)
-        if len(self._origins) > 2 * ORIGINS_KEPT:
-            self._origins = dict(islice(self._origins.items(), len(self._origins) - ORIGINS_KEPT, None))
+        self.log_weight += 0 if entry.ends_rewrite else len(entry.passed)
+        self.origins.note(entry, is_earlier)
 
     def _within_limit(self, decision: Decision) -> Mask:
         """Return which of the changed pairs may be stored. Those that are known already always may."""

@@ -45,6 +45,8 @@ class Entry(msgspec.Struct, array_like=True):
         Of `Pairs`; one that has only zeros is empty.
     origins : list of int
         Hashes that identify publications, so that one that is retried after a restart does not count twice.
+    passed : list of int
+        The same for earlier publications that changed nothing, and so have no entry of their own.
     """
 
     columns: list[bytes]
@@ -52,6 +54,7 @@ class Entry(msgspec.Struct, array_like=True):
     withdrawals: list[Withdrawal] = []
     begins_rewrite: bool = False
     ends_rewrite: bool = False
+    passed: list[int] = []
 
     def pairs(self) -> Pairs:
         """Return the pairs that it adds, changes or, if they are blank, removes."""

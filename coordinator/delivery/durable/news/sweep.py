@@ -88,7 +88,7 @@ class Sweeper:
             yield from self._awaited(
                 self._when_settled
             )  # the old rows are needed until their withdrawals are
-            entry = Entry(encode_columns(NO_PAIRS), memory.recent_origins(), ends_rewrite=True)
+            entry = Entry(encode_columns(NO_PAIRS), ends_rewrite=True)
             end = Change(entry, Found(NO_PAIRS, []), np.zeros(0, np.bool_), NO_PAIRS, NO_PAIRS)
             yield from self._awaited(partial(self._store, end))
             memory.log_weight -= weight_before

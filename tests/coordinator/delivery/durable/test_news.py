@@ -168,6 +168,35 @@ def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_pa
         assert site.stage([event(3, "x")]) < site.stage([event(4, "x")])
 
 
+@pytest.mark.parametrize("seed", range(16))
+def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path, monkeypatch, seed):
+    has_pairs, has_plain_queue, fails, is_rewritten = (seed >> bit & 1 for bit in range(4))
+    draft, live = [event(0, "x", 1)], [event(1, "x", 0)]
+
+    def failing(*_):
+        raise sqlite3.OperationalError("disk I/O error")
+
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", digest_s=1e-3, owners=(NAMES[0],))
+        if has_plain_queue:
+            site.driver.create_queue("plain")
+        if has_pairs:
+            site.publish([event(2, "y", 0)])
+        assert bool(site.stage(draft, "draft")) == has_plain_queue, "it costs no commit of its own"
+        site.wait()
+        if fails:
+            with monkeypatch.context() as patch:
+                patch.setattr(outbox_store, "_write", failing)
+                site.publish(live)
+        site.publish(live)
+        if is_rewritten:
+            site.memory.log_weight = 10**6
+            site.driver.until(lambda: site.driver.store.state.pairs.first > 1)
+        site.restart()
+        site.publish(draft, "draft")
+        assert (1, 0) in site.drain("q")
+
+
 def test_updates_do_not_put_a_digest_off(tmp_path):
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1_000)

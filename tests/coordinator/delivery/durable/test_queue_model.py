@@ -45,8 +45,10 @@ BACKLOG_MAX, LEASE_S = 40, 1_000.0
 class Service(OutboxDriver):
     """The outbox behind the queues' handler and the router's memory of replies."""
 
+    _numbers = itertools.count()  # a request id that is used again after a restart marks a resend
+
     def __init__(self, data_dir):
-        self.data_dir, self._numbers = data_dir, itertools.count()
+        self.data_dir = data_dir
         self.commands = CommandReplies(super()._send, super()._send)
         super().__init__(data_dir)
         feed = WebhookFeed(self.service.outbox.queues, self.commands.send)
@@ -213,10 +215,8 @@ def test_acceptable_notifications_are_delivered_whatever_others_do(seed, tmp_pat
                 service.pass_time(draw.choice([60, LEASE_S]))
             elif step < 25:
                 tenant.skip(service)
-            elif step < 27:
-                tenant.replay_or_purge(service)
-            elif step == 27:
-                tenant.discard(service)
+            elif step < 28:
+                (tenant.discard if step == 27 else tenant.replay_or_purge)(service)
                 if draw.random() < 0.5:  # killed right after the reply
                     service = restarted(service, next(directories), is_killed=True)
             elif step == 28:
