@@ -61,6 +61,10 @@ class RecoveredRequests:
                 if size_bytes > RECALLED_SIZE_BYTES_MAX:
                     return
 
+    def has(self, op: str, request: str) -> bool:
+        """Return whether a request was committed before the start, at least in part."""
+        return f"{op} {request}" in self._groups
+
     def results(self, op: str, request: str, first_item: int) -> list[dict[str, Any]] | None:
         """Return the recovered results starting at `first_item`, or None if unknown.
 

@@ -210,7 +210,11 @@ class ChangeQueue:
         """Queue an `apply` request; raises `LimitError` or `BusyError`."""
         what, remedy = "bytes of changed rules", "Split the set, or apply it in several steps."
         check_limit("apply_size_bytes_max", change.size_bytes, APPLY_SIZE_BYTES_MAX, what, remedy)
-        self._enqueue(identity, ChangeRequest(key, Op.APPLY, [], set_change=change), change.size_bytes)
+        request = ChangeRequest(key, Op.APPLY, [], set_change=change)
+        if self._recalled is not None and self._recalled.has(Op.APPLY.value, change.identified(key[-1])):
+            self._finish(request)  # applying it again could undo a later change of the set
+        else:
+            self._enqueue(identity, request, change.size_bytes)
 
     def _enqueue(self, identity: bytes, request: ChangeRequest, set_size_bytes: int = 0) -> None:
         waiting = len(self._queues.get(identity, ()))
@@ -345,7 +349,8 @@ class ChangeQueue:
                     return False
             if is_staging and change.may_commit():
                 group = _Group(request, 0, 0, len(change.changes))
-                self._groups[self._store.commit_rows(change.take_log_rows())] = group
+                origin = origin_of(Op.APPLY.value, change.identified(request.key[-1]), 0, [], True)
+                self._groups[self._store.commit_rows(change.take_log_rows(origin))] = group
                 self._change_count += group.change_count
                 self._is_set_in_flight = group.change_count > STEP_CHANGES_MAX
                 request.outstanding += 1

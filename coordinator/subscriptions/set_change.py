@@ -30,7 +30,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
-from pubsub_cluster.coordinator.storage.change_log import encoded_rows
+from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, Origin, encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import Row
 from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, Run, SetEntries
 from pubsub_cluster.language.record import record_of
@@ -220,10 +220,16 @@ class SetChange:
         self._log_rows += encoded_rows(self.changes[self._logged : self._logged + count])
         self._logged += count
 
-    def take_log_rows(self) -> list[Row]:
-        """Return all staged changes as rows of the change log."""
+    def identified(self, request: str) -> str:
+        """Return what identifies it in the change log. Other rules under a used request id are new."""
+        return f"{request} {self._fields.name} {set_tag(self._fields.size, self._fields.checksum)}"
+
+    def take_log_rows(self, origin: Origin = NO_ORIGIN) -> list[Row]:
+        """Return all staged changes as rows of the change log, which are committed together."""
         self._encode(len(self.changes) - self._logged)
         rows, self._log_rows = self._log_rows, []
+        if rows:
+            rows[-1] = rows[-1]._replace(request=origin.request)
         return rows
 
     def _add(self, changes: list[Change], replaced: list[Member]) -> None:

@@ -1,0 +1,115 @@
+"""Every request that changes something outlasts a kill, and a resend after the restart has no effect."""
+
+from __future__ import annotations
+
+import itertools
+
+import orjson
+import pytest
+import zmq
+
+from pubsub_cluster import Cluster, Schema
+from pubsub_cluster.api.encoding import publication_of
+from pubsub_cluster.client.transport.credentials import new_secrets
+from pubsub_cluster.protocol.batch import payload_from_dicts
+from pubsub_cluster.protocol.messages import Answer, Op, request_frames
+from tests.coordinator.transport.test_command_replies import READS
+from tests.support.clusters import WAIT_S_MAX, wait_until
+
+pytestmark = pytest.mark.cluster
+NOT_STORED = {Op.UNLISTEN, Op.RESIZE, Op.STOP}  # they concern a connection or the running processes
+JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY}  # the reply has only a number, and a client reports a lost job
+TYPES = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
+SCHEMA = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": TYPES})
+
+
+def test_every_change_outlasts_a_kill_and_is_not_applied_twice(tmp_path, monkeypatch):
+    numbers, sent = itertools.count(), []
+
+    def ask(frames):
+        with zmq.Context.instance().socket(zmq.DEALER) as socket:
+            socket.linger, socket.rcvtimeo = 0, int(1_000 * WAIT_S_MAX)
+            socket.connect(f"ipc://{cluster.data_dir}/client.sock")
+            socket.send_multipart(frames)
+            return orjson.loads(socket.recv_multipart()[1])
+
+    def change(op, buffers=(), **fields):
+        sent.append((op, frames := request_frames(op, f"resent-{next(numbers)}", fields, buffers)))
+        reply = ask(frames)
+        assert reply.get("ok") and all(one["ok"] for one in reply.get("results", ())), reply
+        return reply
+
+    def state():
+        queues = {one["name"]: (one["backlog"], one["dead_letters"]) for one in client.queue_list()}
+        return {
+            "rules": sorted((one.id, one.handle, str(one.expression)) for one in client.subscriptions()),
+            "queues": queues | {"mail": None},
+            "receivers": sorted(one["name"] for one in client.status()["durable_receivers"]["receivers"]),
+            "accounts": client.account_list(),
+            "quotas": client.quota("acme")["quotas"],
+            "schema": ask(request_frames(Op.SCHEMA, "show", {"action": "show"})),
+            "settings": ask(request_frames(Op.TUNE, "show", {"action": "show"}))["settings"],
+        }
+
+    def kill_and_start():
+        cluster.kill()
+        cluster.start()
+
+    cluster = Cluster(tmp_path / "data", schema=SCHEMA, durability="normal", pin=False)
+    with cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.subscribe_many({"id": name, "expr": "n < 0"} for name in ("edited", "removed"))
+        client.listen("eve", durable="forgotten").close()
+        for name in "mail", "purged", "deleted":
+            client.queue_put(name, attempts_max=1)
+        change(Op.SUBSCRIBE, items=[{"expr": "n > 0", "owner": "ann"}])
+        change(Op.UPDATE, items=[{"id": "edited", "expr": "n < -1"}])
+        change(Op.UNSUBSCRIBE, ids=["removed"])
+        submit = client._session.connection.submit
+        with monkeypatch.context() as patch:  # its buffers are easiest to get from the client
+
+            def recording(op, *arguments):
+                request, instructions = submit(op, *arguments)
+                sent.extend([(op, request.frames)] * (op is Op.APPLY))
+                return request, instructions
+
+            patch.setattr(client._session.connection, "submit", recording)
+            client.apply("shop", [{"id": "in-set", "expr": "n < -5"}])
+        number = change(Op.LISTEN, owner="ann", durable="phone")["number"]
+        events = payload_from_dicts([{"event_type": "t", "n": n} for n in (1, 2)])
+        origin = {"publisher": "p", "batch_id": "b"}
+        batch = publication_of(events, Answer.NONE, False, origin, 1 << 20, 10)
+        change(Op.PUBLISH, batch.buffers, **batch.fields)
+        # A kill may undo these three, which repeats a notification. They must not lose one.
+        change(Op.ACKNOWLEDGE, number=number, sequence=1)
+        change(
+            Op.SETTLE, name="mail", action="ack", receipts=change(Op.RECEIVE, name="mail", max=1)["receipts"]
+        )
+        client.queue_skip("purged", [1])
+        change(Op.QUEUE, action="delete", name="deleted")
+        change(Op.FORGET, owner="eve", durable="forgotten")
+        change(Op.SCHEMA, action="add_attribute", definition={"name": "at", "domain": "timestamp"})
+        change(Op.TUNE, action="freeze")
+        change(Op.ACCOUNT, action="add", name="kim", settings={"roles": ["publisher"], **new_secrets()[0]})
+        change(Op.ACCOUNT, action="quota", name="acme", settings={"subscriptions": 5})
+        expected = state()
+        change(Op.QUEUE, action="purge", name="purged")
+        kill_and_start()
+        expected["queues"]["purged"] = (1, 0)
+        assert state() == expected
+
+        client.subscribe("n < -2", id="removed")
+        client.update("edited", "n < -3")
+        client.apply("shop", [{"id": "in-set", "expr": "n < -6"}])
+        client.listen("eve", durable="forgotten").close()
+        client.queue_put("deleted", owners=["nobody"])
+        client.queue_skip("purged", [2])
+        expected = state()
+        for op, frames in sent:
+            assert ask(frames).get("ok") or op is Op.SCHEMA, op
+            assert state() == expected, op
+
+        kill_and_start()  # which ends the lease of the resent `receive`
+        wait_until(lambda: 2 in [one.event["n"] for one in client.queue_receive("mail")], "nothing is lost")
+        with client.listen("ann", durable="phone", timeout_s=WAIT_S_MAX) as inbox:
+            assert any(one.event["n"] == 2 for one in inbox)
+    assert {op for op, _ in sent} == set(Op) - READS - NOT_STORED - JOBS
