@@ -2,6 +2,9 @@
 
 One batch is in flight at a time, and the events that arrive meanwhile form the next. That needs no timer, and
 keeps the order across retries and restarts, because the connection resends a batch until it is answered.
+
+Ctrl-C may raise at any call. So events move from waiting to in flight to finished by assignments with no call
+between them, and `advance` continues from any of these states.
 """
 
 from __future__ import annotations
@@ -95,6 +98,7 @@ class SendBuffer:
         self._waiting_bytes = 0
         self._request: Request | None = None
         self._in_flight: list[bytes] = []
+        self._fields: dict[str, Any] = {}  # of that batch; if it is submitted again, its id prevents a repeat
         self._finished_count = 0  # events that were confirmed or have failed
         self._give_up_s = math.inf  # `timeout_s` after the latest event or progress
         # A rate quota admits a batch of any size and then refuses for as long as that batch is worth. A
@@ -108,8 +112,8 @@ class SendBuffer:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a batch is in flight; events wait only then."""
-        return self._request is not None
+        """Whether events are in flight or waiting."""
+        return bool(self._in_flight or self._waiting)
 
     @property
     def has_failures(self) -> bool:
@@ -118,9 +122,9 @@ class SendBuffer:
 
     def add(self, document: bytes) -> bool:
         """Accept an event; return False if the caller must `wait_for_room`."""
-        self._waiting.append(document)
-        self._waiting_bytes += len(document)
         self._give_up_s = time.monotonic() + self._session.timeout_s
+        self._waiting_bytes += len(document)
+        self._waiting.append(document)
         if self._request is None:
             self.advance()
             self._session.keep_reading()
@@ -128,13 +132,7 @@ class SendBuffer:
 
     def refuse(self, event: Any, error: PubSubError) -> None:
         """Note an event that has failed."""
-        if self._on_error is not None:
-            self._failures.append((event, error))
-            return
-        if self._error is None:
-            error.fields["event"] = event
-            self._error = error
-        self._error_count += 1
+        self._note([(event, error)])
 
     async def wait_for_room(self) -> None:
         """Wait until the buffer can take another event."""
@@ -150,23 +148,25 @@ class SendBuffer:
         if (request := self._request) is not None:
             if not request.finished:
                 return
-            documents, self._request, self._in_flight = self._in_flight, None, []
-            self._take_reply(request, documents)
-        while self._waiting and self._request is None:
+            self._take_reply(request)
+        while self._request is None and (self._in_flight or self._waiting):
             self._submit()
 
     def report(self) -> None:
         """Pass the failed events to `on_error`, unless a call of it is running."""
         if not self.has_failures or self._on_error is None:
             return
-        self._reporter = threading.get_ident()
         try:
+            self._reporter = threading.get_ident()
             while self._failures:
                 try:
                     self._session.unlocked(self._on_error, *self._failures.popleft())
                 except Exception as error:
                     self.raise_later(error)
                     self._error_count += 1
+                except BaseException:  # `on_error` may not have seen it
+                    self._error_count += 1
+                    raise
         finally:
             self._reporter = None
 
@@ -178,10 +178,11 @@ class SendBuffer:
         """Raise the first error since the last call, with the number of events that have failed."""
         if (error := self._error) is None:
             return
-        count, self._error, self._error_count = self._error_count, None, 0
+        count = self._error_count
         if count and self._on_error is None and isinstance(error, PubSubError):
             error.fields["failed_count"] = count
             error.add_note(f"{count:,} of the events given to `send` failed; this is the error of the first.")
+        self._error, self._error_count = None, 0
         raise error
 
     def take_unconfirmed_count(self) -> int:
@@ -200,6 +201,8 @@ class SendBuffer:
     async def _wait(self, done: Callable[[], bool]) -> None:
         """Wait for `done`, and until the failures so far are reported. The requests' deadlines bound it."""
         allowed = (None, threading.get_ident())  # `on_error` itself may send and flush
+        if self._request is None:  # an earlier call may have been interrupted
+            self.advance()
         await self._session.wait_until(lambda: done() and self._reporter in allowed)
         self.report()
 
@@ -208,21 +211,24 @@ class SendBuffer:
         timeout_s = self._give_up_s - time.monotonic()
         if session.closed or timeout_s <= 0:
             error = session.connection.no_reply("the event was not sent, because earlier ones got no answer")
-            self._fail(self._take(len(self._waiting)), error)
+            self._take(len(self._waiting))
+            self._fail(error)
             return
         assert session.connection.hello is not None
         limits = session.connection.hello["limits"]
         size_bytes_max, events_max = limits["batch_size_bytes_max"], limits["events_per_batch_max"]
-        documents = self._take(self._next_count(size_bytes_max, events_max))
+        if not self._in_flight:
+            self._fields = self._batch_fields()
+            self._take(self._next_count(size_bytes_max, events_max))
+        can_shrink = len(self._in_flight) > 1
         try:
-            payload, fields = payload_of_documents(documents), self._batch_fields()
-            one = publication_of(payload, Answer.NONE, False, fields, size_bytes_max, events_max)
+            payload = payload_of_documents(self._in_flight)
+            one = publication_of(payload, Answer.NONE, False, {**self._fields}, size_bytes_max, events_max)
             request = session.submit(Op.PUBLISH, one.fields, one.buffers, timeout_s)
         except PubSubError as error:  # an event that is larger than a batch may be
-            self._fail(documents, error.detached())
+            self._fail(error.detached())
             return
-        request.can_shrink = len(documents) > 1
-        self._request, self._in_flight = request, documents
+        request.can_shrink, self._request = can_shrink, request
 
     def _next_count(self, size_bytes_max: int, events_max: int) -> int:
         """Return how many of the first waiting events have one format and fit into a batch; at least one."""
@@ -237,46 +243,58 @@ class SendBuffer:
                 return max(count, 1)
         return len(documents)
 
-    def _take(self, count: int) -> list[bytes]:
+    def _take(self, count: int) -> None:
         documents = self._waiting[:count]
-        del self._waiting[:count]
         self._waiting_bytes -= sum(map(len, documents))
-        return documents
+        self._in_flight += documents
+        del self._waiting[:count]
 
-    def _take_reply(self, request: Request, documents: list[bytes]) -> None:
-        error = request.error
+    def _take_reply(self, request: Request) -> None:
+        error, documents = request.error, self._in_flight
         if error is None or _may_be_due_to_one_event(error):
             self._give_up_s = time.monotonic() + self._session.timeout_s
         if error is None:
-            self._accept(request, documents)
+            self._accept(request)
         elif len(documents) > 1 and (_may_be_due_to_one_event(error) or _is_queue_full(error)):
-            self._waiting[:0] = documents
-            self._waiting_bytes += sum(map(len, documents))
             self._suspect_count, self._batch_events_max = len(documents), len(documents) // 2
+            self._waiting_bytes += sum(map(len, documents))
+            self._waiting[:0], self._in_flight, self._request = documents, [], None
         else:
-            self._fail(documents, error)
+            self._fail(error)
 
-    def _accept(self, request: Request, documents: list[bytes]) -> None:
+    def _accept(self, request: Request) -> None:
         assert request.reply is not None
+        documents = self._in_flight
         try:
             refused = matches_from_reply(request.reply, Answer.NONE, False, {}).refused
         except PubSubError as error:
-            self._fail(documents, error.detached())
+            self._fail(error.detached())
             return
-        for event_idx in sorted(refused):
-            self.refuse(_event_of(documents[event_idx]), refused[event_idx])
-        self._finished_count += len(documents)
+        self._finish([(_event_of(documents[event_idx]), refused[event_idx]) for event_idx in sorted(refused)])
         self._suspect_count = max(self._suspect_count - len(documents), 0)
         if (refusal := request.refusal) is not None and refusal.fields.get("limit_name") == "event_rate":
             self._batch_events_max = max(min(self._batch_events_max, int(refusal.limit)), 1)
         elif self._waiting and len(documents) == self._batch_events_max:
             self._batch_events_max = min(2 * len(documents), WAITING_EVENTS_MAX)
 
-    def _fail(self, documents: list[bytes], error: PubSubError) -> None:
-        for document in documents:
-            self.refuse(_event_of(document), error)
-        self._finished_count += len(documents)
+    def _fail(self, error: PubSubError) -> None:
+        self._finish([(_event_of(document), error) for document in self._in_flight])
         self._suspect_count = 0
+
+    def _finish(self, failures: list[tuple[Any, PubSubError]]) -> None:
+        count = self._finished_count + len(self._in_flight)
+        if failures:
+            self._note(failures)
+        self._finished_count, self._in_flight, self._request = count, [], None
+
+    def _note(self, failures: list[tuple[Any, PubSubError]]) -> None:
+        if self._on_error is not None:
+            self._failures += failures
+            return
+        self._error_count += len(failures)
+        if self._error is None:
+            event, error = failures[0]
+            error.fields["event"], self._error = event, error
 
 
 def _may_be_due_to_one_event(error: PubSubError) -> bool:

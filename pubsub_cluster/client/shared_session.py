@@ -29,6 +29,22 @@ READER_IDLE_S = 1.0
 """The thread of `send` ends after this long without work, so that an unused client can be collected."""
 
 
+class _Signal:
+    """Wakes one thread. Ctrl-C inside a `threading.Event` can leave its lock held, which blocks all users."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        with suppress(RuntimeError):  # it is set already
+            self._lock.release()
+
+    def wait(self, timeout_s: float) -> bool:
+        """Return whether it was set in time, and clear it."""
+        return self._lock.acquire(timeout=max(timeout_s, 0.0))
+
+
 class _Turns:
     """The lock and the waiting threads of one process."""
 
@@ -36,9 +52,9 @@ class _Turns:
         self.lock = threading.RLock()
         self.depth = 0
         self.watcher: Callable[[], bool] | None = None  # tells whether its wait is over
-        self.sleepers: dict[threading.Event, Callable[[], bool]] = {}
+        self.sleepers: dict[_Signal, Callable[[], bool]] = {}
         self.has_reader = False
-        self.reader_has_work = threading.Event()
+        self.reader_has_work = _Signal()
         self.wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self.close = weakref.finalize(self, os.close, self.wake_fd)
         self.close.atexit = False  # other exit handlers may still use the client
@@ -82,13 +98,26 @@ class SharedSession(Session):
     def unlocked(self, call: Callable[..., T], *args: Any) -> T:
         """Let other threads use the session during a call that may block."""
         depth = self._turns.depth
-        for _ in range(depth):
-            self.__exit__()
         try:
-            return call(*args)
-        finally:
+            for _ in range(depth):
+                self.__exit__()
+            result = call(*args)
             for _ in range(depth):
                 self.__enter__()
+        except BaseException:
+            self._regain(depth)
+            raise
+        return result
+
+    def _regain(self, depth: int) -> None:
+        """Hold the lock `depth` times. After Ctrl-C it is unknown how often this thread holds it."""
+        self.__enter__()
+        self._turns.depth = 0
+        with suppress(RuntimeError):
+            while True:
+                self._turns.lock.release()
+        for _ in range(depth):
+            self.__enter__()
 
     def callback(self, call: Callable[..., T] | None) -> Callable[..., T] | None:
         """Wrap an application's callback to run `unlocked`."""
@@ -136,9 +165,7 @@ class SharedSession(Session):
                 outgoing.raise_later(error)
         else:
             has_work = self._turns.reader_has_work
-            has_work.clear()
-            self.unlocked(has_work.wait, READER_IDLE_S)
-            return has_work.is_set()
+            return self.unlocked(has_work.wait, READER_IDLE_S) or has_work.wait(0.0)
         return True
 
     def _close_transport(self) -> None:
@@ -150,7 +177,7 @@ class SharedSession(Session):
         if self._transport.readable:  # a send may have consumed the descriptor's edge
             return
         if turns.watcher is not None:
-            woken = threading.Event()
+            woken = _Signal()
             turns.sleepers[woken] = done
             try:
                 self.unlocked(woken.wait, timeout_s)
@@ -158,19 +185,23 @@ class SharedSession(Session):
                 del turns.sleepers[woken]
             return
         # Like `unlocked`, which costs more; the new watcher has no reason to wake anybody but sleepers.
-        turns.watcher = done
-        if turns.sleepers:
-            self._wake_others()
-        depth, turns.depth = turns.depth, 0
-        for _ in range(depth):
-            turns.lock.release()
+        depth, turns.watcher = turns.depth, done
         try:
+            if turns.sleepers:
+                self._wake_others()
+            turns.depth = 0
+            for _ in range(depth):
+                turns.lock.release()
             if turns.wake_fd in self._transport.wait(timeout_s):
                 os.eventfd_read(turns.wake_fd)
-        finally:
             for _ in range(depth):
                 turns.lock.acquire()
-            turns.depth, turns.watcher = depth, None
+            turns.depth = depth
+        except BaseException:
+            self._regain(depth)
+            raise
+        finally:
+            turns.watcher = None
 
     def _wake_others(self) -> None:
         turns = self._turns

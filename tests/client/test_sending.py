@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import itertools
+import sys
 import threading
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import pairwise
@@ -25,7 +29,8 @@ from pubsub_cluster.base.errors import (
     QuotaError,
     ReplyTimeoutError,
 )
-from pubsub_cluster.client import AsyncClient, Client, sending
+from pubsub_cluster.client import AsyncClient, Client, sending, session
+from pubsub_cluster.client.shared_session import SharedSession
 from pubsub_cluster.protocol.messages import Message, Op, error_frames, reply_frames
 from tests.support.clusters import wait_until
 from tests.support.fake_cluster import SILENT, FakeCluster, Frames
@@ -173,6 +178,51 @@ def test_an_exception_in_a_with_block_is_not_replaced(recorder: Recorder, client
     with pytest.warns(UnconfirmedEventWarning, match="^1 of"), pytest.raises(KeyError), client:
         client.send({"n": 0, "bad": "event"})
         raise KeyError
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("has_reader", [False, True])
+def test_ctrl_c_at_any_call_of_flush_loses_no_event(
+    cluster: FakeCluster, tmp_data_dir: Path, monkeypatch: pytest.MonkeyPatch, has_reader: bool
+) -> None:
+    """Python runs a signal's handler when a function begins, and when one that is written in C returns."""
+    batches: dict[str, list[int]] = {}  # by id, as the cluster recognises a resent one
+
+    def script(fake: FakeCluster, message: Message) -> Frames | None:
+        reply = (recorder := Recorder())(fake, message)
+        batches[message.header.get("batch_id")] = recorder.numbers
+        return reply
+
+    def interrupt(_frame: Any, kind: str, _: Any) -> None:
+        if kind in ("call", "c_return") and next(points) == moment:
+            raise KeyboardInterrupt
+
+    cluster.script = script
+    monkeypatch.setattr(session, "SILENCE_S", 0.02)
+    if not has_reader:
+        monkeypatch.setattr(SharedSession, "keep_reading", lambda _: None)
+    gc.disable()  # the hook must not raise inside a finaliser
+    try:
+        for moment in itertools.count(0, 7):
+            points, was_interrupted = itertools.count(), False
+            batches.clear()
+            with warnings.catch_warnings(record=True) as said, Client(tmp_data_dir, timeout_s=60.0) as client:
+                warnings.simplefilter("ignore")  # a coroutine may never have begun
+                warnings.simplefilter("always", UnconfirmedEventWarning)
+                for number in range(4):
+                    client.send({"n": number})
+                try:
+                    sys.setprofile(interrupt)
+                    client.flush()
+                except KeyboardInterrupt:
+                    was_interrupted = True
+                finally:
+                    sys.setprofile(None)
+            assert ([*itertools.chain(*batches.values())], said) == ([0, 1, 2, 3], []), moment
+            if not was_interrupted and moment > 150:
+                break
+    finally:
+        gc.enable()
 
 
 def test_the_callback_needs_no_call_and_may_use_the_client(recorder: Recorder, tmp_data_dir: Path) -> None:

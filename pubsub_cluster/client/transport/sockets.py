@@ -110,6 +110,8 @@ class Transport:
 
     def send(self, frames: Sequence[Buffer]) -> None:
         """Queue a message; large buffers are not copied and must not change before their answer."""
+        if self._is_cut:
+            return
         self._is_drained = False
         send = self._socket.send
         try:
@@ -120,6 +122,9 @@ class Transport:
             send(frames[-1], LAST, len(frames[-1]) < COPIED_SIZE_BYTES_MAX)
         except zmq.Again:
             self.unsent_count += 1
+        except BaseException:
+            self._cut()
+            raise
 
     def wake_on(self, descriptor: int) -> None:
         """Make `wait` return whenever `descriptor` is readable."""
@@ -150,6 +155,9 @@ class Transport:
 
     def receive(self) -> list[Buffer] | None:
         """Return the next message, or None when none has arrived."""
+        if self._is_cut:
+            self._is_drained = True
+            return None
         receive = self._socket.recv
         frames: list[Buffer] = []
         self._is_drained = False
@@ -163,6 +171,14 @@ class Transport:
         except zmq.Again:  # only before a first frame: messages arrive whole
             self._is_drained = True
             return None
+        except BaseException:
+            self._cut()
+            raise
+
+    def _cut(self) -> None:
+        """Give up the connection, because Ctrl-C may have left a part of a message in the socket."""
+        self._is_cut, self._is_drained = True, False
+        self._events_seen |= int(zmq.EVENT_DISCONNECTED)
 
     def close(self) -> None:
         """Close the sockets at once."""
@@ -223,6 +239,7 @@ class Transport:
         monitor: zmq.Socket[bytes] = self._context.socket(zmq.PAIR)
         self._socket, self._monitor, self._events_seen = socket, monitor, 0
         self._monitor_descriptor, self._is_drained = monitor.fileno(), False
+        self._is_cut = False
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, QUEUED_MESSAGES_MAX)
         socket.setsockopt(zmq.RCVHWM, QUEUED_MESSAGES_MAX)
