@@ -30,7 +30,10 @@ READER_IDLE_S = 1.0
 
 
 class _Signal:
-    """Wakes one thread. Ctrl-C inside a `threading.Event` can leave its lock held, which blocks all users."""
+    """Wakes one thread. Ctrl-C inside a `threading.Event` can leave its lock held, which blocks all users.
+
+    Make one for each wait: a lock from before gevent's patching would block all greenlets.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -164,7 +167,7 @@ class SharedSession(Session):
             except PubSubError as error:  # something else answers at the endpoint
                 outgoing.raise_later(error)
         else:
-            has_work = self._turns.reader_has_work
+            has_work = self._turns.reader_has_work = _Signal()
             return self.unlocked(has_work.wait, READER_IDLE_S) or has_work.wait(0.0)
         return True
 
