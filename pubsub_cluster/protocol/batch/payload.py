@@ -313,7 +313,7 @@ class _Column(NamedTuple):
             valid = known if valid is None else valid & known
             timestamps = timestamps_of(array, valid)
             if isinstance(timestamps, list):
-                return cls(timestamps, None)
+                return cls(timestamps, None, time_kind(source, array))
             return cls(timestamps, valid, time_kind(source, array))
         if array.dtype.kind == "m":
             return cls(msgspec.to_builtins(array.astype("timedelta64[us]").tolist()), valid)
