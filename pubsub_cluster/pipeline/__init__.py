@@ -20,6 +20,8 @@ _MODULE_OF = {
     "match_files": "match",
     "match_stream": "stream",
 }
+# Without this, `import *` would also bind the subpackages, and one of them is called `spark`.
+__all__ = ["build", "match", *_MODULE_OF]  # noqa: PLE0604
 
 
 def __getattr__(name: str) -> Any:
