@@ -140,6 +140,8 @@ def stream(
         parse_topics(address)
     if is_kafka(events) and files_max is not None:
         raise click.UsageError("--files is for folders; use --kafka-option maxOffsetsPerTrigger=N")
+    if is_kafka(events) and kind in ("orc", "csv"):
+        note(f"Note: --format {kind} has no effect, because Kafka messages are read as JSON.")
     if sum(map(bool, (layout_dir, rules_path, rules_table, follows_cluster))) != 1:
         raise click.UsageError("Specify exactly one of --layout, --rules, --rules-table and --cluster.")
     if (name or owner_from_id) and not rules_path:

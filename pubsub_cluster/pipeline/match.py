@@ -21,6 +21,7 @@ from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.language.dialects.sns_messages import ENVELOPE
 from pubsub_cluster.pipeline.callable_module import call_through
 from pubsub_cluster.pipeline.io.frames import union_of
 from pubsub_cluster.pipeline.io.listing import list_input, skipping_bad_files
@@ -37,6 +38,7 @@ from pubsub_cluster.pipeline.outputs import with_inputs
 from pubsub_cluster.pipeline.results import matches
 from pubsub_cluster.pipeline.rules import RuleSource, open_rules
 from pubsub_cluster.pipeline.storage.layouts import select_parts
+from pubsub_cluster.readers.envelopes.aws import LOG_CONTEXT
 from pubsub_cluster.readers.options import ReadOptions
 from pubsub_cluster.shm.files.layout_folder import (
     LayoutGeneration,
@@ -188,7 +190,8 @@ def match_files(
     route : {"auto", "spark"}
         With ``auto``, Python workers read local Parquet and NDJSON themselves if that gives the same rows.
     drop : collection of str
-        Columns that are not attributes, such as partition columns that a closed schema omits.
+        Columns, members or fields such as ``seller.email`` that are not attributes, for example partition
+        columns that a closed schema omits.
     options : mapping of str to str, optional
         For Spark's reader, such as Delta's ``versionAsOf``.
     csv : ReadOptions, optional
@@ -232,9 +235,9 @@ def needs_of(
     everything: bool = False,
 ) -> Needs:
     """Return what a catalogue needs of each event; the other parameters are those of `Needs`."""
-    everything = everything or any(map(part_tests_any_attribute, generation.paths))
-    attributes = _attributes(generation)
-    return Needs(attributes, generation.schema, everything, event_id, drop, id_kind, kept_names(keep))
+    any_attribute = any(map(part_tests_any_attribute, generation.paths))
+    attributes, names = _attributes(generation), kept_names(keep)
+    return Needs(attributes, generation.schema, everything, event_id, drop, id_kind, names, any_attribute)
 
 
 def match_input(
@@ -252,12 +255,15 @@ def match_input(
     tally: bool = False,
     reports_rejects: bool = False,
     forward: Forward | None = None,
+    left_out: tuple[int, ...] = (),
 ) -> DataFrame:
     """Match an input that was made for the `needs_of` a generation. The caller has checked its columns.
 
-    See `match_events`; for the last three parameters, see `Shape`, `Reporter` and `MatchOptions`.
+    See `match_events`; for the last four parameters, see `Shape`, `Reporter` and `MatchOptions`. `left_out`
+    has the handles of all `affected_rules`, which otherwise fail the call.
     """
-    check_structure(events.columns or [], generation)
+    if not left_out:
+        check_structure(events.columns or [], generation)
     feeds, spark = events.feeds, events.feeds[0].frame.sparkSession
     if at_us is None and feeds[0].frame.isStreaming:
         # Spark sets this time for each micro-batch and keeps it in the checkpoint, so a replay has the same.
@@ -268,7 +274,13 @@ def match_input(
     shape = Shape(ids, owners, metadata, per_event, opens_envelopes(events, envelope), tally)
     rows, result_type = shape.rows(events, generation), shape.result_type(events, generation)
     report = reporter(spark, reports_rejects)
-    options = MatchOptions(at_us, rows, events.needs.keep, envelope, strict, report, forward)
+    drop = events.dropped_members
+    if shape.entries:  # these envelopes move their own members
+        drop |= {f"{place}.{name}" for place in (ENVELOPE, LOG_CONTEXT) for name in drop}
+    options = MatchOptions(
+        at_us, rows, events.needs.keep, envelope, strict, report, forward, events.values, drop,
+        events.needs.optional(events.columns or []), left_out,
+    )  # fmt: skip
     bundles = choose_plan(generation, room_bytes, spark).bundles
     if forward is not None and len(bundles) > 1:
         raise CallerError(

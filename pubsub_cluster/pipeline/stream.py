@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -23,11 +23,14 @@ from pyspark.sql import functions as F
 from pyspark.sql.streaming.query import StreamingQuery
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.user_warnings import PubSubWarning, warn
+from pubsub_cluster.pipeline.io.dates import with_dates
 from pubsub_cluster.pipeline.io.listing import TABLE_FORMATS, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute
 from pubsub_cluster.pipeline.match import id_column, match_input, needs_of
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
 from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, listed_input
+from pubsub_cluster.pipeline.matching.flattening import affected_rules, check_structure
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
@@ -46,6 +49,7 @@ from pubsub_cluster.pipeline.streaming.files import (
     sampled_input,
 )
 from pubsub_cluster.pipeline.streaming.kafka import arriving_messages as arriving_messages
+from pubsub_cluster.pipeline.streaming.kafka import is_kafka
 from pubsub_cluster.pipeline.streaming.kept_columns import with_fixed_types
 from pubsub_cluster.pipeline.streaming.ownership import query_id
 from pubsub_cluster.pipeline.streaming.records import (
@@ -87,7 +91,8 @@ def match_stream(
         Kafka.
     layout : path, URI or another source of rules
         As for `match_events`. A path, a `RuleFiles`, a `RuleTable` and a `RunningCluster` are followed: each
-        micro-batch uses the rules that they have when it starts, or the last valid ones.
+        micro-batch uses the rules that they have when it starts, or the last valid ones. A stream that
+        follows a cluster and publishes to one fails instead of using older rules.
     output : path, URI, callable or RunningCluster
         A folder or ``kafka://HOST:PORT/TOPIC``. A function is called with the matches and the id of each
         micro-batch. A cluster is sent the events that matched, and delivers them to its owners.
@@ -131,15 +136,18 @@ def match_stream(
     if isinstance(output, RunningCluster):
         options |= {"forward_to": output, "ids": False}
     if files is None:
-        options["event_id"] = id_column(events, options.get("event_id", ID_COLUMN), options["keep"])
+        [named], _ = with_dates([events], options.get("csv") or ReadOptions())
+        options["event_id"] = id_column(named, options.get("event_id", ID_COLUMN), options["keep"])
     watched = UNKNOWN_FOLDER if isinstance(files, pa.Schema) else files
-    rules = follow(layout, checkpoint, spark)
+    rules = follow(layout, checkpoint, spark, to_cluster=isinstance(output, RunningCluster))
     matcher = _BatchMatcher(rules, absolute(checkpoint), sink, watched, **options)
+    for text in _unused_options(output, inputs, bool(kafka_options), files is not None, options):
+        warn(text, PubSubWarning, may_raise=False)
     # Fail now, and not in the first micro-batch.
     first = rules.start(spark, locate_table(checkpoint, spark))
     is_new = not query_id(locate_table(checkpoint, spark))
     if files is None and first is not None:
-        matcher.check(frame_input(events, matcher.needs(first), matcher.json), first, is_new)
+        matcher.check(frame_input(events, matcher.needs(first), matcher.json, matcher.csv), first, is_new)
     elif isinstance(files, WatchedFolder):
         if FILE_NAMES[files.format] == "*":
             check_outside(checkpoint, [files.path])
@@ -148,6 +156,23 @@ def match_stream(
     writer = events.writeStream.foreachBatch(matcher).option("checkpointLocation", matcher.checkpoint)
     trigger = writer.trigger(availableNow=True) if once else writer.trigger(processingTime=every)
     return trigger.start()
+
+
+def _unused_options(
+    output: Output,
+    inputs: list[str | Path],
+    has_kafka_options: bool,
+    has_files: bool,
+    given: Mapping[str, Any],
+) -> Iterator[str]:
+    """Yield a warning for each option that cannot apply to this source and output."""
+    if isinstance(output, RunningCluster):
+        for name in filter(given.get, ("keep", "owners", "metadata", "per_event")):
+            yield f"`{name}` has no effect: a cluster is sent the events, and not the rows of a result."
+    if has_kafka_options and not any(map(is_kafka, [output, *inputs])):
+        yield "`kafka_options` (--kafka-option) has no effect: neither input nor output is a Kafka topic."
+    if has_files and given.get("json"):
+        yield '`json` has no effect on arriving files. For JSON lines, use arriving_files(kind="ndjson").'
 
 
 def arriving_files(
@@ -209,7 +234,7 @@ def arriving_files(
 
 @dataclass(frozen=True)
 class _BatchMatcher:
-    """The ``foreachBatch`` function. It holds no session, because Spark Connect sends it to the server."""
+    """The ``foreachBatch`` function. Spark Connect sends it to the server, so it must be picklable there."""
 
     rules: Follower
     checkpoint: str
@@ -242,6 +267,8 @@ class _BatchMatcher:
         # A restart that refused the last rules of a followed source would never get to read the next ones.
         if is_new or isinstance(self.rules, FollowedLayout):
             events.check_columns()
+        if is_new:
+            check_structure(events.columns or [], generation)
         shape = Shape(
             self.ids, self.owners, self.metadata, self.per_event, opens_envelopes(events, self.envelope)
         )
@@ -277,6 +304,12 @@ class _BatchMatcher:
             options: dict[str, Any] = {"ids": self.ids, "owners": self.owners, "room_bytes": self.room_bytes}
             options |= {"metadata": self.metadata, "per_event": self.per_event, "envelope": self.envelope}
             options["forward"] = self._forwarder(checkpoint, record.batch_id)
+            notes = events.warnings
+            # Failing would stop the other rules, and for good: a replay has the same rules and events.
+            if affected := affected_rules(events.columns or [], generation):
+                options["left_out"] = affected.handles
+                notes.append(affected.note())
+                log.warning("micro-batch %d: %s", record.batch_id, affected.note())
             result = match_input(
                 events, generation, at_us=record.at_us, tally=True, strict=self.strict, **options
             )
@@ -284,7 +317,6 @@ class _BatchMatcher:
             result = result.withMetadata(handles, {})  # no one generation holds for the whole table
             if not self.ids:
                 result = result.withColumn("generation", F.lit(generation.generation))
-            notes = events.warnings
             if self.files is not None and events.needs.keep:
                 types = {name: events.kept_types.get(source) for source, name in events.needs.keep.items()}
                 result, misfits = with_fixed_types(result, types, checkpoint)
@@ -294,7 +326,7 @@ class _BatchMatcher:
             return record._replace(**summary, notes=tuple(notes))
 
         if self.files is None:
-            return write(frame_input(batch, self.needs(generation), self.json))
+            return write(frame_input(batch, self.needs(generation), self.json, self.csv))
         spark, listing = batch.sparkSession, self.files.arrived(batch)
         needs = self.needs(generation, self.files.id_kind(spark, listing, self.needs(generation), checkpoint))
         return skipping_bad_files(

@@ -46,7 +46,8 @@ def test_match_reads_only_named_columns_and_reports_its_rejects(spark: SparkSess
         "FROM VALUES (1, 75D), (2, double('NaN')), (null, 75D) AS t(event_id, delay)"
     ).coalesce(1)
     with pytest.warns(RefusedEventWarning, match=r"rejected 2 event.*first '2'.*has no id"):
-        assert pairs(events.transform(match, "layout", ids=True)) == [(1, "late"), (1, "near"), (1, "sum")]
+        found = pairs(events.transform(match, "layout", ids=True))
+    assert found == [(1, "late"), (1, "near"), (1, "sum"), (2, "near"), (2, "sum")]
 
 
 def test_an_unnamed_csv_column_rejects_nothing(spark: SparkSession) -> None:

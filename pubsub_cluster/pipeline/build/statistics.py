@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,6 +28,7 @@ from pubsub_cluster.pipeline.io.listing import Listing, list_input, skipping_bad
 from pubsub_cluster.pipeline.io.paths import has_scheme
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.pipeline.matching.columns import ID_COLUMN
+from pubsub_cluster.pipeline.matching.dropped import without_members
 from pubsub_cluster.pipeline.matching.events import BatchReader
 from pubsub_cluster.pipeline.matching.feeds import EventInput, listed_input
 from pubsub_cluster.pipeline.matching.needs import Needs
@@ -110,13 +111,13 @@ def count_files(
 
 
 def _count(events: EventInput) -> Statistics:
-    work = partial(count_batches, schema=events.needs.schema)
+    work = partial(count_batches, schema=events.needs.schema, drop=events.dropped_members)
     parts = [frame.mapInArrow(partial(work, read=read), _PART) for frame, read in events.feeds]
     return _merged(union_of(parts), events.task_count)
 
 
 def count_batches(
-    batches: Iterator[pa.RecordBatch], read: BatchReader, schema: Schema
+    batches: Iterator[pa.RecordBatch], read: BatchReader, schema: Schema, drop: Collection[str] = ()
 ) -> Iterator[pa.RecordBatch]:
     """Count the events of one task."""
     context = TaskContext.get()
@@ -124,7 +125,7 @@ def count_batches(
     part, seen = _TaskCounter(schema), 0
     for payload, ids, file, first_row, *_ in read(_rebatch(batches), part.rejects):
         source, first_row = (partition, seen) if first_row is None else (str(file), first_row)
-        for start, piece in pieces_of(payload, EVENTS_PER_BATCH):
+        for start, piece in pieces_of(without_members(payload, drop), EVENTS_PER_BATCH):
             part.add(piece, source, first_row + start, file)
         seen += len(ids)
     yield part.row()

@@ -24,10 +24,11 @@ def with_dates(frames: list[DataFrame], options: ReadOptions) -> tuple[list[Data
         frames = list(map(_with_lower_names, frames))
     notes: list[str] = []
     dates = DateReader(options.date_formats)
-    sample = FieldReader(options, dates, lambda text, _: notes.append(text))
-    sample.inspect([sample.converted(line) for line in _first_lines(frames[0])])
-    if unused := dates.unused_note():
-        notes.append(f"at the start of the input, {unused}")
+    if not frames[0].isStreaming:  # only its micro-batches can be sampled
+        sample = FieldReader(options, dates, lambda text, _: notes.append(text))
+        sample.inspect([sample.converted(line) for line in _first_lines(frames[0])])
+        if unused := dates.unused_note():
+            notes.append(f"at the start of the input, {unused}")
     return [_converted(frame, options) for frame in frames], list(dict.fromkeys(notes))
 
 
@@ -45,8 +46,13 @@ def _first_lines(frame: DataFrame) -> list[bytes]:
     return [encode_record(dict(zip(map(".".join, paths), row, strict=True))) for row in rows]
 
 
+def field_reader(options: ReadOptions) -> FieldReader:
+    """Return the object with which a task applies the options."""
+    return FieldReader(options, DateReader(options.date_formats), _ignore)
+
+
 def _converted(frame: DataFrame, options: ReadOptions) -> DataFrame:
-    fields = FieldReader(options, DateReader(options.date_formats), _ignore)
+    fields = field_reader(options)
     if LINE in frame.columns:
         convert = F.udf(lambda line: line and fields.converted(bytes(line)), T.BinaryType())
         return frame.withColumn(LINE, convert(F.col(LINE)))
@@ -55,7 +61,7 @@ def _converted(frame: DataFrame, options: ReadOptions) -> DataFrame:
         if len(path) > 1:
             inner = ".".join("`" + step.replace("`", "``") + "`" for step in path[1:])
             column = column_named(name).withField(inner, column)
-        frame = frame.withColumn(name, column).withMetadata(name, frame.schema[name].metadata)
+        frame = frame.withColumn(name, column.alias(name, metadata=frame.schema[name].metadata))
     return frame
 
 

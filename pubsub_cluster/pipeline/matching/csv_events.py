@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 import numpy as np
 import pyarrow as pa
@@ -11,7 +11,8 @@ import pyarrow as pa
 from pubsub_cluster.base.errors import EventError, PubSubError
 from pubsub_cluster.pipeline.io.csv_files import CsvFile, csv_files
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.documents import NdjsonReader, with_members
+from pubsub_cluster.pipeline.matching.documents import NdjsonReader, members_as_text, with_members
+from pubsub_cluster.pipeline.matching.dropped import without_members
 from pubsub_cluster.pipeline.matching.events import FILE_SHIFT, Events, table_events
 from pubsub_cluster.readers.blocks import BadLine, Block
 from pubsub_cluster.readers.formats.csv_rows import read_csv
@@ -25,14 +26,17 @@ class CsvReader:
     Attributes
     ----------
     options : ReadOptions
-    lines : NdjsonReader
-        Has the id column and the columns to drop and to keep.
+    event_id : str or None
+    unused, keep : collection of str
+        The columns that are not attributes, and those for the result.
     file_numbers : mapping of str to int
         Without an id column, events are numbered by file and line.
     """
 
     options: ReadOptions
-    lines: NdjsonReader
+    event_id: str | None
+    unused: Collection[str]
+    keep: Collection[str]
     file_numbers: Mapping[str, int]
 
     def __call__(self, batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
@@ -51,14 +55,17 @@ class CsvReader:
     def _events(self, file: CsvFile, block: Block, rejects: Rejects) -> Iterator[Events]:
         ids = pa.array(np.array(block.numbers) - 1 + (self.file_numbers.get(file.path, 0) << FILE_SHIFT))
         if block.table is None:
-            yield self.lines.events(with_members(block.lines, file.partition), ids, file.path)
+            lines = with_members(block.lines, file.partition)
+            events = NdjsonReader(self.event_id).events(lines, ids, file.path)
+            payload = without_members(events.payload, self.unused)
+            yield events._replace(payload=payload, kept=members_as_text(lines, self.keep))
             return
         columns = {name: block.table.column(name).combine_chunks() for name in block.table.schema.names}
         columns |= {name: pa.repeat(value, len(ids)) for name, value in file.partition.items()}
-        if self.lines.event_id is not None:
-            ids = columns.get(self.lines.event_id, pa.nulls(len(ids))).cast(pa.string())
-        attributes = {name: values for name, values in columns.items() if name not in self.lines.drop}
-        kept = {name: columns[name] for name in self.lines.keep if name in columns}
+        if self.event_id is not None:
+            ids = columns.get(self.event_id, pa.nulls(len(ids))).cast(pa.string())
+        attributes = {name: values for name, values in columns.items() if name not in self.unused}
+        kept = {name: columns[name] for name in self.keep if name in columns}
         for events in table_events(attributes, ids, file.path, None, rejects):
             yield events._replace(kept=kept)
 

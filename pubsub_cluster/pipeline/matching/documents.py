@@ -12,12 +12,12 @@ import pyarrow as pa
 
 from pubsub_cluster.language.documents import decode_json, repair_json
 from pubsub_cluster.pipeline.io.batches import by_file, partition_values
+from pubsub_cluster.pipeline.io.dates import field_reader
 from pubsub_cluster.pipeline.io.frames import LINE
 from pubsub_cluster.pipeline.io.rejects import Rejects
-from pubsub_cluster.pipeline.matching.events import ID, Events, json_payload, kept_in
+from pubsub_cluster.pipeline.matching.events import ID, Events, documents_of, json_payload, kept_in
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, payload_from_documents
-
-_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+from pubsub_cluster.readers.options import ReadOptions
 
 
 def read_documents(batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
@@ -34,15 +34,12 @@ class NdjsonReader:
     ----------
     event_id : str or None
         The member with the id, which is read as text. With None, the column `ID` has the ids.
-    drop : set of str
-        Members to remove.
-    keep : collection of str
-        Members for the result, which must be read before they are removed.
+    lower_names : bool
+        Look for that member among the names in lower case.
     """
 
     event_id: str | None
-    drop: set[str]
-    keep: Collection[str] = ()
+    lower_names: bool = False
 
     def __call__(self, batches: Iterable[pa.RecordBatch], rejects: Rejects) -> Iterator[Events]:
         """Yield events. The engine reports malformed lines."""
@@ -57,17 +54,17 @@ class NdjsonReader:
     def events(self, lines: list[bytes], numbers: pa.Array, file: str | None) -> Events:
         """Return lines as events; `numbers` are their ids if there is no id member."""
         name = self.event_id
-        ids = numbers if name is None else pa.array(list(map(_id_reader(name), lines)), pa.string())
-        kept = members_as_text(lines, [one for one in self.keep if {one, one.partition(".")[0]} & self.drop])
-        if self.drop:
-            lines = list(map(self._without_dropped, lines))
-        return Events(payload_from_documents("json", lines), ids, file, kept=kept)
+        named = (
+            map(field_reader(ReadOptions(lower_names=True)).converted, lines) if self.lower_names else lines
+        )
+        ids = numbers if name is None else pa.array(list(map(_id_reader(name), named)), pa.string())
+        return Events(payload_from_documents("json", lines), ids, file)
 
-    def _without_dropped(self, line: bytes) -> bytes:
-        members = _decoded(line, _members)
-        if members is None:
-            return line
-        return msgspec.json.encode({name: raw for name, raw in members.items() if name not in self.drop})
+
+def converted(events: Events, options: ReadOptions) -> Events:
+    """Apply date formats and `lower_names` to JSON events."""
+    lines = list(map(field_reader(options).converted, documents_of(events.payload)))
+    return events._replace(payload=payload_from_documents("json", lines))
 
 
 def with_members(lines: list[bytes], members: dict[str, Any]) -> list[bytes]:

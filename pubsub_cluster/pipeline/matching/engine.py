@@ -21,6 +21,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.batch.slicing import slice_payload
+from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.shm.index.layout import LayoutView
@@ -63,6 +64,20 @@ class BatchMatches(NamedTuple):
     row: npt.NDArray[np.int32]
     handle: npt.NDArray[np.int64]
     refused: dict[int, PubSubError]
+
+    def where(self, chosen: npt.NDArray[Any]) -> BatchMatches:
+        """Return the matches that a mask or an array of indices selects."""
+        return BatchMatches(
+            self.event[chosen], self.part[chosen], self.row[chosen], self.handle[chosen], self.refused
+        )
+
+
+def rows_using(catalogue: CatalogueReader, predicates: npt.ArrayLike) -> npt.NDArray[np.intp]:
+    """Return the rows of a mapped part whose expression has one of these predicates, ascending."""
+    columns = catalogue.columns
+    literals = np.flatnonzero(np.isin(columns.literal >> 1, predicates))  # a program's operators are negative
+    first_literals = columns.literal_start[columns.clause_start >> 1]
+    return np.unique(np.searchsorted(first_literals, literals, "right") - 1)
 
 
 class PartsEngine:

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.pipeline.io.rejects import Rejects
 from pubsub_cluster.protocol.batch import Buffer, Payload, payload_from_columns
 from pubsub_cluster.protocol.batch.from_arrow import utf8_of_arrow
@@ -52,7 +53,23 @@ def table_events(
     except CallerError as error:
         rejects.add(file, error.condition, len(ids), ids[0], error.seen)
     else:
-        yield Events(payload, ids, file, first_row)
+        yield Events(_with_placeholders(columns) if payload.refused else payload, ids, file, first_row)
+
+
+def _with_placeholders(columns: Mapping[str, Any]) -> Payload:
+    """Encode columns with values that have no encoding, such as a time beyond 64 bits of microseconds.
+
+    Bytes take their place. Those are refused too, but `invalid_values` can still read the other columns.
+    """
+    columns, times = dict(columns), dict[str, str]()
+    for name, values in columns.items():
+        if (alone := payload_from_columns({name: values})).refused:
+            cells = map(DECODERS["msgpack"], documents_of(alone))
+            columns[name] = [b"" if cell is None else cell.get(name) for cell in cells]
+            times |= alone.header.get("times", {})
+    payload = payload_from_columns(columns)
+    payload.header["times"] = payload.header.get("times", {}) | times
+    return payload
 
 
 def kept_in(batch: pa.RecordBatch) -> dict[str, pa.Array]:
@@ -64,7 +81,7 @@ def kept_in(batch: pa.RecordBatch) -> dict[str, pa.Array]:
 
 
 def documents_of(payload: Payload) -> list[bytes]:
-    """Return the events of a JSON payload."""
+    """Return the events of a JSON or MessagePack payload."""
     offsets, data = payload.buffers
     text, bounds = bytes(data), np.frombuffer(offsets, np.int64).tolist()
     return [text[start:stop] for start, stop in itertools.pairwise(bounds)]

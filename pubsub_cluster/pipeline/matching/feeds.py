@@ -36,7 +36,10 @@ from pubsub_cluster.pipeline.matching.plan import assign_files
 from pubsub_cluster.readers.options import ReadOptions
 
 ROUTES = ("auto", "spark")
+TRANSPORT_KEY = "pubsub_cluster.transport"
+"""In the metadata of a column that a source has made for the JSON text or the id, and that is no data."""
 _NAMES_SHOWN_MAX = 20
+_CSV_ONLY = ("encoding", "separator", "decimal", "header_line")
 
 
 class Feed(NamedTuple):
@@ -66,6 +69,8 @@ class EventInput(NamedTuple):
         Known on the direct route.
     kept_types : mapping of str to DataType
         Of the kept columns that are not text.
+    values : ReadOptions or None
+        Date formats or `lower_names` for JSON events. Tasks apply them after they have opened any envelope.
     """
 
     feeds: list[Feed]
@@ -78,14 +83,26 @@ class EventInput(NamedTuple):
     places: tuple[str, ...] = ()
     task_count: int | None = None
     kept_types: Mapping[str, T.DataType] = MappingProxyType({})
+    values: ReadOptions | None = None
 
     @property
     def warnings(self) -> list[str]:
-        """The notes, and a line about the attributes that have no column."""
-        if not (names := self.without_column):
-            return list(self.notes)
-        shown = ", ".join(names[:_NAMES_SHOWN_MAX])
-        return [*self.notes, f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}"]
+        """The notes, and lines about the attributes and the names to drop that have no column."""
+        found = list(self.notes)
+        if names := self.without_column:
+            shown = ", ".join(names[:_NAMES_SHOWN_MAX])
+            found.append(f"{len(names):,} attribute(s) of the subscriptions have no column: {shown}")
+        if self.columns and (names := self.needs.not_droppable(self.columns)):
+            found.append(f"`drop` (--drop) names no column or field of the input: {', '.join(names)}")
+        return found
+
+    @property
+    def dropped_members(self) -> frozenset[str]:
+        """What tasks must remove from each event. A table's dropped columns are not even read."""
+        if self.columns is None:
+            return frozenset(self.needs.drop)
+        read = tuple(f"{column.name}." for column in self.columns if self.needs.keeps(column))
+        return frozenset(name for name in self.needs.drop if name.startswith(read))
 
     @property
     def without_column(self) -> list[str]:
@@ -95,7 +112,8 @@ class EventInput(NamedTuple):
     def check_columns(self) -> None:
         """Raise `CallerError` if the table and the subscriptions have no attribute in common."""
         needs = self.needs
-        is_checked = needs.attributes and not needs.everything and needs.id_kind is None
+        reads_all = needs.everything or needs.any_attribute
+        is_checked = needs.attributes and not reads_all and needs.id_kind is None
         if is_checked and len(self.without_column) == len(needs.attributes):
             raise CallerError(
                 "no event column matches an attribute used by the subscriptions",
@@ -116,8 +134,14 @@ class EventInput(NamedTuple):
         }
 
 
-def frame_input(events: DataFrame, needs: Needs, json: str | None = None) -> EventInput:
+def frame_input(
+    events: DataFrame, needs: Needs, json: str | None = None, csv: ReadOptions | None = None
+) -> EventInput:
     """Return the input of a DataFrame with a column per attribute, or with documents in the column `json`."""
+    csv, notes = csv or ReadOptions(), list[str]()
+    values = _value_options(needs, csv)
+    if values is not None and json is None:
+        [events], notes = with_dates([events], values)
     columns = columns_of(events)
     id_type = _id_type(columns, needs)
     if needs.event_id is not None and not isinstance(events.schema[needs.event_id].dataType, T.NullType):
@@ -128,12 +152,15 @@ def frame_input(events: DataFrame, needs: Needs, json: str | None = None) -> Eve
         ids, id_type = F.expr("uuid()"), T.StringType()
     else:
         ids = F.monotonically_increasing_id()
-    types = kept_types([events], needs.keep, has_documents=json is not None)
+    made = [one.name for one in events.schema if json and one.metadata.get(TRANSPORT_KEY) == one.name]
+    types = kept_types([events.drop(*made)], needs.keep, has_documents=json is not None)
     events = with_kept(events, types).withColumn(ID, ids)
     if json is None:
-        return EventInput([_table_feed(events, needs)], id_type, needs, columns, kept_types=types)
-    documents = events.select(ID, F.col(json).cast("string").alias(LINE), *[KEPT] * bool(types))
-    return EventInput([Feed(documents, read_documents)], id_type, needs, None, kept_types=types)
+        found = EventInput([_table_feed(events, needs)], id_type, needs, columns)
+    else:
+        documents = events.select(ID, F.col(json).cast("string").alias(LINE), *[KEPT] * bool(types))
+        found = EventInput([Feed(documents, read_documents)], id_type, needs, None, values=values)
+    return found._replace(notes=(*notes, *_unused_csv_options(csv)), kept_types=types)
 
 
 def listed_input(
@@ -154,7 +181,8 @@ def listed_input(
     if route not in ROUTES:
         raise CallerError("unknown route", seen=route, limit=list(ROUTES))
     csv, notes = csv or ReadOptions(), list[str]()
-    may_be_direct = route == "auto" and not options and not (csv.date_formats or csv.lower_names)
+    values = _value_options(needs, csv)
+    may_be_direct = route == "auto" and not options and values is None
     if needs.keep and listing.format != "ndjson":  # only Spark knows the types that the columns have for it
         may_be_direct = False
     footers = read_footers(listing, needs) if may_be_direct else "the options ask for it"
@@ -167,19 +195,34 @@ def listed_input(
         if listing.format == "csv":
             found = _csv_input(frames, listing, needs, csv)
         else:
-            texts = (*csv.text_columns, *filter(None, [needs.event_id]))
-            frames, notes = with_dates(
-                frames, dataclasses.replace(csv, schema=needs.schema, text_columns=texts)
-            )
+            is_text = listing.format == "ndjson"
+            if values is not None:
+                converted, notes = with_dates(frames, values)
+                frames = frames if is_text else converted
             if needs.event_id is None:
                 frames = [
                     _number(one, listing) if with_ids else one.withColumn(ID, F.lit(0)) for one in frames
                 ]
-            found = (_ndjson_input if listing.format == "ndjson" else _table_input)(frames, needs)
+            found = _ndjson_input(frames, needs, values) if is_text else _table_input(frames, needs)
         found = found._replace(reason=footers)
     if listing.bad or not found.feeds:
         found.feeds.append(Feed(spark.range(0, 1, 1, 1), partial(_report, listing.bad)))
+    if listing.format != "csv":
+        notes += _unused_csv_options(csv)
     return found._replace(notes=(*listing.notes, *notes, *found.notes), places=listing.places)
+
+
+def _value_options(needs: Needs, csv: ReadOptions) -> ReadOptions | None:
+    """Return the options for input other than CSV, or None if they change nothing in it."""
+    if not (csv.date_formats or csv.lower_names):
+        return None
+    texts = (*csv.text_columns, *filter(None, [needs.event_id]))
+    return dataclasses.replace(csv, schema=needs.schema, text_columns=texts)
+
+
+def _unused_csv_options(csv: ReadOptions) -> list[str]:
+    given = [f"--{name.replace('_', '-')}" for name in _CSV_ONLY if getattr(csv, name) is not None]
+    return [f"{flag} has no effect, because the events are not CSV files" for flag in given]
 
 
 def _direct_input(
@@ -210,10 +253,11 @@ def _table_feed(frame: DataFrame, needs: Needs) -> Feed:
     return Feed(packed, partial(read_packed, where))
 
 
-def _ndjson_input(frames: list[DataFrame], needs: Needs) -> EventInput:
-    read = NdjsonReader(needs.event_id, needs.drop, tuple(needs.keep))
+def _ndjson_input(frames: list[DataFrame], needs: Needs, values: ReadOptions | None) -> EventInput:
+    read = NdjsonReader(needs.event_id, values is not None and values.lower_names)
     feeds = [Feed(frame.drop(BLOCK, INDEX, ROW), read) for frame in frames]
-    return EventInput(feeds, T.LongType() if needs.event_id is None else T.StringType(), needs, None)
+    id_type = T.LongType() if needs.event_id is None else T.StringType()
+    return EventInput(feeds, id_type, needs, None, values=values)
 
 
 def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options: ReadOptions) -> EventInput:
@@ -230,7 +274,7 @@ def _csv_input(frames: list[DataFrame], listing: Listing, needs: Needs, options:
         raise CallerError("a column to keep is missing", seen=min(missing), limit=list(survey.columns))
     unused = needs.drop | {column.name for column in columns if not needs.keeps(column)}
     numbers = listing.file_numbers() if name is None else {}
-    read = CsvReader(options, NdjsonReader(name, unused, tuple(needs.keep)), numbers)
+    read = CsvReader(options, name, unused, tuple(needs.keep), numbers)
     feeds = [Feed(whole_files(frame, len(listing.files)), read) for frame in frames]
     return EventInput(feeds, _id_type(columns, needs), needs, columns, notes=tuple(survey.notes))
 

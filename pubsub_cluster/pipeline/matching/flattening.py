@@ -7,7 +7,7 @@ metadata, which Spark keeps in Parquet footers and DataFrames.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -25,12 +25,15 @@ from pubsub_cluster.language.expression import (
     predicates_of,
 )
 from pubsub_cluster.language.geometry import coordinate_paths
+from pubsub_cluster.pipeline.matching.engine import rows_using
 from pubsub_cluster.pipeline.matching.needs import TableColumn
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, map_part
 
 LOST_KEY = "pubsub_cluster.lost"
 NESTING, NULLS = "nesting", "nulls"
+_IDS_SHOWN_MAX = 5
+_REMEDY = "Match the original files, which have what ANY, ALL, IS and positions need."
 
 
 def losses_of(value: Any, name: str) -> Iterator[tuple[str, str]]:
@@ -49,26 +52,51 @@ def losses_of(value: Any, name: str) -> Iterator[tuple[str, str]]:
                 yield from losses_of(item, name)
 
 
+class Affected(NamedTuple):
+    """The subscriptions that depend on something that a column has lost: all handles, and the first ids."""
+
+    handles: tuple[int, ...]
+    ids: tuple[str, ...]
+    column: TableColumn
+
+    def __str__(self) -> str:
+        more = f" and {len(self.handles) - len(self.ids):,} more" if self.handles[len(self.ids) :] else ""
+        lost = " and ".join(self.column.lost)
+        return f"{', '.join(map(repr, self.ids))}{more}; column {self.column.name} has lost its {lost}"
+
+    def note(self) -> str:
+        """Say that they were left out."""
+        return (
+            f"rules that test structure that `prepare events` has flattened are left out: {self}. {_REMEDY}"
+        )
+
+
+def affected_rules(columns: Iterable[TableColumn], generation: LayoutGeneration) -> Affected | None:
+    """Return the subscriptions that would give wrong matches on these columns, if there are any."""
+    flattened = [column for column in columns if column.lost]
+    handles: list[int] = []
+    ids: list[str] = []
+    causes: list[TableColumn] = []
+    for path in generation.paths if flattened else ():
+        catalogue, shapes = map_part(path).catalogue, []
+        for at in np.flatnonzero(catalogue.columns.predicate_operator == TEXT_OPERATOR_NAMES.index(SHAPE)):
+            tests = list(predicates_of(expression_of_shape(catalogue.predicate(int(at)), int)))
+            if hit := [one for one in flattened if any(_is_affected(*test, one) for test in tests)]:
+                shapes.append(at)
+                causes.append(hit[0])
+        if shapes:
+            rows = rows_using(catalogue, shapes)
+            handles += catalogue.columns.handle[rows].tolist()
+            ids += map(catalogue.subscription_id, rows[: _IDS_SHOWN_MAX - len(ids)].tolist())
+    return Affected(tuple(handles), tuple(ids), causes[0]) if handles else None
+
+
 def check_structure(columns: Iterable[TableColumn], generation: LayoutGeneration) -> None:
     """Raise `CallerError` if a subscription depends on something that a column has lost."""
-    if not (flattened := [column for column in columns if column.lost]):
-        return
-    for predicate, scope in _checked_predicates(generation):
-        for column in flattened:
-            if _is_affected(predicate, scope, column):
-                raise CallerError(
-                    "a subscription tests structure that `prepare events` has flattened",
-                    seen=f"column {column.name} has lost its {' and '.join(column.lost)}",
-                    remedy="Match the original files, which have what ANY, ALL, IS and positions need.",
-                )
-
-
-def _checked_predicates(generation: LayoutGeneration) -> Iterator[tuple[Atom | Computed, str | None]]:
-    """Yield the predicates of all checks, with zero for their constants, and their scopes."""
-    for path in generation.paths:
-        catalogue = map_part(path).catalogue
-        for at in np.flatnonzero(catalogue.columns.predicate_operator == TEXT_OPERATOR_NAMES.index(SHAPE)):
-            yield from predicates_of(expression_of_shape(catalogue.predicate(int(at)), int))
+    if (affected := affected_rules(columns, generation)) is not None:
+        raise CallerError(
+            f"a subscription tests structure that `prepare events` has flattened: {affected}", remedy=_REMEDY
+        )
 
 
 def _is_affected(predicate: Atom | Computed, scope: str | None, column: TableColumn) -> bool:

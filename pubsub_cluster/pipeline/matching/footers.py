@@ -50,7 +50,7 @@ class Footers(NamedTuple):
             for folder, texts in folders.items()
         }
         if listing.format == "ndjson":
-            lines = NdjsonReader(needs.event_id, needs.drop, tuple(needs.keep))
+            lines = NdjsonReader(needs.event_id)
             return LineSliceReader(pack_tasks(tasks), lines, partitions)
         kept = frozenset(column.name for column in self.columns if needs.keeps(column))
         return SliceReader(pack_tasks(tasks), kept, needs.event_id, partitions)
@@ -98,7 +98,8 @@ def read_footers(listing: Listing, needs: Needs) -> Footers | str:
 def _needs_spark(file: pq.ParquetFile, metadata: dict[bytes, bytes], needs: Needs) -> str:
     if re.search(rb'ype":"(variant|interval|udt)', metadata.get(_SCHEMA_KEY, b"")):
         return "a VARIANT, interval or user-defined column"
-    kept = [field for field in file.schema_arrow if needs.keeps(_described(field))]
+    # Without the kind, because Spark's settings can make text of a binary column.
+    kept = [field for field in file.schema_arrow if needs.keeps(_described(field)._replace(kind=""))]
     leaves = [kind for field in kept for _, kind in _leaves(field.name, field.type)]
     is_legacy = any(key.startswith(_SPARK_KEY + b"legacy") for key in metadata)
     is_legacy |= metadata.get(_SPARK_KEY + b"version", b"").startswith(b"2.")

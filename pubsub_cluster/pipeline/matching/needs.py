@@ -7,6 +7,11 @@ from typing import NamedTuple
 
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
+# Kinds of column, by Spark's and Arrow's names, in which a rule on any attribute can find nothing.
+_WITHOUT_TEXT = frozenset(
+    {"long", "float", "double", "boolean", "bool", "binary", "yearmonthinterval", "calendarinterval"}
+)
+
 
 class TableColumn(NamedTuple):
     """A top-level column, described alike for Arrow and Spark.
@@ -37,7 +42,7 @@ class Needs:
         Those that subscriptions name.
     schema : Schema
     everything : bool
-        All attributes count, as for ``ANY ATTRIBUTE``.
+        The whole event counts, whatever the subscriptions name.
     event_id : str, optional
         The id column. It is an attribute too, unless a closed schema omits it.
     drop : collection of str
@@ -46,6 +51,8 @@ class Needs:
         Fixes the type of ids, as a stream must. Input that cannot be used is then rejected, not an error.
     keep : mapping of str to str, optional
         Columns to copy into the result, each with its name there.
+    any_attribute : bool
+        A subscription tests ``ANY ATTRIBUTE``, and so needs every column that can hold text.
     """
 
     def __init__(
@@ -57,34 +64,65 @@ class Needs:
         drop: Collection[str] = (),
         id_kind: str | None = None,
         keep: Mapping[str, str] | None = None,
+        any_attribute: bool = False,
     ) -> None:
         self.attributes = frozenset(attributes)
         self.schema, self.everything, self.event_id = schema, everything, event_id
-        self.id_kind = id_kind
+        self.id_kind, self.any_attribute = id_kind, any_attribute
         self.keep = dict(keep or {})
         if event_id is not None and self.keep.get(event_id) == "event_id":  # the result has it already
             del self.keep[event_id]
-        self._names = self.attributes | set(schema.names)
-        self._above = {prefix for name in self._names for prefix in _prefixes(name)}
-        self.drop = set(drop)
-        if schema.closed and event_id is not None and event_id not in self._names:
+        self._named, self._declared = _Names(self.attributes), _Names(schema.names)
+        self.drop = {drop} if isinstance(drop, str) else set(drop)
+        if schema.closed and event_id is not None and event_id not in {*self.attributes, *schema.names}:
             self.drop.add(event_id)
 
     def keeps(self, column: TableColumn) -> bool:
         """Return whether to read a column. It is read whole, since operators may test its structure."""
         if column.name in self.drop:
             return False
-        if self.everything or self.schema.closed:
-            return True
-        return column.name in self._above or not self._names.isdisjoint(_prefixes(column.name))
+        is_searched = self.any_attribute and column.kind not in _WITHOUT_TEXT
+        return is_searched or self._is_required(column.name) or self._named.concern(column.name)
+
+    def optional(self, columns: Iterable[TableColumn]) -> dict[str, bool]:
+        """Return the columns that are read only for some subscriptions, and whether one of these names it."""
+        read = (column.name for column in columns if self.keeps(column))
+        return {name: self._named.concern(name) for name in read if not self._is_required(name)}
+
+    def _is_required(self, name: str) -> bool:
+        return self.everything or self.schema.closed or self._declared.concern(name)
 
     def without_column(self, columns: Iterable[TableColumn]) -> list[str]:
         """Return the subscriptions' attributes that no column can hold."""
-        paths = {path for column in columns if column.name not in self.drop for path in column.paths}
-        held = {prefix for path in paths for prefix in _prefixes(path)}
-        return sorted(
-            name for name in self.attributes - held if not any(f"{one}." in paths for one in _prefixes(name))
-        )
+        return _not_held(self.attributes, [column for column in columns if column.name not in self.drop])
+
+    def not_droppable(self, columns: Collection[TableColumn]) -> list[str]:
+        """Return the names in `drop` that are neither a column nor inside one."""
+        return [
+            name
+            for name in sorted(self.drop - {self.event_id})
+            if _not_held({name}, [column for column in columns if column.name in _prefixes(name)])
+        ]
+
+
+def _not_held(names: Iterable[str], columns: Iterable[TableColumn]) -> list[str]:
+    paths = {path for column in columns for path in column.paths}
+    held = {prefix for path in paths for prefix in _prefixes(path)}
+    return sorted(
+        name for name in set(names) - held if not any(f"{one}." in paths for one in _prefixes(name))
+    )
+
+
+class _Names:
+    """Names of attributes."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._names = frozenset(names)
+        self._above = {prefix for name in self._names for prefix in _prefixes(name)}
+
+    def concern(self, column: str) -> bool:
+        """Return whether one of them is the column, or is inside or around it."""
+        return column in self._above or not self._names.isdisjoint(_prefixes(column))
 
 
 def _prefixes(name: str) -> Iterator[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple, ParamSpec, TypeAlias
 
 import numpy as np
@@ -13,9 +13,12 @@ import pyarrow as pa
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.pipeline.io.rejects import Rejects
+from pubsub_cluster.pipeline.matching.documents import converted
+from pubsub_cluster.pipeline.matching.dropped import without_members
 from pubsub_cluster.pipeline.matching.engine import EVENTS_PER_CALL_MAX, BatchMatches, engine_of
 from pubsub_cluster.pipeline.matching.envelopes import note_unopened, opened
 from pubsub_cluster.pipeline.matching.events import BatchReader, Events
+from pubsub_cluster.pipeline.matching.invalid_values import LenientMatcher
 from pubsub_cluster.pipeline.matching.kept import kept_values
 from pubsub_cluster.pipeline.matching.result_rows import (
     ENTRY_COLUMN,
@@ -26,6 +29,7 @@ from pubsub_cluster.pipeline.matching.result_rows import (
 )
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from pubsub_cluster.protocol.batch.slicing import pieces_of, take_payload
+from pubsub_cluster.readers.options import ReadOptions
 
 if TYPE_CHECKING:
     from pubsub_cluster.pipeline.matching.reporting import Reporter
@@ -58,6 +62,14 @@ class MatchOptions(NamedTuple):
         Fail at the first reject.
     reporter : Reporter, optional
     forward : callable, optional
+    values : ReadOptions, optional
+        As in `EventInput`.
+    drop : collection of str
+        Members to remove from each event, once it is out of its envelope.
+    optional : mapping of str to bool, optional
+        As from `Needs.optional`.
+    left_out : tuple of int
+        Handles of rules that are not to match.
     """
 
     at_us: int | None
@@ -67,6 +79,10 @@ class MatchOptions(NamedTuple):
     strict: bool = False
     reporter: Reporter | None = None
     forward: Forward | None = None
+    values: ReadOptions | None = None
+    drop: Collection[str] = ()
+    optional: Mapping[str, bool] | None = None
+    left_out: tuple[int, ...] = ()
 
 
 def _coalesce(work: Callable[P, Iterator[pa.RecordBatch]]) -> Callable[P, Iterator[pa.RecordBatch]]:
@@ -103,15 +119,20 @@ def match_batches(
         if (head := next((batch for batch in batches if batch.num_rows), None)) is None:
             return
         at_us, batches = head.column(CLOCK)[0].as_py(), itertools.chain([head], batches)
+    matcher = LenientMatcher(options.optional or {}, notes)
     with options.forward(rejects) if options.forward else contextlib.nullcontext() as send:
         for events in read(batches, rejects):
             if options.envelope is None:
                 note_unopened(events, notes)
             elif options.envelope != "none":
                 events = opened(events, options.envelope, rejects, notes)
+            if options.values is not None:
+                events = converted(events, options.values)
             for piece in _pieces(events, options):
                 engine = engine_of(selection)
-                found = _with_ids(engine.match(piece.payload, at_us), piece, rejects)
+                found = _with_ids(matcher.match(engine, piece.payload, at_us), piece, rejects)
+                if options.left_out:
+                    found = found.where(~np.isin(found.handle, options.left_out))
                 if options.strict:
                     _raise_first(rejects)
                 if send is not None and len(found.event):
@@ -134,7 +155,7 @@ def _pieces(events: Events, options: MatchOptions) -> Iterator[Events]:
     if events.entries is not None:
         columns[ENTRY_COLUMN] = events.entries
     id_type = options.rows.schema.field(ID_COLUMN).type
-    for first, payload in pieces_of(events.payload, EVENTS_PER_CALL_MAX):
+    for first, payload in pieces_of(without_members(events.payload, options.drop), EVENTS_PER_CALL_MAX):
         if count := payload.header["event_count"]:
             kept = {name: values.slice(first, count) for name, values in columns.items()}
             yield Events(payload, _typed(events.ids.slice(first, count), id_type), events.file, kept=kept)
@@ -148,8 +169,7 @@ def _with_ids(found: BatchMatches, events: Events, rejects: Rejects) -> BatchMat
         return found
     if count := ids.null_count - sum(not ids[at].is_valid for at in found.refused):
         rejects.add(events.file, NO_ID, count, None, f"null, absent or not convertible to {ids.type}")
-    has_id = ids.is_valid().to_numpy(zero_copy_only=False)[found.event]
-    return BatchMatches(found.event[has_id], found.part[has_id], found.row[has_id], found.handle[has_id], {})
+    return found.where(ids.is_valid().to_numpy(zero_copy_only=False)[found.event])
 
 
 def _raise_first(rejects: Rejects) -> None:

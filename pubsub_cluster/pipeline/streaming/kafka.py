@@ -68,8 +68,6 @@ def arriving_messages(
         Options of Spark's connector. A new checkpoint starts at the earliest offsets, and reads only
         committed transactions, unless they say otherwise.
     """
-    from pyspark.sql import functions as F
-
     from pubsub_cluster.pipeline.outputs import with_inputs
 
     servers, names = parse_topics(address)
@@ -81,12 +79,22 @@ def arriving_messages(
     }
     options |= {"kafka.bootstrap.servers": servers, "subscribe": ",".join(names)}
     messages = session.readStream.format("kafka").options(**options).load()
+    return with_inputs(events_of_messages(messages, event_id), [address]), {"json": "value"}
+
+
+def events_of_messages(messages: DataFrame, event_id: str | None) -> DataFrame:
+    """Turn the connector's rows into the columns ``event_id`` and ``value``."""
+    from pyspark.sql import functions as F
+
+    from pubsub_cluster.pipeline.matching.feeds import TRANSPORT_KEY
+
     text = F.col("value").cast("string")
     if event_id is None:
         ids = F.concat_ws("/", "topic", "partition", "offset")
     else:
         paths = dict.fromkeys([event_id, event_id.replace(".", "']['")])
         ids = F.coalesce(*(F.get_json_object(text, f"$['{path}']") for path in paths))
-    # A message without a value is a deletion mark, not an event.
-    events = messages.where(text.isNotNull()).select(ids.alias("event_id"), text.alias("value"))
-    return with_inputs(events, [address]), {"json": "value"}
+    # Marked, so that `keep` takes the members that have these names.
+    columns = {"event_id": ids, "value": text}
+    marked = [column.alias(name, metadata={TRANSPORT_KEY: name}) for name, column in columns.items()]
+    return messages.where(text.isNotNull()).select(marked)  # a message without a value is a deletion mark

@@ -133,7 +133,7 @@ def events_as_json(
     if header["format"] == "columns":
         views = column_views(header, buffers) if views is None else views
         return [
-            msgspec.json.encode(_tag_infinities(_event_of_columns(views, event_idx)))
+            msgspec.json.encode(_tag_infinities(event_of_columns(views, event_idx)))
             for event_idx in event_idxs
         ]
     offsets = np.frombuffer(buffers[0], dtype="<i8")
@@ -150,7 +150,8 @@ def column_views(header: Mapping[str, Any], buffers: Sequence[Buffer]) -> list[C
     return list(split_columns(header, buffers)) if header["format"] == "columns" else []
 
 
-def _event_of_columns(views: Sequence[ColumnView], event_idx: int) -> dict[str, Any]:
+def event_of_columns(views: Sequence[ColumnView], event_idx: int) -> dict[str, Any]:
+    """Return one event of `column_views` as the publisher gave it; times are microseconds."""
     found = ((view, _values_of_event(view, event_idx)) for view in views)
     return {
         view.name: values if view.list_offsets is not None else values[0] for view, values in found if values
