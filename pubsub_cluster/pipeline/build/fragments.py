@@ -21,10 +21,12 @@ import pyarrow.parquet as pq
 from pubsub_cluster.base.arrays import I8, U1, U8
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import record_of, standard_item
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
+from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -217,9 +219,12 @@ class FragmentWriter:
             raise ExpressionError(
                 "the handle is missing, duplicated or out of range", seen=handle, limit="1 or more"
             )
-        expression = expression_bytes(text)
+        expression, findings = expression_bytes(text), list[Finding]()
+        if (cell := marked_cell(expression)) is not None:
+            search, findings = search_of_cell(cell, self._limits)
+            expression = msgspec.json.encode(search)
         form = self._read.form_of(expression)
-        for code, message in self._linter.check(form, expression, valid_from, valid_until):
+        for code, message in (*findings, *self._linter.check(form, expression, valid_from, valid_until)):
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
         if record.metadata is not None:

@@ -34,6 +34,7 @@ from pubsub_cluster.pipeline.io.records import (
     with_json_metadata,
     with_standard_names,
 )
+from pubsub_cluster.pipeline.io.search_cells import CELL_KEY
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, EXPORT_START
 from pubsub_cluster.pipeline.rule_files import (
     PARQUET_ENDINGS,
@@ -219,6 +220,8 @@ def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:
     )
     dialect, text = F.coalesce(named, F.lit(default)), F.col("expr")
     wrapped = F.to_json(F.struct(dialect.alias("dialect"), text.alias("filter")))
+    may_be_json = (dialect == "search") & text.rlike(r"^\s*\{") & text.contains('"text"')
+    wrapped = F.when(may_be_json, F.to_json(F.struct(text.alias(CELL_KEY)))).otherwise(wrapped)
     is_bare = dialect.isNotNull() & ~text.startswith('{"dialect":"')
     return table.withColumn("expr", F.when(is_bare, wrapped).otherwise(text)).drop("dialect")
 

@@ -19,7 +19,7 @@ from pyspark.sql import functions as F
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
-from pubsub_cluster.language.dialects import filters_in, in_dialect
+from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import OPTIONAL_KEYS, WINDOW_KEYS, record_of, standard_item
@@ -28,7 +28,7 @@ from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.pipeline import output_kinds
 from pubsub_cluster.pipeline.io.bad_files import BadFile
-from pubsub_cluster.pipeline.io.enabled_column import with_boolean_enabled
+from pubsub_cluster.pipeline.io.enabled_column import with_text_enabled
 from pubsub_cluster.pipeline.io.frames import LINE, read_frames, union_of
 from pubsub_cluster.pipeline.io.listing import Listing, list_input, named_formats, skipping_bad_files
 from pubsub_cluster.pipeline.io.paths import absolute, local_path
@@ -39,6 +39,7 @@ from pubsub_cluster.pipeline.io.records import (
     with_json_metadata,
     with_standard_names,
 )
+from pubsub_cluster.pipeline.io.search_cells import search_of_cell
 from pubsub_cluster.pipeline.io.write import write_parquet
 from pubsub_cluster.pipeline.outputs import check_output
 from pubsub_cluster.pipeline.prepare.rule_documents import DOCUMENT_NAME, document_files, opened
@@ -145,7 +146,10 @@ class SubscriptionPreparer:
         written = msgspec.json.encode(item["expr"])
         stored, form = self._compiled(item["expr"], written)
         row = columns_of(record) | {"expr": stored.decode()}
-        if found := self._linter.check(form, written, record.valid_from, record.valid_until):
+        found = list(self._linter.check(form, written, record.valid_from, record.valid_until))
+        if dialect_of(item["expr"]) == "search" and isinstance(typed := item["expr"]["filter"], str):
+            found += search_of_cell(typed, self._limits)[1]
+        if found:
             row["warnings"] = msgspec.json.encode(found).decode()
         return row
 
@@ -233,8 +237,11 @@ class SubscriptionPreparer:
         """Return a row of a table as a subscription."""
         if row["expr"] is None:
             raise ExpressionError("the expression is missing", remedy="Give it in the column `expr`.")
-        if dialect := row.get("dialect"):
-            item: dict[str, Any] | None = {"expr": in_dialect(row["expr"], dialect)}
+        item: dict[str, Any] | None
+        if (dialect := row.get("dialect")) == "search":
+            item = {"expr": search_of_cell(row["expr"], self._limits)[0]}
+        elif dialect:
+            item = {"expr": in_dialect(row["expr"], dialect)}
         else:
             item = read_item(row["expr"].encode(errors="surrogatepass"), None)
         if item is None or item.keys() != {"expr"}:
@@ -486,7 +493,7 @@ def prepare_subscriptions(
         frames, good = read_frames(spark, good)
         if not on_driver:
             good.check_readable()
-        frames = [with_boolean_enabled(frame, on_warning) for frame in frames]
+        frames = [with_text_enabled(frame, on_warning) for frame in frames]
         validated = [read_subscriptions(frames, form).mapInArrow(work, _SPARK)] if frames else []
         # Persisted because the result is written to two outputs.
         outcome = reject_duplicates(union_of([*validated, *on_driver]), replace).persist()
