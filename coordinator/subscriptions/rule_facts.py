@@ -91,7 +91,8 @@ class RuleFacts:
             for one in changes
         }
         learnt = [known.get(version, 0) for version in registry.row_versions.versions_of(rows).tolist()]
-        self._of_row[rows] |= np.array(learnt, np.uint64)
+        before = self._of_row[rows]  # one from `_invent` stays, or its things would be news a second time
+        self._of_row[rows] = np.where(before, before, np.array(learnt, np.uint64))
 
     def _invent(self, rows: I4) -> None:
         """Identify live rows with unreadable changes by their versions: a repeat beats a refusal."""
