@@ -305,7 +305,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
     others += (*["delivery/durable/service"] * 3, "delivery/durable/webhook_feed")
-    others += ("handlers/queues",) * 3  # also the last command, which is recognised after a restart
+    # Recent commands are recognised after a restart, too.
+    others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
