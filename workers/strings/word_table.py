@@ -86,11 +86,13 @@ def warm_up_word_table() -> None:
 
 def _record(word: bytes, reading: Reading, number: int) -> bytes:
     """Return a word's record; none if it is too long."""
-    first, second = map(str.encode, reading.versions_of(word.decode()))
-    if max(len(word), len(first), len(second)) >= kernels.SIZE_BYTES_MAX:
+    first, second, third = map(str.encode, reading.versions_of(word.decode()))
+    if max(len(word), len(first), len(second), len(third)) >= kernels.SIZE_BYTES_MAX:
         return b""
+    third, third_size = (b"", kernels.SAME) if second == third else (third, len(third))
     second, second_size = (b"", kernels.SAME) if first == second else (second, len(second))
-    return b"".join((bytes((number, len(word), len(first), second_size)), word, b" ", first, second))
+    head = bytes((number, len(word), len(first), second_size, third_size))
+    return b"".join((head, word, b" ", first, second, third))
 
 
 def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
@@ -98,7 +100,7 @@ def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
         data,
         start,
         stop,
-        out=np.empty(3 * len(data), np.uint8),
+        out=np.empty(4 * len(data), np.uint8),
         out_start=np.zeros(len(start), np.int64),
         out_stop=np.zeros(len(start), np.int64),
         missing=np.empty(len(data), np.uint8),

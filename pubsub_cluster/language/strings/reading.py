@@ -5,13 +5,15 @@ which lacks them, gets another stem than "sécurité". With both modifiers a tex
 stemmed before and after removing accents, and so is the phrase. Adding one of the two never loses a match.
 
 The two versions also hold the two meanings of a word such as "women's", which is "womens" in the first and
-"women" in the second.
+"women" in the second. A third version is like the second, but split at apostrophes: "o neill" for "O'Neill".
+A version that equals the one before it is left out, so most texts have only one.
 """
 
 from __future__ import annotations
 
 import re
 from functools import cache, lru_cache
+from itertools import groupby
 from typing import NamedTuple
 
 from pubsub_cluster.base.errors import ExpressionError
@@ -20,14 +22,17 @@ from pubsub_cluster.language.strings.accents import unaccented, unaccented_like,
 from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
     parts_of,
+    pieces_of,
     unaccented_word,
+    with_split_numbers,
+    with_split_thousands,
     without_apostrophes,
 )
 from pubsub_cluster.language.strings.stems import stem
 from pubsub_cluster.language.strings.words import GAP, spaced_words, with_optional_gaps
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
-_SPELT_DIFFERENTLY = re.compile("['`,\x80-\U0010ffff]")
+_SPELT_DIFFERENTLY = re.compile("['`,.\x80-\U0010ffff]")
 _LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
 
 
@@ -60,6 +65,8 @@ class Reading(NamedTuple):
             raise ExpressionError(
                 "the phrase has no word", seen=phrase, remedy="Use `contains` for punctuation."
             )
+        if "," in versions[0]:
+            versions = tuple(dict.fromkeys([*versions, *map(with_split_thousands, versions)]))
         if GAP not in versions[0]:
             return versions
         return tuple([each for version in versions for each in with_optional_gaps(version)])
@@ -70,31 +77,46 @@ class Reading(NamedTuple):
             return pattern
         return {"like": unaccented_like, "matches": unaccented_regex}.get(operator, unaccented)(pattern)
 
-    def versions_of(self, word: str) -> tuple[str, str]:
-        """Return what a word becomes in the two versions, with its space; nothing if it is left out."""
+    def versions_of(self, word: str) -> tuple[str, str, str]:
+        """Return what a word becomes in the three versions, with its space; nothing if it is left out."""
         firsts, seconds = [], []
         for closed, base in parts_of(word, self.stemmed):
             first = closed if self.stemmed is None else stem(closed, self.stemmed)
-            if self.ignore_accents:
-                first, base = unaccented_word(first), unaccented_word(base)
-                base = base if self.stemmed is None else base.replace("I", "i")  # dotless in Turkish
-            second = first
-            if base != closed:
-                second = without_apostrophes(base if self.stemmed is None else stem(base, self.stemmed))
-                second = unaccented_word(second) if self.ignore_accents else second
-            firsts.append(first and f"{first} ")
-            seconds.append(second and f"{second} ")
-        return "".join(firsts), "".join(seconds)
+            first = unaccented_word(first) if self.ignore_accents else first
+            base = self._before_stemming(base)
+            firsts.append(first)
+            seconds.append(first if base == closed else self._stem(base))
+        first = _joined(firsts)
+        second = first if seconds == firsts else _joined(seconds)
+        pieces, ending = pieces_of(word)
+        if not pieces:
+            return first, second, second
+        thirds = [self._stem(self._before_stemming(piece)) for piece in pieces]
+        return first, second, _joined([*thirds, ending if self.stemmed is None else ending.lower()])
+
+    def _before_stemming(self, word: str) -> str:
+        if not self.ignore_accents:
+            return word
+        word = unaccented_word(word)
+        return word if self.stemmed is None else word.replace("I", "i")  # dotless in Turkish
+
+    def _stem(self, word: str) -> str:
+        word = without_apostrophes(word if self.stemmed is None else stem(word, self.stemmed))
+        return unaccented_word(word) if self.ignore_accents else word
 
     def _versions(self, spaced: str) -> tuple[str, ...]:
         if not self.joins or (self.stemmed is None and not _SPELT_DIFFERENTLY.search(spaced)):
             return (spaced,)
-        pairs = [
+        words = [
             _kept_versions(self, word) if len(word) <= KEPT_LENGTH_MAX else self.versions_of(word)
             for word in spaced.split()
         ]
-        first, second = map("".join, zip((" ", " "), *pairs, strict=True))
-        return (first,) if first == second else (first, second)
+        versions = map("".join, zip((" ", " ", " "), *words, strict=True))
+        return tuple([version for version, _ in groupby(versions)])
+
+
+def _joined(words: list[str]) -> str:
+    return with_split_numbers("".join([f"{word} " for word in words if word]))
 
 
 AS_WRITTEN = Reading()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from pubsub_cluster.language.strings.accents import unaccented
-from pubsub_cluster.language.strings.words import APOSTROPHES
+from pubsub_cluster.language.strings.words import APOSTROPHES, NUMBER_SEPARATORS
 
 LEGAL_SIGNS = "©®℗℠™"
 """They are left out, so that "LEGO® Star Wars" has the phrase "LEGO Star Wars"."""
@@ -19,6 +19,12 @@ _ELIDING_LANGUAGES = ("catalan", "french", "italian")
 _GROUPED_NUMBER = re.compile(r",\d{3}(?:\D[^,]*)?$")
 _INNER_APOSTROPHE = re.compile(r"(?<=\D)'(?=.)|(?<=.)'(?=\D)")  # 5'10 is not 510
 _POSSESSIVE = re.compile("(?<=.)'[sS]$")
+_NEGATION = re.compile("(?i).+n't")  # "can't" does not have "can"
+_CONTRACTION = re.compile("(?i)(.+)'(m|d|re|ve|ll)")  # "I'm" does not have the size "M"
+_NUMBER = re.compile(rf"\d++(?:[{NUMBER_SEPARATORS}]\d++)*+")
+_NUMBER_SEPARATOR = re.compile(f"[{NUMBER_SEPARATORS}]")
+_THOUSANDS = re.compile(r"\d{1,3}(\D)\d{3}(?:\1\d{3})*+(?!\d|\1)")
+_THOUSANDS_MARK = re.compile(r"(?<=\d),")
 
 _ARABIC_LETTERS = str.maketrans(
     "\u06a9\u06cc\u0649", "\u0643\u064a\u064a"
@@ -48,6 +54,39 @@ def parts_of(word: str, language: str | None) -> list[tuple[str, str]]:
     if language in _ELIDING_LANGUAGES:  # their stemmers need both versions for accents
         return [(short, short), (without_apostrophes(rest), _POSSESSIVE.sub("", rest))]
     return [("", short), (without_apostrophes(word), _POSSESSIVE.sub("", rest))]
+
+
+def pieces_of(word: str) -> tuple[list[str], str]:
+    """Return the pieces between a word's apostrophes, and an English contraction that follows them.
+
+    "O'Neill's" gives ``(["O", "Neill"], "")``, and "John'll" gives ``(["John"], "'ll")``. There are no pieces
+    if the word stays whole.
+    """
+    word = _POSSESSIVE.sub("", word.translate(_PLAIN_APOSTROPHE))
+    if not _INNER_APOSTROPHE.search(word) or _NEGATION.fullmatch(word):
+        return [], ""
+    contraction = _CONTRACTION.fullmatch(word)
+    word, ending = (word, "") if contraction is None else (contraction[1], f"'{contraction[2]}")
+    return [piece for piece in _INNER_APOSTROPHE.split(word) if piece], ending
+
+
+def with_split_numbers(words: str) -> str:
+    """Return `words` with "17.4" and "17,4" as "17 ,4": it has the word "17", but not the word "4".
+
+    Thousands stay together, so "1.500,25" becomes "1,500 ,25".
+    """
+    return _NUMBER.sub(_split_number, words) if _NUMBER_SEPARATOR.search(words) else words
+
+
+def with_split_thousands(phrase: str) -> str:
+    """Return a phrase with its thousands split too, because "192.168" may begin "192.168.0.1"."""
+    return _THOUSANDS_MARK.sub(" ,", phrase)
+
+
+def _split_number(number: re.Match[str]) -> str:
+    thousands = _THOUSANDS.match(number[0])
+    size = 0 if thousands is None else thousands.end()
+    return _NUMBER_SEPARATOR.sub(",", number[0][:size]) + _NUMBER_SEPARATOR.sub(" ,", number[0][size:])
 
 
 def without_apostrophes(word: str) -> str:

@@ -1,5 +1,8 @@
 """Words in real listings: apostrophes, legal signs, numbers, and letters that keyboards lack."""
 
+import re
+from random import Random
+
 import pytest
 
 from pubsub_cluster import Engine, attr
@@ -31,9 +34,34 @@ WITH_EITHER = [
     ("500 GB", "Disk, 1,500 GB", False),
     ("5 rooms", "Floor 2, 5 rooms", True),
     ("red", "blue,red.Green", True),
+    ("iphone", "Sprzedam iPhone'a 13", True),
+    ("o neill", "O'Neill wetsuit", True),
+    ("o neill wetsuit", "O'Neill's wetsuit", True),
+    ("oneill wetsuit", "O'Neill's wetsuit", True),
+    ("O'Neill", "O Neill", True),
+    ("brien", "O'Brien", True),
+    ("rock n roll", "Rock'n'Roll records", True),
+    ("john", "John'll call", True),
+    ("m", "I'm selling a jacket", False),
+    ("I'm", "I sell", False),
+    ("openssl 3.0", "OpenSSL 3.0.7 fixes a flaw", True),
+    ("ios 17", "iOS 17.4 is out", True),
+    ("ios 17.4", "iOS 17 is out", False),
+    ("ios 17.4", "iOS 17.41", False),
+    ("0.7", "OpenSSL 3.0.7", False),
+    ("2 rooms", "Flat with 2.5 rooms", False),
+    ("2-5 rooms", "Flat with 2.5 rooms", False),
+    ("1.9 tdi", "Golf 1,9 TDI", True),
+    ("2,5 zimmer", "2.5 Zimmer mit Balkon", True),
+    ("disk 1", "Disk, 1,500 GB", False),
+    ("1.500", "USD 1,500.00", True),
+    ("1500", "1,500", False),
+    ("192.168", "from 192.168.0.1", True),
+    ("192.168.1", "from 192.168.1.100", True),
 ]
 WITHOUT_ACCENTS = [
     ("\u06a9\u062a\u0627\u0628", "\u0643\u062a\u0627\u0628", True),
+    ("istanbul", "\u0130stanbul'da kiral\u0131k daire", True),
     ("Hawaii", "Hawai\u02bbi", True),
     ("\u02bb", "a \u02bb b", True),
     ("80 m2", "Flat, 80 m²", True),
@@ -64,3 +92,17 @@ def test_phrases_in_listings(modifiers, cases, is_built):
     for at, (phrase, text, is_found) in enumerate(cases):
         ids = engine.match({"title": text, "items": [{"title": text, "n": 1}]})
         assert (f"{at}" in ids, f"{at} in any" in ids) == (is_found, is_found), (phrase, text)
+
+
+@pytest.mark.parametrize("modifiers", [STEMS, ACCENTS, ACCENTS | STEMS, {"stemmed": "turkish"}], ids=str)
+def test_every_run_of_names_is_found_whatever_joins_them(modifiers):
+    random, engine, cases = Random(1), Engine(), []
+    names = ["O", "Neill", "Rock", "n", "Ankara", "da", "dell", "Acqua", "Zoë", "Київ", "x5"]
+    for at in range(200):
+        text = "".join(random.choice(names) + random.choice("'\u2019` -") for _ in range(5))
+        first = random.randrange(5)
+        phrase = " ".join(re.findall(r"\w+", text)[first : random.randint(first + 1, 5)])
+        engine.subscribe(attr("title").contains_words(phrase, **modifiers), id=f"{at}")
+        cases.append((phrase, text))
+    for at, (phrase, text) in enumerate(cases):
+        assert f"{at}" in engine.match({"title": text}), (phrase, text)

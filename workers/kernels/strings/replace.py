@@ -1,6 +1,6 @@
 """`language.strings.reading.Reading.words` on UTF-8 bytes, from a table of words that Python fills.
 
-A record in the table is `HEAD_BYTES` (the reading's number and three sizes), then the word and its two
+A record in the table is `HEAD_BYTES` (the reading's number and four sizes), then the word and its three
 versions, each with a space after it. A version's size counts that space; it is 0 for a dropped word.
 """
 
@@ -15,10 +15,10 @@ from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A
 
-HEAD_BYTES, SIZE_BYTES_MAX = 4, 255
-READING, WORD_SIZE, FIRST_SIZE, SECOND_SIZE = range(HEAD_BYTES)
+HEAD_BYTES, SIZE_BYTES_MAX = 5, 255
+READING, WORD_SIZE, FIRST_SIZE, SECOND_SIZE, THIRD_SIZE = range(HEAD_BYTES)
 SAME = SIZE_BYTES_MAX
-"""In place of the second size: both versions are the first."""
+"""In place of the second or third size: this version is the one before it."""
 FREE = 0
 _SPACE = 32
 
@@ -71,16 +71,17 @@ def find_record(table: WordTable, place: int, data: U1, start: int, stop: int, r
 
 
 @leaf
-def write_version(records: U1, words: I8, word_count: int, is_second: bool, out: U1, to: int) -> int:
-    """Write one version of a text at `to`; return its end."""
+def write_version(records: U1, words: I8, word_count: int, version: int, out: U1, to: int) -> int:
+    """Write version 0, 1 or 2 of a text at `to`; return its end."""
     out[to] = _SPACE
     to += 1
     for word in range(word_count):
         record = words[word, 1]
         at = record + HEAD_BYTES + int64(records[Index(record + WORD_SIZE)]) + 1
         size = int64(records[Index(record + FIRST_SIZE)])
-        if is_second and records[Index(record + SECOND_SIZE)] != SAME:
-            at, size = at + size, int64(records[Index(record + SECOND_SIZE)])
+        for later in range(record + SECOND_SIZE, record + SECOND_SIZE + version):
+            if records[Index(later)] != SAME:
+                at, size = at + size, int64(records[Index(later)])
         for step in range(size):
             out[Index(to + step)] = records[Index(at + step)]
         to += size
@@ -98,8 +99,9 @@ def index_words(table: WordTable, record: int, stop: int, seed: Word) -> None:
         while slot[place] != FREE:
             place = place + 1 & len(slot) - 1
         slot[place] = record
-        second_size = int64(records[record + SECOND_SIZE])
-        record = last + 1 + int64(records[record + FIRST_SIZE]) + (0 if second_size == SAME else second_size)
+        for field in range(record + FIRST_SIZE, record + HEAD_BYTES):
+            last += 0 if records[field] == SAME else int64(records[field])
+        record = last + 1
 
 
 @kernel
@@ -126,7 +128,8 @@ def replace_words(
             word_count, first = word_count + 1, last + 1
         for word in range(word_count):
             prefetch(records, int64(slot[Index(words[word, 1])]))
-        first, size, is_known, has_second = start[row] + 1, int64(2), True, False
+        first, size, is_known = start[row] + 1, int64(1), True
+        has_second, has_third = False, False
         for word in range(word_count):
             last = words[word, 0]
             words[word, 1] = record = find_record(table, words[word, 1], data, first, last, reading)
@@ -136,16 +139,19 @@ def replace_words(
                     missing[missing_size] = data[at]
                     missing_size += 1
             else:
-                first_size = int64(records[Index(record + FIRST_SIZE)])
-                second_size = int64(records[Index(record + SECOND_SIZE)])
-                has_second |= second_size != SAME
-                size += first_size + (first_size if second_size == SAME else second_size)
+                longest = int64(records[Index(record + FIRST_SIZE)])
+                if records[Index(record + SECOND_SIZE)] != SAME:
+                    has_second, longest = True, max(longest, int64(records[Index(record + SECOND_SIZE)]))
+                if records[Index(record + THIRD_SIZE)] != SAME:
+                    has_third, longest = True, max(longest, int64(records[Index(record + THIRD_SIZE)]))
+                size += longest
             first = last + 1
-        if not is_known or to + size > len(out):
+        if not is_known or to + size * (1 + int(has_second) + int(has_third)) > len(out):
             left_count += 1
             continue
         out_start[row] = to
-        for version in range(1 + int(has_second)):
-            to = write_version(records, words, word_count, version == 1, out, to)
+        for version in range(3):
+            if version == 0 or (has_second if version == 1 else has_third):
+                to = write_version(records, words, word_count, version, out, to)
         out_stop[row] = to
     return to, left_count, missing_size
