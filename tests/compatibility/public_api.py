@@ -23,6 +23,12 @@ DOCUMENTED = [
     "algorithms.registry.make_matcher",
     "client.AsyncPending",
     "client.KEEP",
+    "client.QueueItem",
+    "client.QueueItems",
+    *(f"pipeline.{name}" for name in ("RuleFiles", "RuleTable", "RunningCluster", "match_stream")),
+    *(f"pipeline.{name}" for name in ("arriving_files", "arriving_messages", "match_events", "match_files")),
+    "pipeline.build.job.build",
+    "pipeline.spark.session.get_session",
     "readers.Format",
     "readers.register_format",
     "pipeline.source.register",
@@ -39,7 +45,9 @@ def describe() -> set[str]:
     lines = set(_command("pubsub-cluster", cli))
     for name in (*pubsub_cluster.__all__, *DOCUMENTED):
         module, _, attribute = f"pubsub_cluster.{name}".rpartition(".")
-        value = getattr(importlib.import_module(module), attribute)
+        value = getattr(importlib.import_module(module), attribute, None)
+        if value is None:  # newer than the release that is being recorded
+            continue
         lines.update(_signature(name, value))
         for base in getattr(value, "__mro__", ()):
             if base.__module__.startswith("pubsub_cluster"):

@@ -1,6 +1,6 @@
 """Record the API and the stored formats of the importable version: ``record_release.py VERSION``.
 
-To record an earlier commit, put a checkout of it on ``PYTHONPATH``.
+Put the checkout to record on ``PYTHONPATH``.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import public_api
+import record_queues
 
 from pubsub_cluster import Client, Cluster, Engine, Limits, PoisonBatchError
 from pubsub_cluster.cli.main import cli
@@ -59,7 +60,7 @@ LATER_RULES: dict[str, tuple[str | None, Any, dict[str, Any]]] = {
 }
 TENANT = "acme"
 STORED = ["data", "backup", "layout", "statistics", "matches", "catalogues.json"]
-STORED += ["engine", "service", "expected.json"]
+STORED += ["engine", "service", "expected.json", *record_queues.STORED]
 TRANSIENT = (".log", "lock", "reserve", "-shm")
 WAIT_S_MAX = 600.0
 
@@ -75,6 +76,13 @@ def answers(client: Client | Engine, events: list[dict[str, Any]]) -> list[list[
     """Return the sorted ids that each event matches."""
     matches = client.publish(events, ids=True)
     return [sorted(matches.ids_of(index)) for index in range(len(events))]
+
+
+def unpack(version: str, folder: Path) -> None:
+    """Write what a release stored into `folder`."""
+    with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(folder)
 
 
 def _run_pipeline() -> None:
@@ -164,6 +172,8 @@ def record(version: str) -> None:
         _run_pipeline()
         _run_cluster()
         Path("expected.json").write_text(json.dumps({"engine": _save_engine(), "service": _run_service()}))
+        record_queues.record_queues()
+        record_queues.record_stream()
         with tarfile.open(RELEASES / f"{version}.tar.gz", "x:gz") as archive:
             for name in STORED:
                 archive.add(name, filter=lambda entry: None if entry.name.endswith(TRANSIENT) else entry)

@@ -5,13 +5,12 @@ from __future__ import annotations
 import importlib.util
 import json
 import shutil
-import tarfile
 from pathlib import Path
 from typing import Any
 
 import public_api
 import pytest
-from record_release import ANSWERS, EVENTS, LATER_RULES, RELEASES, TENANT, answers, catalogue
+from record_release import ANSWERS, EVENTS, LATER_RULES, RELEASES, TENANT, answers, catalogue, unpack
 
 from pubsub_cluster import Client, Cluster, Engine, LimitError
 from pubsub_cluster.pipeline import output_kinds
@@ -24,9 +23,7 @@ later_releases = pytest.mark.parametrize("version", [one for one in VERSIONS if 
 
 @pytest.fixture
 def stored(version: str, tmp_data_dir: Path) -> Path:
-    with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
-        archive.extractall(tmp_data_dir)
+    unpack(version, tmp_data_dir)
     (tmp_data_dir / "data").chmod(0o700)
     return tmp_data_dir
 

@@ -1,0 +1,80 @@
+"""The queues, webhooks and sets of a release continue where they were."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from record_queues import EVENTS, RULES, TENANT, start
+from record_release import unpack
+from standardwebhooks import Webhook
+
+from tests.support.webhook_server import WebhookServer
+
+pytestmark = pytest.mark.parametrize("version", ["c594799", "0.2.0"])
+SETTINGS = ("owners", "include", "attempts_max", "on_full", "digest_s", "key", "key_ttl_s")
+
+
+@pytest.fixture
+def stored(version: str, tmp_data_dir: Path) -> Path:
+    unpack(version, tmp_data_dir)
+    (tmp_data_dir / "queues").chmod(0o700)
+    return tmp_data_dir
+
+
+def assert_defined(client, recorded, names):
+    for name, queue in recorded.items():
+        now = client.queue_get(name)
+        assert all(now[one] == queue[one] for one in names if one in queue), (now, queue)
+        assert (queue["webhook"] or {}).items() <= (now["webhook"] or {}).items()
+    assert client.set_members("offers") == ["cheap", "paused"]
+    plan = client.apply("offers", RULES)
+    assert not (plan.added or plan.changed or plan.removed)
+
+
+def drain(client, name):
+    received = []
+    while client.queue_get(name)["backlog"]:
+        items = client.queue_receive(name, wait_s=60)
+        assert items
+        client.queue_ack(name, items)
+        received += items
+    return received
+
+
+@pytest.mark.cluster
+def test_released_queues_deliver_what_was_waiting(stored):
+    recorded = json.loads((stored / "queues.json").read_text())
+    with (
+        WebhookServer() as target,
+        start(stored / "queues") as cluster,
+        cluster.client(tenant=TENANT) as client,
+    ):
+        assert_defined(client, recorded["queues"], (*SETTINGS, "backlog", "dead_letters", "suspended"))
+        assert client.queue_replay("plain") == 1
+        for name in recorded["queues"].keys() - {"hook"}:
+            items = drain(client, name)
+            assert sorted((item.event for item in items), key=str) == EVENTS, name
+            assert {item.ids for item in items} == {("cheap",)}
+            assert name != "plain" or items[0].metadata == [RULES[0]["metadata"]]
+
+        client.queue_put("hook", webhook={"url": target.url, "body": "event"})
+        client.queue_resume("hook")
+        signed = [Webhook(recorded["secret"]).verify(one.body, one.headers) for one in target.take(3)]
+        assert sorted(signed, key=str) == EVENTS
+
+        if "keyed" in recorded["queues"]:
+            new = {"id": 4, "price": 4}
+            client.publish([*EVENTS, new])
+            assert [item.event for item in drain(client, "keyed")] == [new]
+
+
+@pytest.mark.cluster
+def test_released_backup_restores_sets_and_queues(stored, version):
+    recorded = json.loads((stored / "queues.json").read_text())["queues"]
+    with start(stored / "new") as cluster:
+        with cluster.client() as owner:
+            owner.restore(stored / "queues.backup")
+        with cluster.client(tenant=TENANT) as client:
+            assert_defined(client, {} if version == "c594799" else recorded, SETTINGS)  # it saved no queues
