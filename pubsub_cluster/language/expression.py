@@ -253,6 +253,8 @@ def relative(path: Path, scope: str | None) -> Path:
 
 def full_name(path: Path, scope: str | None = None) -> str:
     """Return the attribute at `path`; `scope` is the full name of the enclosing `Quantified`, if any."""
+    if scope is None and len(path) == 1:
+        return cast(str, path[0])
     return ".".join([step for step in (scope, *relative(path, scope)) if isinstance(step, str)])
 
 
@@ -303,4 +305,12 @@ def predicates_of(
 
 def has_computed(expression: Expression) -> bool:
     """Return whether some predicate is not an `Atom`."""
-    return any(not isinstance(predicate, Atom) for predicate, _ in predicates_of(expression))
+    pending = [expression]
+    for node in pending:
+        if type(node) is And or type(node) is Or:
+            pending += node.children
+        elif type(node) is Not:
+            pending.append(node.child)
+        elif type(node) is not Atom:
+            return True
+    return False

@@ -11,6 +11,7 @@ domains get closed integer bounds.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from functools import lru_cache
 from itertools import repeat
@@ -35,6 +36,7 @@ TypedConstant = tuple[ValueKind, CanonicalConstant]
 
 # Text operators that check their pattern when it is compiled.
 _COMPILED: Final = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS})
+_ASCII_WORD: Final = re.compile("[A-Za-z0-9]")
 _AFFIXES: Final = frozenset({Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS})
 _ORDERED_COMPARISONS: Final = WITH_ORDER & COMPARISONS
 # Domains whose canonical values are the values themselves, by what they compare with.
@@ -328,7 +330,8 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
 
 def _text_predicate(name: str | None, atom: Atom) -> Predicate:
     operator, pattern = atom.operator, atom.value
-    if operator in _COMPILED:
+    # A phrase is valid if it has a word. Splitting and stemming it would be most of the work for a search.
+    if operator in _COMPILED and not (operator is Operator.WORDS and _ASCII_WORD.search(str(pattern))):
         compile_operator(operator.value, str(pattern), atom.ignore_case, atom.ignore_accents, atom.stemmed)
     return Predicate(
         PredicateKind.TEXT,

@@ -25,17 +25,13 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
 from pubsub_cluster.language.checks.storage import with_check
 from pubsub_cluster.language.compiler.canonical import canonical_literal, intersection
-from pubsub_cluster.language.compiler.split import ADDED_LEVELS, split
+from pubsub_cluster.language.compiler.split import ADDED_LEVELS, check_for, necessary_condition
 from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
 EXPANSIONS_MAX, KEPT_PREDICATES_MAX = 512, 24
 """Expansions to DNF that are cached, and the predicates in one."""
-
-
-class _NeedsCheck(Exception):
-    """The walk met a computed predicate."""
 
 
 class _Group(NamedTuple):
@@ -80,14 +76,9 @@ def normalise(
     LimitError
         Nested too deep.
     """
-    predicates = Predicates(schema, limits)
-    try:
-        return predicates.normal_form(predicates.node(expression, False, 0))
-    except _NeedsCheck:
-        necessary, check = split(expression, schema)
-    predicates = Predicates(schema, limits)
-    form = predicates.normal_form(predicates.node(necessary, False, -ADDED_LEVELS))
-    return form if never(form) else with_check(form, check)
+    predicates = Predicates(schema, limits, expression)
+    form = predicates.normal_form(predicates.node(expression, False, 0))
+    return form if predicates.check is None or never(form) else with_check(form, predicates.check)
 
 
 def never(form: NormalForm) -> bool:
@@ -96,11 +87,17 @@ def never(form: NormalForm) -> bool:
 
 
 class Predicates:
-    """The distinct predicates of one expression, and the walk that finds them."""
+    """The distinct predicates of one expression, and the walk that finds them.
 
-    __slots__ = ("found", "limits", "schema")
+    The walk replaces a computed predicate by its necessary condition. At the first, it makes the `check` of
+    `root`.
+    """
 
-    def __init__(self, schema: Schema, limits: Limits) -> None:
+    __slots__ = ("check", "found", "limits", "root", "schema")
+
+    def __init__(self, schema: Schema, limits: Limits, root: Expression | None = None) -> None:
+        self.root = root
+        self.check: Expression | None = None
         self.schema = schema
         self.limits = limits
         self.found: dict[Predicate, int] = {}
@@ -113,16 +110,23 @@ class Predicates:
                 return TRUE_NODE if negated else FALSE_NODE
             predicate, predicate_negated = literal
             return 2 * self.found.setdefault(predicate, len(self.found)) + (predicate_negated is not negated)
-        if isinstance(expression, Computed):
-            raise _NeedsCheck
-        depth += 1
-        check_depth(depth, self.limits)
+        if type(expression) is And or type(expression) is Or:
+            check_depth(depth + 1, self.limits)
+            children = [self.node(child, negated, depth + 1) for child in expression.children]
+            return (
+                children[0]
+                if len(children) == 1
+                else joined((type(expression) is And) is not negated, children)
+            )
         if type(expression) is Not:
-            return self.node(expression.child, not negated, depth)
-        if type(expression) is not And and type(expression) is not Or:
+            check_depth(depth + 1, self.limits)
+            return self.node(expression.child, not negated, depth + 1)
+        if not isinstance(expression, Computed):
             raise ExpressionError("an expression is made of And, Or, Not and Atom", seen=expression)
-        is_and = (type(expression) is And) is not negated
-        return joined(is_and, [self.node(child, negated, depth) for child in expression.children])
+        if self.check is None:
+            assert self.root is not None
+            self.check = check_for(self.root, self.schema)
+        return self.node(necessary_condition(expression, self.schema, negated), False, -ADDED_LEVELS)
 
     def normal_form(self, root: Node) -> NormalForm:
         """Return the normal form of an expression whose walk gave `root`."""

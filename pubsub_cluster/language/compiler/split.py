@@ -44,37 +44,41 @@ _AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}"
 _WILDCARD = re.compile(r"[*?\\]")
 
 
-def split(expression: Expression, schema: Schema) -> tuple[Expression, Expression]:
-    """Return the necessary condition, and the check over canonical values. Raises as `normalise`."""
+def check_for(expression: Expression, schema: Schema) -> Expression:
+    """Return the check, over canonical values. Raises as `normalise`."""
 
     def of_atom(atom: Atom, scope: str | None) -> Expression:
         return checked_atom(atom, canonical_literal(with_full_names(atom, scope), schema))
 
-    check = undecided(expression, schema, of_atom)
-    return necessary_condition(expression, schema), check
+    return undecided(expression, schema, of_atom)
 
 
-def necessary_condition(expression: Expression, schema: Schema) -> Expression:
-    """Return the first result of `split`."""
-    return _necessary(expression, False, schema, None)
+def necessary_condition(expression: Expression, schema: Schema, negated: bool = False) -> Expression:
+    """Return the necessary condition of an expression, or of its negation."""
+    return _necessary(expression, negated, schema, None)
 
 
 def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:
     """Return the conjuncts that need a check, with ``of_atom(atom, scope)`` in place of each atom."""
-    parts = [_canonical(each, schema, None, of_atom) for each in _conjuncts(expression) if has_computed(each)]
+    parts = [_canonical(each, schema, None, of_atom) for each in _computed_conjuncts(expression)]
     return parts[0] if len(parts) == 1 else And(tuple(parts))
 
 
-def _conjuncts(expression: Expression) -> Iterator[Expression]:
-    if isinstance(expression, And):
-        for child in expression.children:
-            yield from _conjuncts(child)
-    else:
-        yield expression
+def _computed_conjuncts(expression: Expression) -> list[Expression]:
+    if type(expression) is And:
+        return [
+            one
+            for child in expression.children
+            if type(child) is not Atom
+            for one in _computed_conjuncts(child)
+        ]
+    return [expression] if has_computed(expression) else []
 
 
 def _necessary(node: Expression, negated: bool, schema: Schema, scope: str | None) -> Expression:
     """Return a condition on the whole event that follows if the node, or its negation, holds."""
+    if isinstance(node, Within):
+        return _TRUE if negated else Or(tuple(_boxes(node, schema, scope)))
     if isinstance(node, Not):
         return _necessary(node.child, not negated, schema, scope)
     if isinstance(node, And | Or):
@@ -90,8 +94,6 @@ def _necessary(node: Expression, negated: bool, schema: Schema, scope: str | Non
         return _necessary(node.condition, negated, schema, full_name(node.path, scope))
     if isinstance(node, Comparison) and not negated:
         return And(tuple(Atom(full_name(path, scope), Operator.EXISTS) for path in paths_of(node)))
-    if isinstance(node, Within) and not negated:
-        return Or(tuple(_boxes(node, schema, scope)))
     return _TRUE
 
 

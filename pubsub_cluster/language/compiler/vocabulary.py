@@ -41,7 +41,7 @@ UNNUMBERED: Final = -1
 # Compact JSON, and the spacing of `json.dumps`.
 _STYLES: Final = ((b'{"and":[{', b"},{"), (b'{"and": [{', b"}, {"))
 _END: Final = b"}]}"
-_COMPUTED: Final = re.compile(rb'"(?:where|left|meters)":|"op": ?"is ')  # not worth parsing here
+_COMPUTED: Final = re.compile(rb'"(?:where|left|meters|dialect)":|"op": ?"is ')  # not worth parsing here
 _decode_json: Final = msgspec.json.Decoder().decode
 
 

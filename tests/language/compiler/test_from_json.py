@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.from_json import LITERALS_KEPT_MAX, JsonCompiler
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.language.schema import EMPTY_SCHEMA, Attribute, DomainKind, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json, expression_to_json
 from tests.support import strategies
 from tests.support.vectors import load_vectors
@@ -75,6 +76,48 @@ def test_fast_path_agrees_with_the_general_path_on_the_vectors() -> None:
 )
 def test_fast_path_errors_equal_those_of_the_general_path(obj: Any) -> None:
     same(JsonCompiler(), obj, EMPTY_SCHEMA, Limits())
+
+
+@pytest.mark.parametrize(
+    "limits", [Limits(), SMALL, Limits(nodes_per_subscription_max=9), Limits(nesting_depth_max=2)]
+)
+@pytest.mark.parametrize("schema", [EMPTY_SCHEMA, Schema([Attribute("a", DomainKind.STRING, unique=True)])])
+def test_filters_beside_other_conditions_agree_with_the_general_path(schema: Schema, limits: Limits) -> None:
+    rng, compiler = random.Random(1), JsonCompiler(schema, limits)
+
+    def leaf() -> Any:
+        text = " ".join(
+            rng.choices(["red", "-red", "é", "OR", '"a b"', "™", "bike", "&"], k=rng.randrange(4))
+        )
+        search = {"text": text, "fields": rng.sample("abc", rng.randint(1, 3))}
+        circle = {
+            "point": rng.sample("axy", 2),
+            "op": "within",
+            "meters": 900,
+            "lat": rng.choice([1, 90, 91]),
+        }
+        return rng.choice(
+            [
+                {"dialect": "search", "filter": search},
+                {"dialect": "search", "filter": text},
+                {
+                    "dialect": "sql",
+                    "filter": rng.choice(["a IN ('x', 'y')", "x = 1", "x = TRUE", "x + 1 > y"]),
+                },
+                {"dialect": "eventbridge", "filter": {"a": ["x", {"prefix": "long"}], "x": [1, True]}},
+                circle | {"lon": rng.choice([2, 179.999])},
+                {"attr": rng.choice("ax"), "op": ">", "value": rng.choice([1, "x"])},
+            ]
+        )
+
+    def tree(depth: int) -> Any:
+        if not depth or rng.random() < 0.3:
+            return leaf()
+        connective = rng.choice(["and", "and", "or", "not"])
+        return {connective: tree(depth - 1) if connective == "not" else [tree(depth - 1) for _ in range(3)]}
+
+    for _ in range(300):
+        same(compiler, tree(rng.randint(1, 2)), schema, limits)
 
 
 def test_equal_constants_of_different_types_are_distinguished() -> None:
