@@ -136,6 +136,7 @@ def build_layout(
             program_code=program_code,
             program_row=source.program_row.astype(np.int32),
             computed=work.computed,
+            prepared=np.zeros(0, np.uint8),
             **indexed.columns,
         )
     )

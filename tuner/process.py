@@ -31,7 +31,7 @@ from pubsub_cluster.protocol.batch.tenants import TENANTS_FIELD, event_tenants
 from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.store import rows_for
-from pubsub_cluster.shm.index.layout import layout_lengths, move_layout
+from pubsub_cluster.shm.index.layout import is_worth_preparing, layout_lengths, move_layout
 from pubsub_cluster.shm.segments.owner import Owner, unlink_segment
 from pubsub_cluster.system.entry_points import DELIVERY_MEASURE_MODULE
 from pubsub_cluster.system.fault_points import fault_point
@@ -242,6 +242,11 @@ class TunerLoop:
                 constants=self._constants,
                 now_us=request.now_us,
             )
+            if is_worth_preparing(arrays, catalogue):
+                # Imported only now, because it loads Numba.
+                from pubsub_cluster.workers.matching.prepared import with_prepared
+
+                arrays = with_prepared(catalogue, arrays)
             built_s = time.perf_counter()
             cost: list[float] = arrays.partition_cost.tolist()
             constants = self._constants or DEFAULT_CONSTANTS

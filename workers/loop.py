@@ -89,10 +89,11 @@ class WorkerLoop:
             if self._parked and not self._wait_with_parked():
                 continue
             try:
-                body = self._socket.recv(zmq.NOBLOCK if self._parked or self._swap.is_pending else 0)
+                body = self._socket.recv(zmq.NOBLOCK if self._parked or self._has_work else 0)
             except zmq.Again:  # no message is waiting
                 self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
+                self._report_costs()
             else:
                 self._handle(wire.decode_to_worker(body))
             for attached in self._swap.work():
@@ -102,13 +103,18 @@ class WorkerLoop:
         self._context.destroy(linger=0)
         return 0
 
+    @property
+    def _has_work(self) -> bool:
+        """Whether there are slices to run while no message waits."""
+        return self._swap.is_pending or self._costs.is_pending
+
     def _wait_with_parked(self) -> bool:
         """Wait for a message or a parked task's output; return False if there was only output."""
         poller = zmq.Poller()
         poller.register(self._socket, zmq.POLLIN)
         for slow in self._parked.values():
             poller.register(slow.descriptor, zmq.POLLIN)
-        ready = dict(poller.poll(0 if self._swap.is_pending else int(HEARTBEAT_S * 1_000)))
+        ready = dict(poller.poll(0 if self._has_work else int(HEARTBEAT_S * 1_000)))
         for task_id, slow in list(self._parked.items()):
             if slow.descriptor in ready and slow.read():
                 self._finished[task_id] = self._parked.pop(task_id)
@@ -116,15 +122,15 @@ class WorkerLoop:
         return not ready or self._socket in ready
 
     def _heartbeat(self) -> None:
-        """Send a heartbeat, throttled during a swap, and release freed memory when idle."""
-        now_s = time.monotonic()
-        if not self._swap.is_pending or now_s >= self._heartbeat_at_s:
+        """Send a heartbeat, throttled during other work, and release freed memory when idle."""
+        now_s, is_idle = time.monotonic(), not self._has_work
+        if is_idle or now_s >= self._heartbeat_at_s:
             self._heartbeat_at_s = now_s + HEARTBEAT_S
             self._send(wire.Heartbeat())
             if self._counted_ns:  # configured
                 self._count_busy()
-                self._report_costs()
-        if self._has_freed and not self._swap.is_pending:  # there was nothing to do for a second
+                self._costs.start_if_due(self._matcher, now_s, is_idle)
+        if self._has_freed and is_idle:  # there was nothing to do for a second
             self._has_freed = False
             release_memory()
 
@@ -175,9 +181,8 @@ class WorkerLoop:
             yield from forget_pages(catalogue.reader.columns.handle)
 
     def _unmap(self, generations: list[int]) -> None:
-        if generations:
-            self._report_costs()  # the last task may be of one of them
         for generation in generations:
+            self._costs.before_drop(self._matcher, generation)
             self._matcher.drop(generation)
             self._has_freed = True
 
@@ -260,8 +265,8 @@ class WorkerLoop:
             counters.add("events", len(matched.offsets) - 1)
         if (now_s := time.monotonic()) >= self._count_at_s:
             self._count_busy()
-            if now_s >= self._costs.due_at_s:
-                self._report_costs()
+            self._costs.start_if_due(self._matcher, now_s, is_idle=False)
+            self._report_costs()  # a worker that is never idle reports too
 
     def _match_or_park(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
         try:
@@ -297,7 +302,7 @@ class WorkerLoop:
         return Matched(np.frombuffer(offsets, np.int64).copy(), np.frombuffer(rows, np.int32).copy(), *rest)
 
     def _report_costs(self) -> None:
-        if (report := self._costs.take(self._matcher)) is not None:
+        if (report := self._costs.step()) is not None:
             self._send(report)
 
     def _count_busy(self) -> None:

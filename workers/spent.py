@@ -37,10 +37,16 @@ class Spent(NamedTuple):
     @classmethod
     def joined(cls, parts: Sequence[Spent]) -> Spent:
         """Return the sum of parts with the same kind of key; each key occurs once."""
-        keys = np.concatenate([np.zeros(0, np.int64), *(part.keys for part in parts)])
+        test_count, keys, ns = cls.chained(parts)
         distinct, at = np.unique(keys, return_inverse=True)
-        ns = np.bincount(at, np.concatenate([np.zeros(0), *(part.ns for part in parts)]))
-        return cls(sum(part.test_count for part in parts), distinct, ns.astype(np.float64))
+        return cls(test_count, distinct, np.bincount(at, ns).astype(np.float64))
+
+    @classmethod
+    def chained(cls, parts: Sequence[Spent]) -> Spent:
+        """As `joined`, but without sorting, so that a key may occur more than once."""
+        keys = np.concatenate([np.zeros(0, np.int64), *(part.keys for part in parts)])
+        ns = np.concatenate([np.zeros(0), *(part.ns for part in parts)])
+        return cls(sum(part.test_count for part in parts), keys, ns)
 
     def renumbered(self, number: I4) -> Spent:
         """Return the same with ``number[key]`` as keys."""

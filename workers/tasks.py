@@ -27,7 +27,7 @@ from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.matching.costs import MeasuredCosts
+from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
@@ -120,9 +120,16 @@ class TaskMatcher:
 
     def costs(self, task: wire.Task) -> MeasuredCosts:
         """Return what each row has cost so far in the task's generation; other matchers measure nothing."""
+        scan = self.cost_scan(task)
+        return MeasuredCosts(0, 0, np.zeros(0, np.int32), np.zeros(0)) if scan is None else scan.total()
+
+    def cost_scan(self, task: wire.Task) -> CostScan | None:
+        """Return the means to compute `costs` in steps, if anything is measured."""
         if not self._has_layouts:
-            return MeasuredCosts(0, 0, np.zeros(0, np.int32), np.zeros(0))
-        return self.engine.costs(task.generation, CatalogueCounts(*task.counts), task.version)
+            return None
+        counts = CatalogueCounts(*task.counts)
+        self.catalogues.of(task.generation).visibility.tenants.follow(counts.owners)
+        return self.engine.cost_scan(task.generation, counts, task.version)
 
     def patterns(self, task: wire.Task) -> PatternUse:
         """Return the patterns of the visible subscriptions of the task's tenant."""

@@ -37,6 +37,7 @@ from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.cache import TextCache
 from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.search_plan import plan_search
 
 ATTRIBUTES = ("CommandLine", "Image", "TargetObject", "Hashes", "ContextInfo")
 EVENT_STEP = 10
@@ -93,7 +94,7 @@ def own(problem: Problem) -> Pass:
         )
         for needle in problem.needles
     ]
-    search = TextSearch(list(enumerate(predicates)))
+    search = TextSearch(plan_search(list(enumerate(predicates))), predicates.__getitem__)
     encoded = [text.encode() for text in problem.texts]
     stop = np.cumsum([len(text) for text in encoded]).astype(np.int64)
     start = stop - np.array([len(text) for text in encoded], np.int64)

@@ -6,6 +6,7 @@ unallocated, and reading them would allocate memory.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -181,6 +182,19 @@ class CatalogueReader:
 
     def _text(self, start: np.int64, size: np.int32) -> str:
         return self.columns.heap[int(start) : int(start) + int(size)].tobytes().decode()
+
+
+class SomePredicates(Sequence[Predicate]):
+    """The predicates with some numbers, each decoded when it is read."""
+
+    def __init__(self, catalogue: CatalogueReader, numbers: I4) -> None:
+        self._catalogue, self._numbers = catalogue, numbers
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def __getitem__(self, at: Any) -> Any:
+        return self._catalogue.predicate(self._numbers.item(at))
 
 
 def _windows(data: U1, size: int) -> npt.NDArray[np.void]:

@@ -8,9 +8,11 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.tenants import MARK, tenant_key, tenant_of
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 
+_UNREAD = -1
+
 
 class RowTenants:
-    """The tenant keys of one catalogue's rows."""
+    """The tenant keys of one catalogue's rows. An owner's name is decoded only when it is needed."""
 
     def __init__(self, catalogue: CatalogueReader) -> None:
         self._catalogue = catalogue
@@ -22,14 +24,19 @@ class RowTenants:
         first, columns = self._owner_count, self._catalogue.columns
         if owner_count > first:
             initials = columns.heap[columns.owner_name_start[first:owner_count]]
-            marked = (first + np.flatnonzero(initials == ord(MARK[0]))).tolist()
-            if marked and len(self._keys) <= owner_count:
+            marked = first + np.flatnonzero(initials == ord(MARK[0]))
+            if len(marked) and len(self._keys) <= owner_count:
                 self._keys = np.append(self._keys, np.zeros(owner_count, np.int64))
-            for owner_idx in marked:
-                self._keys[owner_idx] = tenant_key(tenant_of(self._catalogue.owner_name(owner_idx)))
+            self._keys[marked] = _UNREAD
             self._owner_count = owner_count
         return len(self._keys) > 1
 
     def of(self, rows: I4 | I8) -> I8:
         """Return the tenant key of each row; `follow` must have read their owners."""
-        return self._keys.take(self._catalogue.columns.owner.take(rows), mode="clip")
+        owners = self._catalogue.columns.owner.take(rows)
+        keys = self._keys.take(owners, mode="clip")
+        if _UNREAD not in keys:
+            return keys
+        for owner_idx in np.unique(np.maximum(owners[keys == _UNREAD], 0)).tolist():
+            self._keys[owner_idx] = tenant_key(tenant_of(self._catalogue.owner_name(owner_idx)))
+        return self._keys.take(owners, mode="clip")

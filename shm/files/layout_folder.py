@@ -52,6 +52,8 @@ _TREE_VERSION, _WITHOUT_TREE_VERSION = 2_275_185_018, 1_455_972_216
 """Layout versions that differ only in the columns of an optional tree."""
 _EARLIER_VERSIONS, _COMPUTED_VERSION = (_TREE_VERSION, _WITHOUT_TREE_VERSION), 4_008_426_260
 """The latter adds the column ``computed``, which is empty for the others."""
+_OPTIONAL = "prepared"
+"""This column is a cache, which other releases ignore. So it is no part of the format."""
 _CATALOGUE, _LAYOUT = "catalogue.", "layout."
 _CATALOGUE_COLUMNS = [name for name in CatalogueColumns._fields if name != "removed_version"]
 
@@ -202,10 +204,10 @@ def catalogue_in(file: PackedFile, counts: list[int]) -> PackedCatalogue:
 
 def layout_in(file: PackedFile) -> LayoutView:
     """Return the layout of `add_part`, mapped; raises `StoreError`."""
-    if file.facts.get("versions", [0, 0])[1] not in _EARLIER_VERSIONS:
-        return LayoutView(**_columns(file, _LAYOUT, LayoutView._fields))
-    columns = _columns(file, _LAYOUT, [name for name in LayoutView._fields if name != "computed"])
-    return LayoutView(**columns, computed=empty_layout().computed)
+    absent = set() if file.has_column(_LAYOUT + _OPTIONAL) else {_OPTIONAL}
+    if file.facts.get("versions", [0, 0])[1] in _EARLIER_VERSIONS:
+        absent.add("computed")
+    return empty_layout()._replace(**_columns(file, _LAYOUT, set(LayoutView._fields) - absent))
 
 
 def map_part(path: Path) -> MappedPart:
@@ -310,7 +312,7 @@ def _columns(file: PackedFile, prefix: str, names: Any) -> dict[str, Any]:
 
 def part_versions() -> list[int]:
     """Return the format of the parts that this release writes."""
-    return [layout_version("catalogue"), layout_version("layout")]
+    return [layout_version("catalogue"), layout_version("layout", without=_OPTIONAL)]
 
 
 def generation_name(generation: int) -> str:

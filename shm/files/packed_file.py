@@ -198,6 +198,10 @@ class PackedFile:
         """Return the names of the columns."""
         return list(self._sections)
 
+    def has_column(self, name: str) -> bool:
+        """Return whether the file has a column."""
+        return name in self._sections
+
     def column(self, name: str) -> npt.NDArray[Any]:
         """Return a column after checking it; read-only, and valid while the file is open.
 

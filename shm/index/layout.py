@@ -22,7 +22,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U1, U8
-from pubsub_cluster.shm.catalogue import CatalogueCounts
+from pubsub_cluster.language.predicate import PredicateKind
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import TEST_WIDTH, CodeSpaces
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner
@@ -42,6 +43,8 @@ COMPUTED = -1
 """In `attribute_catalogue`: a computed attribute (`tuner.model.computed`). These come last."""
 COMPUTED_WORDS = 4
 """An item of `computed`: the attribute, a row with the check, the number of its part, and 1 for a term."""
+
+PREPARED_FROM_TEXTS, PREPARED_FROM_CONSTANTS = 256, 65_536
 
 ArrayT = TypeVar("ArrayT", bound=npt.NDArray[Any])
 
@@ -96,6 +99,7 @@ class LayoutView(NamedTuple):
     program_code: I4
     program_row: I4
     computed: I4
+    prepared: U1
 
     @property
     def generation(self) -> int:
@@ -171,6 +175,16 @@ def freeze_layout(arrays: LayoutArrays) -> LayoutArrays:
     return LayoutView(*views)
 
 
+def is_worth_preparing(layout: LayoutView, catalogue: CatalogueReader) -> bool:
+    """Return whether filling the column ``prepared`` would save each reader more than a few milliseconds."""
+    kinds = catalogue.columns.predicate_kind[: layout.counts.predicates]
+    constant_count = len(layout.number_whole) + len(layout.text_prefix)
+    return (
+        np.count_nonzero(kinds >= PredicateKind.TEXT) > PREPARED_FROM_TEXTS
+        or constant_count > PREPARED_FROM_CONSTANTS
+    )
+
+
 def layout_info(
     generation: int,
     version: int,
@@ -239,6 +253,7 @@ def empty_layout(generation: int = 0, partition_count: int = 1) -> LayoutArrays:
         program_code=none4,
         program_row=none4,
         computed=none4,
+        prepared=none1,
     )
     return freeze_layout(columns)
 
@@ -270,6 +285,7 @@ def layout_lengths(arrays: LayoutArrays) -> dict[str, int]:
         "programs": len(arrays.program_row),
         "codes": len(arrays.program_code),
         "computed": len(arrays.computed) // COMPUTED_WORDS,
+        "prepared_bytes": len(arrays.prepared),
     }
 
 

@@ -58,9 +58,9 @@ def length_symbols(family: str) -> tuple[str, ...]:
     return tuple(names)
 
 
-def layout_version(family: str) -> int:
-    """Return the checksum of a family's table: what a stamp carries as layout version."""
-    shape = [(column.name, column.dtype, column.length_symbol) for column in FAMILIES[family]]
+def layout_version(family: str, without: str = "") -> int:
+    """Return the checksum of a family's columns but `without`: what a stamp carries as layout version."""
+    shape = [(one.name, one.dtype, one.length_symbol) for one in FAMILIES[family] if one.name != without]
     return zlib.crc32(repr((shape, FRAMES[family][:3])).encode())
 
 

@@ -238,6 +238,7 @@ _LAYOUT = _columns(
         "",
         "attribute, catalogue row, part of its check, 1 for the part's term",
     ),
+    ("prepared", "u1", "prepared_bytes", "byte", "optional, see workers.matching.prepared"),
 )
 
 _BATCH_CHUNK = _columns(

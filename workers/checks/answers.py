@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from time import perf_counter_ns
+from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.arrays import I8, U1
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
@@ -26,8 +27,24 @@ from pubsub_cluster.workers.strings.like import encode_like, encode_needle
 QUESTIONS_MIN, QUESTIONS_KEPT_MAX = 256, 1 << 14
 SCREEN_CHOICES_MAX, SCREEN_NEEDLES_MAX = 3, 8
 """A screen reads the text once for each needle, so with more of them the test itself is quicker."""
-SCREENS_AHEAD_MAX = 20_000
-"""At a time. They take a few seconds, during which a worker matches nothing."""
+
+
+class ReadyScreens(NamedTuple):
+    """Screens that were written in advance: each one's constant, and its start in `code`."""
+
+    constants: I8
+    starts: I8
+    code: I8
+    pattern: U1
+
+
+def write_screens(constants: I8, tests: I8, predicates: Iterable[Predicate]) -> ReadyScreens:
+    """Return the screens of some tests, for `Answers.start_with`."""
+    code, pattern = array("q", [0]), bytearray()
+    starts = [_write_screen(code, pattern, *one) for one in zip(tests.tolist(), predicates, strict=True)]
+    return ReadyScreens(
+        constants, np.array(starts, np.int64), np.array(code, np.int64), np.frombuffer(pattern, np.uint8)
+    )
 
 
 class Answers:
@@ -81,12 +98,12 @@ class Answers:
         held = self._run(table[at, : asked.ANSWER].tolist(), batch, outline, meter)
         table[at, asked.ANSWER] = [op.HOLDS if holds else op.FAILS for holds in held]
 
-    def screen_ahead(self, constants: I8, tests: I8) -> None:
-        """Write the screens that these tests lack now, instead of when an event first reaches them."""
-        first = _with_room(self.arrays[0].first, int(constants.max(initial=0)) + 1)
-        new = np.flatnonzero(first[constants] == 0)[:SCREENS_AHEAD_MAX]
-        if len(new):
-            self._add_screens(np.column_stack((constants[new], tests[new])).tolist())
+    def start_with(self, ready: ReadyScreens) -> None:
+        """Replace all screens. Those of other tests are written when an event reaches them."""
+        first = np.zeros(int(ready.constants.max(initial=-1)) + 1, np.int32)
+        first[ready.constants] = ready.starts
+        self._code, self._pattern = array("q", ready.code.tobytes()), bytearray(ready.pattern.data)
+        self.arrays = op.Screens(first, ready.code.copy(), ready.pattern.copy()), self.arrays[1]
 
     def _run(
         self, questions: list[list[int]], batch: EventBatch, outline: op.Outline, meter: RowMeter
@@ -122,7 +139,10 @@ class Answers:
     def _add_screens(self, tests: list[list[int]]) -> None:
         (first, code, pattern), questions = self.arrays
         code_size, pattern_size = len(self._code), len(self._pattern)
-        starts = [self._write_screen(constant, number) for constant, number in tests]
+        starts = [
+            _write_screen(self._code, self._pattern, number, self._predicate_of(constant, number))
+            for constant, number in tests
+        ]
         constants = [constant for constant, _ in tests]
         first = _with_room(first, max(constants, default=0) + 1)
         code, pattern = _with_room(code, len(self._code)), _with_room(pattern, len(self._pattern))
@@ -131,17 +151,19 @@ class Answers:
         self.arrays = op.Screens(first, code, pattern), questions
         first[constants] = starts  # last, so that an interrupted call leaves no incomplete screen
 
-    def _write_screen(self, constant: int, number: int) -> int:
-        choices, is_decided = _screen_of(self._predicate_of(constant, number))
-        start = len(self._code)
-        self._code.extend((number, is_decided))
-        for choice in choices:
-            for pattern in choice:
-                self._code.append(len(self._pattern) + 1)
-                self._pattern += pattern
-            self._code[-1] *= -1
-        self._code.append(0)
-        return start
+
+def _write_screen(code: array[int], patterns: bytearray, number: int, predicate: Predicate) -> int:
+    """Append the screen of test `number`; return where it starts in `code`."""
+    choices, is_decided = _screen_of(predicate)
+    start = len(code)
+    code.extend((number, is_decided))
+    for choice in choices:
+        for pattern in choice:
+            code.append(len(patterns) + 1)
+            patterns += pattern
+        code[-1] *= -1
+    code.append(0)
+    return start
 
 
 def _screen_of(predicate: Predicate) -> tuple[list[list[bytes]], bool]:

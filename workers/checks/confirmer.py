@@ -6,9 +6,8 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.workers.checks.checker import Checker
-from pubsub_cluster.workers.checks.deferred import DeferredPredicates
+from pubsub_cluster.workers.checks.deferred import DeferredPlan, DeferredPredicates
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.events.batch import EventBatch
 
@@ -21,14 +20,14 @@ class Confirmer:
     """
 
     def __init__(
-        self, checker: Checker, layout: LayoutView, base_rows: int, previous: Confirmer | None = None
+        self, checker: Checker, deferred: DeferredPlan, base_rows: int, previous: Confirmer | None = None
     ) -> None:
         self.checker = checker
         self._counts: CatalogueCounts | None = None
         self._has_checks = self._has_deferred = False  # below these counts
         self.meter = RowMeter(checker.catalogue)
         self.deferred: DeferredPredicates = DeferredPredicates(
-            checker.catalogue, layout, base_rows, self.meter, previous.deferred if previous else None
+            checker.catalogue, deferred, base_rows, self.meter, previous.deferred if previous else None
         )
 
     def is_needed(self, counts: CatalogueCounts) -> bool:

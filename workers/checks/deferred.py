@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from functools import cached_property, lru_cache
+from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import LayoutView, frozen
-from pubsub_cluster.workers.checks.answers import Answers
+from pubsub_cluster.workers.checks.answers import Answers, ReadyScreens, write_screens
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.delta.keyed import catalogue_sources
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -37,26 +38,41 @@ _find_deferred = FixedSignature(kernels.find_deferred)
 _run_deferred = FixedSignature(kernels.run_deferred)
 
 
+class DeferredPlan(NamedTuple):
+    """A mark for each catalogue predicate that a layout has deferred, empty if none; and their screens."""
+
+    mask: U1
+    screens: ReadyScreens
+
+
+def plan_deferred(catalogue: CatalogueReader, layout: LayoutView) -> DeferredPlan:
+    """Return what a layout has deferred: every text predicate and comparison without a bit."""
+    columns = catalogue.columns
+    is_deferred = columns.predicate_kind[: layout.counts.predicates] >= PredicateKind.TEXT
+    is_deferred[layout.bit_catalogue] = False
+    # Finding a regular expression's literals takes as long as matching dozens of events.
+    regexes = np.flatnonzero(is_deferred & (columns.predicate_operator[: len(is_deferred)] == _MATCHES))
+    constants = columns.predicate_constant_start[regexes].astype(np.int64)
+    screens = write_screens(constants, ~regexes, map(catalogue.predicate, regexes.tolist()))
+    return DeferredPlan(is_deferred.astype(np.uint8) if is_deferred.any() else np.zeros(0, np.uint8), screens)
+
+
 class DeferredPredicates:
     """Confirms the candidates of one generation: of its layout, and of the delta from `base_rows` on.
 
-    A layout does not list what it has deferred. That is every text predicate and comparison without a bit.
     The screens and compiled patterns of `previous`, another generation of the same catalogue, are shared.
     """
 
     def __init__(
         self,
         catalogue: CatalogueReader,
-        layout: LayoutView,
+        plan: DeferredPlan,
         base_rows: int,
         meter: RowMeter,
         previous: DeferredPredicates | None = None,
     ) -> None:
         self._catalogue, self._meter, columns = catalogue, meter, catalogue.columns
-        is_deferred = columns.predicate_kind[: layout.counts.predicates] >= PredicateKind.TEXT
-        is_deferred[layout.bit_catalogue] = False
-        self._has_deferred = bool(is_deferred.any())
-        mask = is_deferred.astype(np.uint8) if self._has_deferred else np.zeros(0, np.uint8)
+        self._has_deferred, mask = len(plan.mask) > 0, plan.mask.copy()  # the delta adds to it
         sources = (frozen(getattr(columns, name)) for name in kernels.Rows._fields[:4])
         self._rows = kernels.Rows._make((*sources, mask, base_rows))
         self._has_comparisons = False
@@ -71,9 +87,8 @@ class DeferredPredicates:
         self._answers: Answers = (
             previous._answers if previous else Answers(lambda _, test: predicate(~test), STEP_NAME)
         )
-        # Finding a regular expression's literals takes as long as matching dozens of events.
-        regexes = np.flatnonzero(is_deferred & (columns.predicate_operator[: len(is_deferred)] == _MATCHES))
-        self._answers.screen_ahead(columns.predicate_constant_start[regexes].astype(np.int64), ~regexes)
+        if len(plan.screens.starts):
+            self._answers.start_with(plan.screens)
 
     def add(self, predicates: I4) -> None:
         """Note predicates that a part of the delta has deferred."""

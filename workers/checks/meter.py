@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from functools import cached_property
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import F8
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.kernels.checks import instructions as op
-from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.spent import STEP_NS
 
 
 class RowMeter:
@@ -18,7 +18,6 @@ class RowMeter:
 
     def __init__(self, catalogue: CatalogueReader) -> None:
         self.event_count = 0
-        self.python_ns: Counter[int] = Counter()
         self._row_capacity = len(catalogue.columns.clause_start)
 
     @cached_property
@@ -26,11 +25,24 @@ class RowMeter:
         """The kernels' counters; a catalogue without checks never allocates them."""
         return op.Meter(np.zeros(op.STEP_COUNT + 1, np.int64), untouched_zeros(self._row_capacity, np.int64))
 
-    def spent(self, row_count: int) -> Spent:
-        """Return the tests run so far, and their time by row."""
-        if "arrays" not in vars(self):
-            return Spent.joined([])
-        totals, steps = self.arrays
-        rows = np.flatnonzero(steps[:row_count])
-        in_kernels = Spent.of_steps(int(totals[op.TEST_COUNT]), rows, steps[rows])
-        return Spent.joined([in_kernels, Spent.of_times(self.python_ns)])
+    @cached_property
+    def python_ns(self) -> memoryview:
+        """Nanoseconds by row."""
+        return untouched_zeros(self._row_capacity, np.int64).data
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a kernel has been given the counters."""
+        return "arrays" in vars(self)
+
+    @property
+    def test_count(self) -> int:
+        """The tests run so far."""
+        return int(self.arrays[0][op.TEST_COUNT]) if self.is_used else 0
+
+    def add_ns(self, rows: slice, ns: F8) -> None:
+        """Add the time of some rows to `ns`."""
+        if self.is_used:
+            ns += self.arrays[1][rows] * STEP_NS
+        if "python_ns" in vars(self):
+            ns += np.asarray(self.python_ns[rows])

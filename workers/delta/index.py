@@ -172,7 +172,7 @@ class DeltaIndex:
 
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by catalogue predicate."""
-        return Spent.joined([self._spent, self._direct.spent(), *(part.spent() for part in self._parts)])
+        return Spent.chained([self._spent, self._direct.spent(), *(part.spent() for part in self._parts)])
 
     def warm_up(self, batch: EventBatch, encoded: EncodedBatch) -> None:
         """Run every kernel of the delta once, on no rows."""

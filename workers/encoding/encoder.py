@@ -17,7 +17,7 @@ from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch
 from pubsub_cluster.shm.index.code_space import FIRST_NUMBER_LABEL, CodeSpaces
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.cpu_caches import second_level_bytes
-from pubsub_cluster.workers.encoding.lookups import build_lookup, choices_of
+from pubsub_cluster.workers.encoding.lookups import LookupTables, build_lookup, choices_of, lookup_of
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns, PickedColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
@@ -81,6 +81,8 @@ class Encoder:
         The bit predicates.
     test : int32[4P], optional
         All label tests on these labels; knowing them makes lookups faster (`workers.encoding.lookups`).
+    tables : LookupTables, optional
+        Made earlier from `spaces` and `test`.
     """
 
     def __init__(
@@ -89,11 +91,12 @@ class Encoder:
         attribute_names: Sequence[str],
         text_bits: TextBits,
         test: I4 | None = None,
+        tables: LookupTables | None = None,
     ) -> None:
         self._names = list(attribute_names)
         self._attribute_of = {name: attribute for attribute, name in enumerate(self._names)}
         self._text_bits = text_bits
-        self.lookup = build_lookup(spaces, test)
+        self.lookup = build_lookup(spaces, test) if tables is None else lookup_of(spaces, tables)
         self._trie: Trie | None = None
         self._attribute_by_number = _NONE
         self._no_bits: I8 = frozen(np.zeros(1, np.int64))

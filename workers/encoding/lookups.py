@@ -29,7 +29,7 @@ BYTE_PLACES_MAX = 1 << 18
 HASH_COUNT_MIN = 5
 """Fewer constants are found as fast by binary search."""
 PROBES_MAX = 64
-_SEED = uint64(int.from_bytes(os.urandom(8), "little"))
+_SEED = int.from_bytes(os.urandom(8), "little")
 _METHOD_NAMES = ("search", "direct", "hash")
 
 
@@ -42,7 +42,25 @@ class LookupChoice(NamedTuple):
     text_count: int
 
 
+class LookupTables(NamedTuple):
+    """What a `kernels.Lookup` has besides the code spaces."""
+
+    number_method: I8
+    number_low: I8
+    number_table: I8
+    number_places: I4
+    text_method: I8
+    text_table: I8
+    text_slot: I8
+    seed: int
+
+
 def build_lookup(spaces: CodeSpaces, test: I4 | None = None) -> kernels.Lookup:
+    """Return the lookup for `spaces`; arguments as for `lookup_tables`."""
+    return lookup_of(spaces, lookup_tables(spaces, test))
+
+
+def lookup_tables(spaces: CodeSpaces, test: I4 | None = None) -> LookupTables:
     """Return the tables for `spaces`.
 
     Parameters
@@ -58,9 +76,25 @@ def build_lookup(spaces: CodeSpaces, test: I4 | None = None) -> kernels.Lookup:
     text_method = np.where(~ordered[1] & (text_count >= HASH_COUNT_MIN), kernels.HASH, kernels.SEARCH)
     number_table = _starts(number_size)
     text_table = _starts(np.where(text_method == kernels.HASH, _slot_count(text_count), 0))
-    number_count = np.diff(spaces.number_start).astype(np.int64)
     places = _number_places(spaces, number_method, number_low, number_table)
-    slots = (places, np.full(2 * text_table[-1], -1, np.int64))
+    text_slot = np.full(2 * text_table[-1], -1, np.int64)
+    tables = LookupTables(
+        number_method, number_low, number_table, places, text_method, text_table, text_slot, _SEED
+    )
+    numbers, texts = lookup_of(spaces, tables)
+    for attribute in np.flatnonzero(number_method == kernels.HASH).tolist():
+        if kernels.fill_number_slots(attribute, numbers, places) > PROBES_MAX:
+            number_method[attribute] = kernels.SEARCH
+    for attribute in np.flatnonzero(text_method == kernels.HASH).tolist():
+        if kernels.fill_text_slots(attribute, texts, text_slot) > PROBES_MAX:
+            text_method[attribute] = kernels.SEARCH
+    return tables
+
+
+def lookup_of(spaces: CodeSpaces, tables: LookupTables) -> kernels.Lookup:
+    """Return the kernels' view of code spaces and their tables; nothing of their size is copied."""
+    number_method, number_low, number_table, places, text_method, text_table, text_slot, seed = tables
+    number_count = np.diff(spaces.number_start).astype(np.int64)
     numbers = kernels.NumberLookup(
         kernel_input(number_method, np.int8),
         kernel_input(spaces.number_start, np.int64),
@@ -70,7 +104,7 @@ def build_lookup(spaces: CodeSpaces, test: I4 | None = None) -> kernels.Lookup:
         kernel_input(number_table, np.int64),
         kernel_input(places, np.int32),
         kernel_input(places, np.int32),  # an attribute has places of one kind only
-        _SEED,
+        uint64(seed),
     )
     texts = kernels.TextLookup(
         kernel_input(text_method, np.int8),
@@ -80,19 +114,10 @@ def build_lookup(spaces: CodeSpaces, test: I4 | None = None) -> kernels.Lookup:
         kernel_input(spaces.text_bytes, np.uint8),
         kernel_input(spaces.text_prefix, np.uint64),
         kernel_input(text_table, np.int64),
-        kernel_input(slots[1], np.int64),
-        _SEED,
+        kernel_input(text_slot, np.int64),
+        uint64(seed),
     )
-    for attribute in np.flatnonzero(number_method == kernels.HASH).tolist():
-        if kernels.fill_number_slots(attribute, numbers, slots[0]) > PROBES_MAX:
-            number_method[attribute] = kernels.SEARCH
-    for attribute in np.flatnonzero(text_method == kernels.HASH).tolist():
-        if kernels.fill_text_slots(attribute, texts, slots[1]) > PROBES_MAX:
-            text_method[attribute] = kernels.SEARCH
-    return kernels.Lookup(
-        numbers._replace(number_method=kernel_input(number_method, np.int8)),
-        texts._replace(text_method=kernel_input(text_method, np.int8)),
-    )
+    return kernels.Lookup(numbers, texts)
 
 
 def kinds_with_order(spaces: CodeSpaces, test: I4) -> npt.NDArray[np.bool_]:

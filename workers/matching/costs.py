@@ -1,15 +1,25 @@
-"""Attributes the time of pattern tests, comparisons and checks to the subscriptions that have them."""
+"""Attributes the time of pattern tests, comparisons and checks to the subscriptions that have them.
+
+That reads the whole catalogue, so it is done in blocks of rows, between which a worker can match events.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import F8, I4
-from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.rows import is_removed
+from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.spent import Spent
+
+BLOCK_ROWS = 2_048
+_NO_COSTS: tuple[I8, F8] = np.zeros(0, np.int64), np.zeros(0)
 
 
 class MeasuredCosts(NamedTuple):
@@ -33,32 +43,66 @@ class MeasuredCosts(NamedTuple):
     ns: F8
 
 
-def measured_costs(
-    catalogue: CatalogueReader,
-    counts: CatalogueCounts,
-    version: int,
-    event_count: int,
-    by_predicate: Spent,
-    by_row: Spent,
-) -> MeasuredCosts:
-    """Combine the time by catalogue predicate and by row."""
-    total = Spent.joined([by_row, _shared_out(catalogue, counts, version, by_predicate)])
-    live = np.flatnonzero(total.keys < counts.rows)
-    live = live[~is_removed(catalogue.columns, total.keys[live], version)]
-    order = live[np.argsort(-total.ns[live], kind="stable")]
-    return MeasuredCosts(event_count, total.test_count, total.keys[order].astype(np.int32), total.ns[order])
+class CostScan:
+    """Combines the time by catalogue predicate with that which `meters` have by row."""
 
+    def __init__(
+        self,
+        columns: CatalogueColumns,
+        counts: CatalogueCounts,
+        version: int,
+        by_predicate: Spent,
+        meters: Sequence[RowMeter],
+    ) -> None:
+        self.event_count = meters[0].event_count
+        self._columns, self._counts, self._version = columns, counts, version
+        self._by_predicate, self._meters = by_predicate, meters
 
-def _shared_out(catalogue: CatalogueReader, counts: CatalogueCounts, version: int, spent: Spent) -> Spent:
-    """Divide the time of each predicate among the literals of live rows that have it."""
-    if not len(spent.keys):
-        return spent
-    columns, is_known = catalogue.columns, spent.keys < counts.predicates
-    ns = np.bincount(spent.keys[is_known], spent.ns[is_known], counts.predicates + 1)
-    literal = columns.literal[: counts.literals]
-    at = np.flatnonzero((ns > 0)[np.maximum(literal >> 1, -1)])  # connectives pick the extra item
-    clause = columns.literal_start[: counts.clauses + 1].searchsorted(at.astype(np.uint32), "right") - 1
-    rows = (columns.clause_start[: counts.rows + 1] >> 1).searchsorted(clause.astype(np.uint32), "right") - 1
-    is_live = ~is_removed(columns, rows, version)
-    predicate = literal[at[is_live]] >> 1
-    return Spent(spent.test_count, rows[is_live], ns[predicate] / np.bincount(predicate)[predicate])
+    def total(self) -> MeasuredCosts:
+        """Return the costs of all rows at once."""
+        rows, ns = map(np.concatenate, zip(_NO_COSTS, *self.blocks(), strict=True))
+        order = np.argsort(-ns, kind="stable")
+        test_count = self._by_predicate.test_count + sum(meter.test_count for meter in self._meters)
+        return MeasuredCosts(self.event_count, test_count, rows[order].astype(np.int32), ns[order])
+
+    def blocks(self) -> Iterator[tuple[I8, F8]]:
+        """Yield live rows and their time in `event_count` events. Each step reads at most one block."""
+        counts, (_, keys, spent_ns) = self._counts, self._by_predicate
+        blocks = [slice(at, min(at + BLOCK_ROWS, counts.rows)) for at in range(0, counts.rows, BLOCK_ROWS)]
+        is_known = (keys < counts.predicates) & (spent_ns > 0)
+        if not is_known.any() and not any(meter.is_used for meter in self._meters):
+            return
+        predicate_ns = np.bincount(keys[is_known], spent_ns[is_known], counts.predicates)
+        is_spent, uses = np.zeros(counts.predicates + 1, np.bool_), np.zeros(counts.predicates, np.int32)
+        is_spent[keys[is_known]] = True
+        sharing = set()
+        for block in blocks if is_known.any() else ():
+            _, predicates = self._literals_of(block, is_spent)
+            if len(predicates):
+                np.add.at(uses, predicates, np.int32(1))
+                sharing.add(block.start)
+            yield _NO_COSTS
+        for block in blocks:
+            ns = np.zeros(block.stop - block.start)
+            for meter in self._meters:
+                meter.add_ns(block, ns)
+            ns *= max(self.event_count, 1) / max(self._meters[0].event_count, 1)  # the meters have gone on
+            if block.start in sharing:
+                rows, predicates = self._literals_of(block, is_spent)
+                ns += np.bincount(rows, predicate_ns[predicates] / uses[predicates], len(ns))
+            rows = np.flatnonzero((ns > 0) & ~is_removed(self._columns, block, self._version))
+            yield block.start + rows, ns[rows]
+
+    def _literals_of(self, block: slice, is_wanted: npt.NDArray[np.bool_]) -> tuple[I8, I4]:
+        """Return the row within the block and the predicate of each wanted literal of a live row."""
+        columns = self._columns
+        starts = columns.literal_start[columns.clause_start[block.start : block.stop + 1] >> 1].astype(
+            np.int64
+        )
+        predicates = np.maximum(
+            columns.literal[starts[0] : starts[-1]] >> 1, -1
+        )  # connectives pick the extra item
+        at = np.flatnonzero(is_wanted.take(predicates))
+        rows = starts.searchsorted(starts[0] + at, "right") - 1
+        is_live = ~is_removed(columns, block, self._version)[rows]
+        return rows[is_live], predicates[at[is_live]]

@@ -36,7 +36,7 @@ from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.events.scanner import Scanner
 from pubsub_cluster.workers.kernels._jit import FixedSignature, compile_cooperatively
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
-from pubsub_cluster.workers.matching.costs import MeasuredCosts, measured_costs
+from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
@@ -318,12 +318,14 @@ class MatchEngine:
 
     def costs(self, generation: int, counts: CatalogueCounts, version: int) -> MeasuredCosts:
         """Return what the patterns, comparisons and checks of a generation's live rows have cost so far."""
+        return self.cost_scan(generation, counts, version).total()
+
+    def cost_scan(self, generation: int, counts: CatalogueCounts, version: int) -> CostScan:
+        """Return the means to compute `costs` in steps."""
         base, delta, _, confirmer = self._generations[generation]
         meters = [confirmer.meter] if base.computed is None else [confirmer.meter, base.computed.meter]
-        by_predicate = Spent.joined([base.bits.spent().renumbered(base.layout.bit_catalogue), delta.spent()])
-        by_row = Spent.joined([meter.spent(counts.rows) for meter in meters])
-        catalogue, event_count = confirmer.checker.catalogue, confirmer.meter.event_count
-        return measured_costs(catalogue, counts, version, event_count, by_predicate, by_row)
+        by_predicate = Spent.chained([base.bits.spent().renumbered(base.layout.bit_catalogue), delta.spent()])
+        return CostScan(confirmer.checker.catalogue.columns, counts, version, by_predicate, meters)
 
     def lookups(self, generation: int) -> list[tuple[str, str, int, str, int]]:
         """Return each attribute's lookup method in an attached layout (see `messages.AttributeLookup`)."""
@@ -352,7 +354,7 @@ class MatchEngine:
             warm_up_words()
 
         def test_deferred() -> None:
-            Confirmer(Checker(self._catalogue), base.layout, 0).deferred.warm_up(batch, base.layout.counts)
+            Confirmer(Checker(self._catalogue), base.deferred, 0).deferred.warm_up(batch, base.layout.counts)
 
         compile_cooperatively(
             {
@@ -371,7 +373,7 @@ class MatchEngine:
         confirmers = (each.confirmer for each in self._generations.values())
         previous = next((each for each in confirmers if each.checker.catalogue is self._catalogue), None)
         checker = previous.checker if previous else Checker(self._catalogue)
-        confirmer = Confirmer(checker, layout, base_rows, previous)
+        confirmer = Confirmer(checker, base.deferred, base_rows, previous)
         delta = DeltaIndex(self._catalogue, base_rows, self._limits, keyed, confirmer.defer)
         self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 

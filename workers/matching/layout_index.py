@@ -11,7 +11,8 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.index.blob import HEAD_DIRECTORY, TABLE_DIRECT, TABLE_INEXACT, code_shifts
+from pubsub_cluster.shm.catalogue.reader import SomePredicates
+from pubsub_cluster.shm.index.blob import TABLE_DIRECT, TABLE_INEXACT, code_shifts
 from pubsub_cluster.shm.index.layout import COMPUTED, LayoutView, frozen
 from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.computed import ComputedAttributes
@@ -40,6 +41,7 @@ from pubsub_cluster.workers.kernels.tables import (
     Survivors,
     blobs_of,
 )
+from pubsub_cluster.workers.matching.prepared import Prepared, prepared_for
 from pubsub_cluster.workers.strings.bits import TextBits
 
 ROWS_MIN = 4_096
@@ -64,7 +66,7 @@ class Observation(NamedTuple):
     work: I8
 
 
-def match_tables(layout: LayoutView, partition_mine: U1) -> MatchTables:
+def match_tables(layout: LayoutView, prepared: Prepared, partition_mine: U1) -> MatchTables:
     """Return what the kernel reads of a layout."""
     groups = {
         name: group(*(frozen(getattr(layout, column)) for column in group._fields))
@@ -77,21 +79,13 @@ def match_tables(layout: LayoutView, partition_mine: U1) -> MatchTables:
         part_codes=frozen(np.unique(layout.part_code)),
         blobs=blobs_of(frozen(layout.cluster_blob)),
         row_many=frozen(layout.row_many),
-        many_max=int(layout.row_many.max(initial=0)),
-        has_labels=_needs_labels(layout),
+        many_max=prepared.many_max,
+        has_labels=prepared.has_labels,
         has_fronts=layout.has_fronts,
         label_shift=frozen(code_shifts(np.diff(layout.label_start))),
         is_exact=not (layout.table_mode & TABLE_INEXACT).any(),
         partition_mine=kernel_input(partition_mine, np.uint8),
     )
-
-
-def _needs_labels(layout: LayoutView) -> bool:
-    """Return whether the kernel reads labels: for a test without a flag, or in a directory."""
-    if 4 * layout.flag_count < len(layout.predicate_test):
-        return True
-    # All ranges have flags. No word of the blob is less than the head of a directory.
-    return len(layout.flag_test) > 0 and int(layout.cluster_blob.min(initial=0)) == HEAD_DIRECTORY
 
 
 def match_scratch(layout: LayoutView) -> Scratch:
@@ -141,13 +135,15 @@ class LayoutIndex:
     def __init__(self, catalogue: CatalogueReader, layout: LayoutView, partition_mine: U1) -> None:
         self.layout = layout
         self.row_catalogue = frozen(layout.row_catalogue)
-        self.bits = TextBits([catalogue.predicate(int(i)) for i in layout.bit_catalogue], layout.triggers)
+        prepared = prepared_for(catalogue, layout)
+        self.deferred = prepared.deferred
+        self.bits = TextBits(SomePredicates(catalogue, layout.bit_catalogue), prepared.bits)
         names = [catalogue.attribute_name(int(i)) for i in layout.attribute_catalogue if i != COMPUTED]
-        self._encoder = Encoder(layout.spaces, names, self.bits, layout.predicate_test)
+        self._encoder = Encoder(layout.spaces, names, self.bits, tables=prepared.lookup)
         self.computed: ComputedAttributes | None = None
         if len(layout.computed):
             self.computed = ComputedAttributes(catalogue, layout.computed, self.lookup.numbers)
-        self._tables = match_tables(layout, partition_mine)
+        self._tables = match_tables(layout, prepared, partition_mine)
         direct = np.flatnonzero(layout.table_mode & TABLE_DIRECT)
         direct = direct[np.argsort(layout.table_area[direct], kind="stable")]
         self._direct = frozen(layout.table_area[direct]), frozen(direct.astype(np.int32))

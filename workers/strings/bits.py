@@ -7,7 +7,8 @@ A bit is set if any value satisfies the predicate. A negated literal reads its c
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import numpy as np
 
@@ -24,9 +25,29 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.comparisons import Comparisons
 from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
+from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 
 _BITS_KEPT = 256
 _arrange_bits = FixedSignature(kernels.arrange_bits)
+
+
+class BitsPlan(NamedTuple):
+    """The searches for the string predicates, one for each reading, and the bits that are comparisons."""
+
+    searches: list[SearchPlan]
+    compared: list[int]
+
+
+def plan_bits(predicates: Iterable[Predicate], triggers: Mapping[int, int] | None = None) -> BitsPlan:
+    """Return the plan of `TextBits`; `triggers` as for `plan_search`."""
+    texts: dict[Reading, list[tuple[int, Predicate]]] = {}
+    compared = []
+    for bit, predicate in enumerate(predicates):
+        if predicate.kind == PredicateKind.COMPARE:
+            compared.append(bit)
+        else:
+            texts.setdefault(reading_of(predicate), []).append((bit, predicate))
+    return BitsPlan([plan_search(each, triggers) for each in texts.values()], compared)
 
 
 class TextBits:
@@ -36,21 +57,15 @@ class TextBits:
     ----------
     predicates : sequence of Predicate
         Kinds TEXT and COMPARE; the position is the bit.
-    triggers : mapping of int to int, optional
-        As for `TextSearch`.
+    plan : BitsPlan, optional
+        With it, a predicate is read only when it has to be tested in Python.
     """
 
-    def __init__(self, predicates: Sequence[Predicate], triggers: Mapping[int, int] | None = None) -> None:
+    def __init__(self, predicates: Sequence[Predicate], plan: BitsPlan | None = None) -> None:
         self.bit_count = len(predicates)
-        texts: dict[Reading, list[tuple[int, Predicate]]] = {}
-        compared: list[tuple[int, Predicate]] = []
-        for bit, predicate in enumerate(predicates):
-            if predicate.kind == PredicateKind.COMPARE:
-                compared.append((bit, predicate))
-            else:
-                texts.setdefault(reading_of(predicate), []).append((bit, predicate))
-        self._comparisons = Comparisons(compared) if compared else None
-        self._searches = [TextSearch(each, triggers) for each in texts.values()]
+        searches, compared = plan or plan_bits(predicates)
+        self._comparisons = Comparisons([(bit, predicates[bit]) for bit in compared]) if compared else None
+        self._searches = [TextSearch(each, predicates.__getitem__) for each in searches]
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
         self._one_out = np.zeros(2, np.int64), np.empty(_BITS_KEPT, np.int32)
@@ -91,7 +106,7 @@ class TextBits:
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by bit."""
         compared = [] if self._comparisons is None else [self._comparisons.spent()]
-        return Spent.joined([*compared, *(search.spent() for search in self._searches)])
+        return Spent.chained([*compared, *(search.spent() for search in self._searches)])
 
     def _arranged(self, event_count: int, parts: list[tuple[I4, I4]]) -> tuple[I8, I4]:
         if len(parts) == 1:

@@ -7,7 +7,7 @@ no fallback for patterns whose automaton keeps outgrowing its memory, so long te
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import cache
 from typing import TypeAlias
 from weakref import WeakValueDictionary
@@ -44,14 +44,6 @@ def compile_encoded(predicate: Predicate, is_rewritten: bool = False) -> Encoded
         return _in_use.get(regex) or _in_use.setdefault(regex, _compile_regex(*regex))
     test = (compile_rewritten if is_rewritten else compile_text)(predicate)
     return lambda text: test(text.decode())
-
-
-def tests_in_use(predicates: Mapping[int, Predicate]) -> dict[int, EncodedTest]:
-    """Return those tests of rewritten texts that need not be compiled, because another matcher holds them."""
-    if not _in_use:
-        return {}
-    regexes = ((key, _regex_of(predicate, True)) for key, predicate in predicates.items())
-    return {key: test for key, regex in regexes if regex and (test := _in_use.get(regex))}
 
 
 def _regex_of(predicate: Predicate, is_rewritten: bool) -> tuple[str, bool] | None:

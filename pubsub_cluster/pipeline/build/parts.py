@@ -30,6 +30,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.merge import append_packed
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.files.layout_folder import ChangesInfo, PartInfo, write_changes, write_part
+from pubsub_cluster.shm.index.layout import is_worth_preparing
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.model.constants import CostConstants
 from pubsub_cluster.tuner.report import summarise
@@ -142,6 +143,11 @@ def make_part(
         constants=constants,
         max_bytes=max_bytes,
     )
+    if is_worth_preparing(layout, reader):
+        # Imported only now, because it loads Numba.
+        from pubsub_cluster.workers.matching.prepared import with_prepared
+
+        layout = with_prepared(reader, layout)
     summary = summarise(layout, reader.attribute_name) | {
         "build_ms": round((time.perf_counter() - begin_s) * 1_000),
         "build_cpu_ms": round((time.process_time() - cpu_begin_s) * 1_000),

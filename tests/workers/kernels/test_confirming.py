@@ -15,6 +15,7 @@ from pubsub_cluster.workers.checks import answers, checker, deferred
 from pubsub_cluster.workers.checks import computed as computing
 from pubsub_cluster.workers.delta import bitmaps
 from pubsub_cluster.workers.kernels.checks import instructions
+from pubsub_cluster.workers.matching.prepared import with_prepared
 from pubsub_cluster.workers.strings.relevance import skipped
 from tests.support import computed
 from tests.workers.kernels.test_checks import Matchers
@@ -161,18 +162,20 @@ def test_a_pattern_runs_only_for_rules_that_match_otherwise_and_once_per_text(mo
     assert tested == [everything.encode()]
 
 
-def test_the_literals_of_deferred_patterns_are_found_once_and_before_matching(monkeypatch):
+def test_the_literals_of_deferred_patterns_are_found_before_a_swap(monkeypatch):
     defer(monkeypatch, 1.0)
     read, needles_of = [], answers.needles_of
     monkeypatch.setattr(answers, "needles_of", lambda one: read.append(one) or needles_of(one))
     matchers = Matchers([f"service = {at} AND message MATCHES 'a.{at}'" for at in range(50)])
     assert len(read) == 50
     engine = matchers.engine
-    engine.attach_layout(2, engine.layout(1))
+    layout = with_prepared(matchers.checker.catalogue, engine.layout(1))
+    read.clear()
+    engine.attach_layout(2, layout)
     for generation in (1, 2):
         events = [{"service": at, "message": "a-7"} for at in range(50)]
         assert matchers.compare(events, generation=generation) == 1
-    assert len(read) == 50
+    assert not read
 
 
 def test_patterns_and_comparisons_inside_any_need_no_naive_matcher():

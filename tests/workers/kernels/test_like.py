@@ -14,6 +14,7 @@ from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.search_plan import plan_search
 
 # One to four bytes, shared first bytes, sizes that change when folded, signs 0x20 apart, and wildcards.
 LETTERS = "aAbkK\u212as\u017féÉèßẞȺⱥİ€😀𐐀𐐨@`\x00 \n*?\\"
@@ -31,7 +32,7 @@ def check(patterns: list[str], texts: list[str], ignore_case: bool) -> int:
         )
         for pattern in patterns
     ]
-    search = TextSearch(list(enumerate(predicates)))
+    search = TextSearch(plan_search(list(enumerate(predicates))), predicates.__getitem__)
     offset = np.cumsum([0, *(len(text.encode()) for text in texts)])
     event = np.arange(len(texts), dtype=np.int32)
     data = np.frombuffer("".join(texts).encode(), np.uint8)

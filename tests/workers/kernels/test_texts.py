@@ -17,6 +17,7 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.automata import AutomatonNeedles, build_automata, folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.search import TextSearch
+from pubsub_cluster.workers.strings.search_plan import plan_search
 from tests.workers.kernels import reference_text
 
 # Folded letters of one to four bytes, those that change their size when folded, and signs.
@@ -132,7 +133,7 @@ def test_find_bits_agrees_with_the_reference(
     held: list[Predicate], found: list[tuple[int, int, str]], room: int
 ) -> None:
     """The same bits in the same order, fallback rows, cached texts and resume positions."""
-    search = TextSearch(list(enumerate(held)))
+    search = TextSearch(plan_search(list(enumerate(held))), held.__getitem__)
     encoded = [text.encode() for _, _, text in found]
     stop = np.cumsum([len(text) for text in encoded]).astype(np.int64)
     start = stop - np.array([len(text) for text in encoded], np.int64)

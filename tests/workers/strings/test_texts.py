@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gc
 import ipaddress
+import itertools
+import random
 import sys
 import weakref
 
@@ -20,9 +22,10 @@ from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needl
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.protocol.batch.raw_batch import AttributeEntries, RawBatch, TextEntries
 from pubsub_cluster.workers.strings import cache as text_cache
-from pubsub_cluster.workers.strings import search as text_search
+from pubsub_cluster.workers.strings import search_plan
 from pubsub_cluster.workers.strings.automata import FOLDED_MAX, folding
 from pubsub_cluster.workers.strings.bits import TextBits
+from pubsub_cluster.workers.strings.networks import Networks
 
 # Letters that fold to others, also from one size in UTF-8 to another, and letters that only seem to.
 LETTERS = "abAsS\u017fkK\u212aiİ\u0131ßẞéÉ😀ȺⱥΩ\u2126 \\.*?0-\n\x00"
@@ -151,7 +154,7 @@ def test_bits_agree_with_the_predicates(
         bits = TextBits(held)
         patch.setattr(text_cache, "TEXTS_MAX", bounds[0])
         patch.setattr(text_cache, "SIZE_BYTES_MAX", bounds[1])
-        patch.setattr(text_search, "KEPT_BYTES_MAX", bounds[2])
+        patch.setattr(search_plan, "KEPT_BYTES_MAX", bounds[2])
         for batch in batches:
             check(bits, held, batch, 4)
 
@@ -232,8 +235,8 @@ def test_a_new_search_takes_over_the_compiled_patterns_of_the_one_it_replaces() 
     new = TextBits(held[::-1])
     del old
     gc.collect()
-    assert {test() for test in tests} == set(new._searches[0]._tests.values())
     check(new, held[::-1], batch, 2)
+    assert {test() for test in tests} == set(new._searches[0]._tests.values())
     del new
     gc.collect()
     assert [test() for test in tests] == [None, None]
@@ -274,6 +277,26 @@ def test_address_parsing_agrees_with_the_standard_library(text: str) -> None:
         expected = []
     else:
         expected = [bit for bit, version in enumerate((4, 6)) if address.version == version]
-    assert text_search.Networks([(0, "0.0.0.0/0"), (1, "::/0")]).bits_of(text.encode()) == expected
-    host = [(2, text)] if expected else []
-    assert text_search.Networks(host).bits_of(text.encode()) == [2] * len(host)
+    assert Networks.of([(0, 0, "0.0.0.0/0"), (0, 1, "::/0")]).bits_of(0, text.encode()) == expected
+    host = [(0, 2, text)] if expected else []
+    assert Networks.of(host).bits_of(0, text.encode()) == [2] * len(host)
+
+
+def test_an_address_is_found_in_all_nested_networks_of_its_group() -> None:
+    rng = random.Random(1)
+    addresses = [
+        f"{rng.choice((0, 10))}.0.{rng.randrange(4)}.{rng.choice((0, 1, 128, 255))}" for _ in range(40)
+    ]
+    addresses += [f"::{rng.randrange(4)}:{rng.choice((0, 256))}" for _ in range(10)]
+    networks = [
+        (rng.randrange(2), bit, f"{one}/{rng.choice((0, 8, 23, 24, 25, 32)) + 96 * (':' in one)}")
+        for bit, one in enumerate(addresses * 3)
+    ]
+    table = Networks.of(networks)
+    for group, address in itertools.product(range(3), addresses):
+        inside = [
+            bit
+            for at, bit, one in networks
+            if at == group and ipaddress.ip_address(address) in ipaddress.ip_network(one, strict=False)
+        ]
+        assert sorted(table.bits_of(group, address.encode())) == inside
