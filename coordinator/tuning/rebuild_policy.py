@@ -30,6 +30,10 @@ LOOK_INTERVAL_S = 1.0
 MOMENT_S, MOMENTS_MAX = 0.25, 256  # about a minute of row-count history
 QUIET_S = 0.5
 QUIET_SHARE = 0.01
+PAUSE_FACTOR, PAUSE_BUILDS_MAX = 2.0, 8.0
+"""A loading client pauses to make its next page. So changes have ended only after a multiple of
+their longest pause, or of a build's time if that is less. A costly delta does not wait for this."""
+PAUSE_HALF_LIFE_S = 60.0
 SAMPLE_GROWTH = 4.0
 DEAD_SHARE_MAX = 0.10
 BUILD_TIME_FACTOR = 20.0  # building for statistics alone takes at most a twentieth of the tuner's time
@@ -56,6 +60,8 @@ class RebuildPolicy:
         Worker time spent on the delta since the last swap.
     samples_count : bool
         Whether tables are chosen from the sample, so that a new sample justifies a build.
+    pause_s : float
+        The longest pause between changes, fading to half within `PAUSE_HALF_LIFE_S`.
     moments : deque of (float, int)
         History of (time, row count).
     look_at_s : float
@@ -73,6 +79,7 @@ class RebuildPolicy:
     base_rows: int = 0
     rows: int = 0
     changed_at_s: float = 0.0
+    pause_s: float = 0.0
     built_at_s: float = 0.0
     built_sample_count: int = 0
     sample_count: int = 0
@@ -103,6 +110,10 @@ class RebuildPolicy:
             self.moments.append((now_s, rows))
         self.rows, self.dead_rows = rows, dead_rows
         self.removed_since_build += removed
+        if (pause_s := now_s - self.changed_at_s) < PAUSE_HALF_LIFE_S:
+            self.pause_s = max(pause_s, self.pause_s * 0.5 ** (pause_s / PAUSE_HALF_LIFE_S))
+        else:
+            self.pause_s = 0.0
         self.changed_at_s = now_s
 
     def started(self) -> None:
@@ -153,7 +164,8 @@ class RebuildPolicy:
                 if self._is_of_use(now_s, live_from):
                     return "costly delta"
                 self.look_at_s = now_s + LOOK_INTERVAL_S
-            if now_s - self.changed_at_s >= QUIET_S and delta_rows >= QUIET_SHARE * self.base_rows:
+            quiet_s = max(QUIET_S, min(PAUSE_FACTOR * self.pause_s, PAUSE_BUILDS_MAX * self.build_cpu_s))
+            if now_s - self.changed_at_s >= quiet_s and delta_rows >= QUIET_SHARE * self.base_rows:
                 return "delta at rest"
         if self.removed_since_build >= max(DELTA_ROWS_MIN, DEAD_SHARE_MAX * self.base_rows):
             return "dead rows"

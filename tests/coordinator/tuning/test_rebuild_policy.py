@@ -125,3 +125,16 @@ def test_requested_rebuild_is_due_at_once() -> None:
     policy = built(1_000)
     policy.asked = True
     assert reason(policy, 0.0) == "asked for"
+
+
+def test_a_load_that_pauses_between_its_pages_is_built_once_per_doubling_and_at_its_end() -> None:
+    policy, builds = RebuildPolicy(retune_interval_s=30.0), []
+    for second in range(1_000, 1_900):
+        if second % 8 < 4 and policy.rows < 1_000_000:  # the client takes four seconds to make a page
+            policy.changed(policy.rows + 2_500, second)
+        if reason(policy, second + 0.9):
+            builds.append(policy.rows)
+            policy.started()
+            policy.build_cpu_s = 0.5 + policy.rows / 30_000
+            policy.published(policy.rows, second)
+    assert builds[-1] == 1_000_000 and sum(builds) <= 3_000_000
