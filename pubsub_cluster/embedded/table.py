@@ -367,7 +367,7 @@ class SubscriptionTable:
         attributes = {reader.attribute_name(number): number for number in range(copied.attributes)}
         catalogue = CatalogueWriter(store, copied, attributes)
         catalogue.know_predicates(compress(old.catalogue.predicates, (numbers.predicates != GONE).tolist()))
-        catalogue.know_owners(map(reader.owner_name, range(copied.owners)))
+        catalogue.know_owners(copied.owners)
         registry = self._new_registry(catalogue, old.limits)
         registry.linter.real_clock = old.linter.real_clock
         # An engine never reads the versions of rows, and consecutive ones take no memory.

@@ -16,6 +16,7 @@ from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
 from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO
 from pubsub_cluster.shm.catalogue.draft import Draft, NumberedRows
+from pubsub_cluster.shm.catalogue.interning import PredicateNumbers
 from pubsub_cluster.shm.catalogue.rows import blocks_of, clause_ranges, id_ranges, literal_ranges, live_rows
 from pubsub_cluster.shm.catalogue.store import NO_COUNTS, CatalogueColumns, CatalogueCounts, CatalogueStore
 
@@ -155,7 +156,7 @@ def copy_live_rows(
     for block in blocks:
         taken = read_rows(columns, counts.windows, block, now_us).numbered
         taken = renumbered(taken, made.rows, 2 * numbers.predicates, numbers.owners)
-        slices, after = Draft(made, [], {}, {}).slices_of(taken, store.columns)
+        slices, after = Draft(made, PredicateNumbers(), {}, {}).slices_of(taken, store.columns)
         store.make_room(after)
         for column, start, values in slices:
             column[start : start + len(values)] = values

@@ -19,7 +19,7 @@ from pubsub_cluster.shm.catalogue.store import CatalogueCounts, CatalogueStore
 from pubsub_cluster.shm.catalogue.writer import CatalogueWriter
 
 SLICE_PREDICATES = 8_192  # about 2 ms
-SLICE_ROWS = 2_048
+SLICE_OWNERS = SLICE_ROWS = 2_048
 SLICE_FREED = 1_024
 SLICE_REMOVALS = 1 << 18  # rows that are looked at; less than half a millisecond
 
@@ -163,9 +163,8 @@ class CatalogueCutover:
 
     def _intern_owners(self) -> None:
         first = self._interned_owners
-        stop = min(first + SLICE_PREDICATES, self._known_owners)
-        kept = np.flatnonzero(self._owners.array[first:stop] != GONE) + first
-        self.new.know_owners(self._reader.owner_name(idx) for idx in kept.tolist())
+        stop = min(first + SLICE_OWNERS, self._known_owners)
+        self.new.know_owners(int(self._owners.array[first:stop].max()) + 1)  # they keep their order
         self._interned_owners = stop
 
     def _carry_rows(self, count: int) -> None:
@@ -176,10 +175,13 @@ class CatalogueCutover:
         read = read_rows(self._old.columns, counts.windows, live)
         self._predicates.grow(counts.predicates)
         self._owners.grow(counts.owners)
+        listed = self._old.predicates
 
         def collect(draft: Draft) -> tuple[Slices, CatalogueCounts]:
             unknown = read.predicates[self._predicates.array[read.predicates] == GONE]
-            literals = draft.number_predicates([self._old.predicates[idx] for idx in unknown.tolist()])
+            literals = draft.number_predicates(
+                [listed[idx] or self._reader.predicate(idx) for idx in unknown.tolist()]
+            )
             self._predicates.array[unknown] = np.array(literals, np.int32) >> 1
             owners = np.unique(read.numbered.owners)
             for idx in owners[owners >= 0].tolist():

@@ -22,10 +22,8 @@ from pubsub_cluster.shm.catalogue.codec import (
     Record,
     encode_predicates,
 )
+from pubsub_cluster.shm.catalogue.interning import PredicateNumbers
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts, CatalogueStore
-
-LITERAL_SHARDS = 17
-"""Dictionaries of predicates, by hash. Resizing one of a million entries would hold up a change."""
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
 _Table: TypeAlias = tuple[Sequence[str], int, Sequence[Record]]  # columns, first item, a record per item
@@ -127,7 +125,7 @@ class Draft:
     def __init__(
         self,
         counts: CatalogueCounts,
-        literals: list[dict[Predicate, int]],
+        literals: PredicateNumbers,
         attributes: dict[str, int],
         owners: dict[str, int],
     ) -> None:
@@ -145,8 +143,7 @@ class Draft:
         """Undo all interning."""
         for vocabulary in self._vocabularies:
             vocabulary.forget_literals()
-        for predicate in self.new_predicates:
-            del self._literals[hash(predicate) % LITERAL_SHARDS][predicate]
+        self._literals.forget(self.new_predicates)
         for name in self._new_attributes:
             del self._attributes[name]
         for name in self._new_owners:
@@ -340,15 +337,7 @@ class Draft:
         known = self._literals
         if type(predicates) is StoredPredicates and predicates.numberer is known:
             return predicates.literals
-        fresh = 2 * (self._counts.predicates + len(self.new_predicates))
-        positive = []
-        for predicate in predicates:
-            literal = known[hash(predicate) % LITERAL_SHARDS].setdefault(predicate, fresh)
-            if literal == fresh:
-                self.new_predicates.append(predicate)
-                fresh += 2
-            positive.append(literal)
-        return positive
+        return known.literals(predicates, self._counts.predicates, self.new_predicates)
 
     def number_of_owner(self, name: str | None) -> int:
         """Return an owner's number, or -1 for None."""

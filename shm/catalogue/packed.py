@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import itertools
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.shm.catalogue.codec import decode_predicate
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
@@ -25,7 +25,8 @@ class PackedCatalogue(NamedTuple):
     ----------
     counts : CatalogueCounts
     columns : dict of str to array
-        As in `CatalogueColumns`, each of the length that `counts` gives; all but ``removed_version``.
+        As in `CatalogueColumns`, each of the length that `counts` gives; ``removed_version`` only
+        if there are dead rows too.
     """
 
     counts: CatalogueCounts
@@ -50,24 +51,21 @@ def packed_ids(packed: PackedCatalogue) -> list[str]:
     return [data[first:stop].decode() for first, stop in itertools.pairwise(starts.tolist())]
 
 
-def known_items(
-    columns: CatalogueColumns, counts: CatalogueCounts
-) -> tuple[dict[Predicate, int], dict[str, int], dict[str, int]]:
-    """Rebuild a writer's dictionaries of predicates, attributes and owners."""
-    attributes = _names(columns, columns.attribute_name_start, columns.attribute_name_size, counts.attributes)
-    owners = _names(columns, columns.owner_name_start, columns.owner_name_size, counts.owners)
+def decoded_predicates(columns: CatalogueColumns, numbers: I8, attributes: list[str]) -> list[Predicate]:
+    """Return the predicates with these numbers, given the names of all attributes."""
     name_of = [*attributes, None]  # the last one, -1, is none
-    attribute = columns.predicate_attribute[: counts.predicates].tolist()
-    other = columns.predicate_other[: counts.predicates].tolist()
+    named = (column[numbers].tolist() for column in (columns.predicate_attribute, columns.predicate_other))
     views = CatalogueColumns._make(column.data for column in columns)  # their items are quicker to read
-    literals = {
-        decode_predicate(views, number, name_of[first], name_of[second]): 2 * number
-        for number, (first, second) in enumerate(zip(attribute, other, strict=True))
-    }
-    return literals, attributes, owners
+    return [
+        decode_predicate(views, number, name_of[first], name_of[second])
+        for number, first, second in zip(numbers.tolist(), *named, strict=True)
+    ]
 
 
-def _names(columns: CatalogueColumns, start: I8, size: I4, count: int) -> dict[str, int]:
-    bounds = zip(start[:count].tolist(), size[:count].tolist(), strict=True)
-    texts = (columns.heap[first : first + size_bytes].tobytes().decode() for first, size_bytes in bounds)
-    return {text: number for number, text in enumerate(texts)}
+def names_of(columns: CatalogueColumns, kind: Literal["attribute", "owner"], numbers: slice) -> list[str]:
+    """Return the names of some attributes or owners."""
+    start, size = (getattr(columns, f"{kind}_name_{part}")[numbers].tolist() for part in ("start", "size"))
+    heap = columns.heap.data
+    return [
+        str(heap[first : first + size_bytes], "utf-8") for first, size_bytes in zip(start, size, strict=True)
+    ]

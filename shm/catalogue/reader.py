@@ -42,7 +42,7 @@ class CatalogueReader:
         self._family = family
         self.columns = columns
         self.capacity = capacity
-        self._written: list[Predicate] = []
+        self._written: list[Predicate | None] = []
 
     @classmethod
     def attach(cls, name: str) -> CatalogueReader:
@@ -84,7 +84,7 @@ class CatalogueReader:
         """Return a predicate."""
         # A slice, because another thread may be freeing the list of a catalogue that has been replaced.
         for written in self._written[predicate_idx : predicate_idx + 1]:
-            if written.kind is PredicateKind.TEXT:
+            if written is not None and written.kind is PredicateKind.TEXT:
                 return written
         attribute = int(self.columns.predicate_attribute[predicate_idx])
         other = int(self.columns.predicate_other[predicate_idx])

@@ -148,6 +148,12 @@ def view_columns(family: FamilySegment, *, writable: bool) -> CatalogueColumns:
     return CatalogueColumns(*arrays)
 
 
+def used_columns(columns: CatalogueColumns, counts: CatalogueCounts) -> dict[str, npt.NDArray[Any]]:
+    """Return the part of each column that holds so many items, by name."""
+    lengths = counts._asdict()
+    return {name: getattr(columns, name)[: length_in(symbol, lengths)] for name, symbol in _SYMBOLS.items()}
+
+
 class CatalogueStore:
     """Writable catalogue storage: its capacity and reserved pages.
 
@@ -205,11 +211,7 @@ class CatalogueStore:
 
     def used(self, counts: CatalogueCounts) -> dict[str, npt.NDArray[Any]]:
         """Return the part of each column that holds so many items, by name."""
-        lengths = counts._asdict()
-        return {
-            name: getattr(self.columns, name)[: length_in(symbol, lengths)]
-            for name, symbol in _SYMBOLS.items()
-        }
+        return used_columns(self.columns, counts)
 
     def fill(self, columns: Mapping[str, npt.NDArray[Any]], counts: CatalogueCounts) -> None:
         """Copy another catalogue's `used` columns into this empty one; raises as `make_room`."""

@@ -4,13 +4,15 @@ There is a single writer. It reserves pages, writes the columns and only then in
 reach readers in messages and are never stored in the segment, so a crash cannot expose a partial append. Only
 ``removed_version`` is modified in place.
 
-Equal predicates, attributes and owners are stored once. An append that fails changes nothing.
+Equal attributes and owners are stored once, and so are most predicates (`interning`). An append that fails
+changes nothing.
 """
 
 from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterable, Sequence
+from itertools import count
 from operator import add, gt
 from typing import Any
 
@@ -22,8 +24,9 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN, Lim
 from pubsub_cluster.language.compiler.vocabulary import UNNUMBERED, Conjunction
 from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
-from pubsub_cluster.shm.catalogue.draft import LITERAL_SHARDS, NO_ROWS, Draft, NewRow, NewRows, Slices
-from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items
+from pubsub_cluster.shm.catalogue.draft import NO_ROWS, Draft, NewRow, NewRows, Slices
+from pubsub_cluster.shm.catalogue.interning import PredicateNumbers, kept_for_good
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, decoded_predicates, names_of
 from pubsub_cluster.shm.catalogue.store import (
     NO_COUNTS,
     CatalogueColumns,
@@ -53,8 +56,6 @@ class CatalogueWriter:
     ----------
     columns : CatalogueColumns
         Writable columns over the full capacity.
-    predicates : list of Predicate
-        By number.
     """
 
     def __init__(
@@ -68,9 +69,7 @@ class CatalogueWriter:
         self._row_views = [getattr(store.columns, name).data for name in _ROW_COLUMNS]
         self._counts = counts
         self._ensured = NO_COUNTS
-        self.predicates: list[Predicate] = []  # by number
-        # The positive literal, 2 * predicate.
-        self._literals: list[dict[Predicate, int]] = [{} for _ in range(LITERAL_SHARDS)]
+        self._literals = PredicateNumbers()
         self._attributes: dict[str, int] = attributes or {}
         self._owners: dict[str, int] = {}
         self._noted: list[npt.NDArray[np.int64]] | None = None
@@ -87,21 +86,25 @@ class CatalogueWriter:
         """Create an empty catalogue of `capacity` rows in lazily allocated private memory."""
         return cls(CatalogueStore.private(capacity))
 
-    def know_predicates(self, predicates: Iterable[Predicate]) -> None:
-        """Intern the next predicates already stored in the columns, in order."""
-        first = len(self.predicates)
-        self.predicates += predicates
-        for number, predicate in enumerate(self.predicates[first:], first):
-            self._literals[hash(predicate) % LITERAL_SHARDS][predicate] = 2 * number
+    @property
+    def predicates(self) -> list[Predicate | None]:
+        """By number; None where a predicate is only in the columns."""
+        return self._literals.listed
+
+    def know_predicates(self, predicates: Iterable[Predicate | None]) -> None:
+        """Intern the next predicates already stored in the columns, in order; None skips one."""
+        self._literals.know(predicates)
 
     def owner_number(self, name: str) -> int | None:
         """Return the number of an owner; None: no subscription has had it."""
         return self._owners.get(name)
 
-    def know_owners(self, names: Iterable[str]) -> None:
-        """Intern the next owners already stored in the columns, in order."""
-        for name in names:
-            self._owners[name] = len(self._owners)
+    def know_owners(self, stop: int) -> None:
+        """Intern the next owners already stored in the columns, up to `stop`."""
+        first = len(self._owners)
+        self._owners.update(
+            zip(names_of(self.columns, "owner", slice(first, stop)), count(first), strict=False)
+        )
 
     @property
     def store(self) -> CatalogueStore:
@@ -185,7 +188,7 @@ class CatalogueWriter:
         except BaseException:
             draft.forget()
             raise
-        self.predicates += draft.new_predicates
+        self._literals.confirm(draft.new_predicates)
         return row_idx
 
     def _write_row(
@@ -280,7 +283,7 @@ class CatalogueWriter:
             raise
         for column, start, values in slices:
             column[start : start + len(values)] = values
-        self.predicates += draft.new_predicates
+        self._literals.confirm(draft.new_predicates)
         first_row = self._counts.rows
         self._counts = counts
         return first_row
@@ -327,15 +330,15 @@ class CatalogueWriter:
 
     def take_dictionaries(self) -> list[Any]:
         """Detach and return the interning dictionaries; no appends may follow."""
-        taken: list[Any] = [self._owners, *self._literals, self.predicates]
-        self._owners, self._literals, self.predicates = {}, [], []
+        taken: list[Any] = [self._owners, *self._literals.pools()]
+        self._owners, self._literals = {}, PredicateNumbers()
         return taken
 
     def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
         """Return this writer's successor, over a copy in an empty store in which nothing is renumbered."""
         store.fill(self._store.used(self._counts), self._counts)
         moved = CatalogueWriter(store, self._counts, self._attributes)
-        moved._owners, moved._literals, moved.predicates = self._owners, self._literals, self.predicates
+        moved._owners, moved._literals = self._owners, self._literals
         return moved
 
     def take_over(self, packed: PackedCatalogue) -> None:
@@ -350,9 +353,16 @@ class CatalogueWriter:
             raise ValueError(f"the catalogue has {self._counts.rows} rows already")
         self._store.fill(packed.columns, packed.counts)
         self._counts = packed.counts
-        predicates, self._attributes, owners = known_items(self.columns, packed.counts)
-        self.know_predicates(predicates)
-        self.know_owners(owners)
+        names = names_of(self.columns, "attribute", slice(packed.counts.attributes))
+        self._attributes = {name: number for number, name in enumerate(names)}
+        numbers = kept_for_good(self.columns, packed.counts.predicates)
+        listed: list[Predicate | None] = [None] * packed.counts.predicates
+        for number, predicate in zip(
+            numbers.tolist(), decoded_predicates(self.columns, numbers, names), strict=True
+        ):
+            listed[number] = predicate
+        self.know_predicates(listed)
+        self.know_owners(packed.counts.owners)
 
     def close(self) -> None:
         """Release the segment."""

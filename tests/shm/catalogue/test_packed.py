@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueReader, CatalogueWriter, NewRow
 from pubsub_cluster.shm.catalogue.id_index import SLOTS, IdIndex
-from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, known_items, pack_catalogue
+from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.rows import window_of
 from tests.shm.catalogue.test_catalogue import exists, forms, meaning, row
 
@@ -61,9 +61,7 @@ def test_packing_keeps_only_live_rows_in_handle_order(found: list[NormalForm], d
         NewRow(handles[n], reader.subscription_id(n), facts(writer, n)[2], given_forms[n], _given(writer, n))
         for n in live
     )
-    assert set(known_items(fresh.columns, fresh.counts())[0]) == set(
-        known_items(copy.columns, copy.counts())[0]
-    )
+    assert set(fresh.predicates) == set(copy.predicates)
     # Both ends of a range of texts may share a constant, or not.
     shared = {"constants": 0, "heap": 0}
     assert copy.counts()._replace(**shared) == fresh.counts()._replace(**shared), "as a fresh load holds them"
