@@ -173,6 +173,7 @@ class Components:
             clock=self.batches.clock,
             given_schema=given_schema,
             jobs=self._jobs,
+            tuner=self.tuner,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,
             outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),

@@ -93,11 +93,11 @@ class Coordinator:
             self.carry_out(parts.scheduler.start())
             parts.backend.spawn(TUNER, 0.0)
             self._spawn_due(time.monotonic())  # workers start up during recovery
-            parts.maintenance.recover(self._serve_children)
+            is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
             parts.store.start()
             parts.durable.start()
-            if (built := prebuilt_layout(parts.resources, parts.store, parts.registry)) is not None:
-                parts.building.adopt(built, time.monotonic())
+            if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
+                parts.building.adopt(built, "layout folder", time.monotonic())
             parts.building.catalogue_changed()
             parts.announcer.start()
             self._serving = True

@@ -32,19 +32,22 @@ from pubsub_cluster.base.errors import (
     StoreError,
     error_from_dict,
 )
-from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.scheduling.generations import Generation
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
+from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.registry.clock import Clock
+from pubsub_cluster.registry.index_cache import CACHED_FROM_ROWS, CachedIndex, read_cache, remove_cache
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.registry.snapshots import newest_snapshot, remove_foreign
+from pubsub_cluster.registry.snapshots import Snapshot, newest_snapshot, remove_foreign
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
 from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODULE
@@ -59,6 +62,9 @@ TAIL_WHILE_CHANGING = 10
 WORK_SHARE = 10
 """Minimum interval between snapshots, as a multiple of the last one's duration. It is waived when the
 catalogue grows by the snapshot threshold, as in a bulk load, because replay is far slower than loading."""
+
+CACHE_SHARE = 1 / 20
+"""A snapshot is also due if the layout covers this share of the live rows more than the cached one."""
 
 FAILURE_PAUSE_S = 60.0
 CHECK_AFTER_S = 10.0
@@ -105,6 +111,7 @@ class MaintenanceService:
     clock: Clock
     given_schema: Schema  # passed at start; the empty schema accepts whatever is stored
     jobs: dict[int, Job]  # outlives the restart that follows a restore
+    tuner: TunerState
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
     outbox_damage_found: Callable[[int, list[int]], None]  # see `DurableService.damage_found`
@@ -125,11 +132,12 @@ class MaintenanceService:
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
         self._needs_check = False
+        self._cached_version = 0  # of the layout that the last snapshot was asked to cache
 
     # ---- the start -----------------------------------------------------------------------------
 
-    def recover(self, go_on: Callable[[], bool]) -> None:
-        """Load the newest valid snapshot and replay the later changes.
+    def recover(self, go_on: Callable[[], bool]) -> CachedIndex | None:
+        """Load the newest valid snapshot and replay the later changes; return the snapshot's layout, if any.
 
         Raises
         ------
@@ -142,9 +150,10 @@ class MaintenanceService:
         remove_foreign(data_dir, store.lineage)
         schema = store.stored_schema() or "null"
         with newest_snapshot(data_dir, store.lineage, schema, store.end.version) as snapshot:
+            cached = self._cache_of(snapshot)
             if snapshot is not None:
                 try:
-                    registry.take_over(snapshot, go_on)
+                    registry.take_over(snapshot if cached is None else cached.snapshot, go_on)
                 except PubSubError as error:
                     raise StartError(
                         f"the stored subscriptions do not fit: {error.condition}",
@@ -162,6 +171,30 @@ class MaintenanceService:
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
         add_checksums(data_dir)
         self._needs_check = bool(registry.version)
+        return cached
+
+    def _cache_of(self, snapshot: Snapshot | None) -> CachedIndex | None:
+        data_dir = self.resources.data_dir
+        cached = read_cache(data_dir, snapshot, self.config.partitions) if snapshot and self._caches else None
+        if cached is None or not cached.fits(self.registry.catalogue.capacity):
+            remove_cache(data_dir)
+            return None
+        self._cached_version = cached.layout.version
+        return cached
+
+    @property
+    def _caches(self) -> bool:
+        # A layout lacks the rows that had expired, and an injected clock may start earlier again.
+        return self.config.engine == LAYOUT_ENGINE and not self.config.injected_clock
+
+    def _layout_to_cache(self) -> Generation | None:
+        generation = self.scheduler.generations[self.scheduler.current]
+        is_described = self.tuner.summary.get("generation") == generation.number
+        return (
+            generation
+            if self._caches and is_described and generation.base_counts[0] >= CACHED_FROM_ROWS
+            else None
+        )
 
     def cluster_is_ready(self) -> None:
         """Plan a check of what a start does not read: the log before the snapshot, and stored events."""
@@ -268,9 +301,13 @@ class MaintenanceService:
         least = self.config.snapshot_after
         enough = max(TAIL_WHILE_CHANGING * least, registry.live_count // 3)
         has_grown = registry.live_count - self.snapshot.get("subscriptions", 0) >= enough
-        if tail < least or now_s < self._not_before_s or (now_s < self._rests_until_s and not has_grown):
+        if now_s < self._not_before_s or (now_s < self._rests_until_s and not has_grown):
             return False
-        return now_s - self._seen[1] >= REST_S or tail >= enough
+        if tail >= least and (now_s - self._seen[1] >= REST_S or tail >= enough):
+            return True
+        layout, gain = self._layout_to_cache(), max(least, CACHE_SHARE * registry.live_count)
+        # While the layout is far behind, as in a bulk load, a better one follows soon.
+        return layout is not None and layout.version - self._cached_version >= gain > version - layout.version
 
     @fault_point("keeper.spawn")
     def _start(self, job: Job, now_s: float) -> None:
@@ -291,6 +328,9 @@ class MaintenanceService:
 
     def _task(self, job: Job) -> MaintenanceTask:
         catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
+        is_cached = job.kind == "snapshot" and self._layout_to_cache() is not None
+        if is_cached:
+            self._cached_version = generation.version
         return MaintenanceTask(
             job.kind,
             str(self.resources.data_dir),
@@ -311,6 +351,7 @@ class MaintenanceService:
             self.clock.last_us if job.kind == "verify" else self.store.marks.clock_us,
             job.credentials,
             self.config.queues_max,
+            self.tuner.summary if is_cached else None,
         )
 
     @fault_point("keeper.message")

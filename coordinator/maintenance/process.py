@@ -27,10 +27,12 @@ from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, compa
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.coordinator.storage.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.storage.statistics_file import copy_statistics
+from pubsub_cluster.registry.index_cache import remove_cache, write_cache
 from pubsub_cluster.registry.snapshots import SnapshotInfo, oldest_version, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
+from pubsub_cluster.shm.index.layout import attach_layout
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, leave, lower_priority, tie_to_parent
@@ -85,18 +87,23 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     """
     path = task.store_path
     reader = CatalogueReader.attach(task.catalogue)  # first: the epoch may change during the read
+    layout = attach_layout(task.layout) if task.layout and task.layout_summary is not None else None
     with table(path) as connection:
         found = live_changes(connection, path, task.version)
         found.check()
         until = oldest_version(Path(task.data_dir), task.lineage)
         dead = found if until is None else live_changes(connection, path, until)
         dropped = compact(connection, path, dead)
-    packed = pack_catalogue(reader.columns, CatalogueCounts(*task.counts), task.version)
+    data_dir, counts = Path(task.data_dir), CatalogueCounts(*task.counts)
+    packed = pack_catalogue(reader.columns, counts, task.version)
     _check_same(found, packed.columns["handle"], task.store_path)
     facts = SnapshotInfo(task.lineage, task.version, max(task.next_handle, found.next_handle), task.schema)
+    remove_cache(data_dir)  # it belongs to the last snapshot, and this one may need its room
     size_bytes = write_snapshot(
-        Path(task.data_dir), facts, packed, found.version_of(packed.columns["handle"]), found.details
+        data_dir, facts, packed, found.version_of(packed.columns["handle"]), found.details
     )
+    if layout is not None:
+        write_cache(data_dir, facts, reader.columns, counts, layout, task.layout_summary or {})
     return {
         "version": task.version,
         "subscriptions": packed.counts.rows,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -38,6 +39,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         The schema that the cluster was started with; None: whatever is stored.
     credentials : bool
         Whether a backup gets accounts and webhook secrets, or a restore may take accounts.
+    layout_summary : dict or None
+        The tuner's summary of `layout`, if a snapshot is to cache that.
     """
 
     kind: str
@@ -58,6 +61,7 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     clock_us: int = 0
     credentials: bool = True
     queues_max: int = INT64_MAX
+    layout_summary: dict[str, Any] | None = None
 
     @property
     def store_path(self) -> Path:

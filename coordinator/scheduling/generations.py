@@ -143,7 +143,11 @@ class Generations:
         return SendWorker(worker.worker_idx, message)
 
     def _publish_if_attached(self) -> list[Instruction]:
-        if self.pending is None or self.is_held or not self.is_mapped:
+        return [] if self.is_held or not self.is_mapped else self.activate_pending()
+
+    def activate_pending(self) -> list[Instruction]:
+        """Bind new batches to the pending generation. They wait for workers that have not mapped it yet."""
+        if self.pending is None:
             return []
         self.current, self.pending = self.pending, None
         return [GenerationPublished(self.current), *self._retire()]

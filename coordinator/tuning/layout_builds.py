@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.base.errors import error_from_dict
+from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE
 from pubsub_cluster.coordinator.delivery.multicast.distribution import DeliveryCosts
@@ -24,10 +24,12 @@ from pubsub_cluster.coordinator.tuning.catalogue_compaction import CatalogueComp
 from pubsub_cluster.coordinator.tuning.rebuild_policy import LOOK_INTERVAL_S
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
-from pubsub_cluster.coordinator.tuning.tuner_state import Build, TunerState
+from pubsub_cluster.coordinator.tuning.tuner_state import BUILD_KEYS, Build, TunerState
+from pubsub_cluster.registry.index_cache import CachedIndex
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.expiry import expired_share
+from pubsub_cluster.shm.index.layout import LAYOUT_INFO, layout_lengths, move_layout
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import release_memory
@@ -105,11 +107,37 @@ class LayoutBuildService:
             case wire.TunerHeartbeat():
                 pass
 
-    def adopt(self, built: wire.Built, now_s: float) -> None:
+    def adopt(self, built: wire.Built, reason: str, now_s: float) -> None:
         """Install a prebuilt layout as if the tuner had built it."""
-        self.tuner.building = Build(built.generation, "layout folder", now_s)
+        self.tuner.building = Build(built.generation, reason, now_s)
         self.tuner.next_generation = built.generation + 1
         self.on_tuner_message(built, now_s)
+
+    def resume(self, cached: CachedIndex | None) -> bool:
+        """Make the layout from before a restart the first generation; return whether there is one."""
+        if cached is None:
+            return False
+        layout, number = cached.layout, self.tuner.next_generation
+        info = layout.info.copy()
+        info[LAYOUT_INFO.index("generation")] = number
+        try:
+            segment = move_layout(
+                list(layout._replace(info=info)), layout_lengths(layout), number, self.resources.owner
+            )
+        except SegmentError as error:
+            log.warning("cannot use the stored index; building a new one: %s", error)
+            return False
+        name = segment.name
+        segment.close()
+        summary = {key: value for key, value in cached.summary.items() if key not in BUILD_KEYS}
+        cost: list[float] = layout.partition_cost.tolist()
+        self.adopt(
+            wire.Built(number, name, tuple(layout.counts), layout.version, cost, summary),
+            "restart",
+            time.monotonic(),
+        )
+        self.carry_out(self.scheduler.activate_pending())
+        return True
 
     def fold(self, clock_us: int, now_s: float) -> None:
         """Ask for a generation if one is due."""

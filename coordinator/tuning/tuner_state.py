@@ -32,6 +32,8 @@ EPOCH_PAUSE_S_MAX = 600.0
 SILENCE_S_MAX = 30.0  # an idle tuner sends a heartbeat every second
 BUILD_S_MAX = 900.0
 HISTORY_LENGTH = 64
+BUILD_KEYS = ("generation", "reason", "seconds", "version", "epoch")
+"""What `TunerState.built` adds to the tuner's summary."""
 
 
 @dataclass(slots=True)

@@ -462,10 +462,17 @@ class Registry:
         self.start_at(snapshot.facts.version, snapshot.facts.next_handle)
 
     def adopt_rows(self, names: Sequence[str], details: Details, row_version: I8) -> None:
-        """Register the rows that the catalogue already holds, all live; only on a new registry."""
-        self._live.fill(names)
+        """Register the rows that the catalogue already holds, with their ids; only on a new registry."""
+        is_live = self.catalogue.columns.removed_version[: len(names)] == 0
+        if is_live.all():
+            self._live.fill(names)
+        else:
+            self._live.fill(list(itertools.compress(names, is_live.tolist())))
+            self._live.renumber(np.flatnonzero(is_live).astype(np.int32), self._reader.id_bytes)
+            while self._live.settle(len(names)):
+                pass
         self.details = details
-        self.live_count = len(names)
+        self.live_count = len(self._live)
         self.row_versions.fill(row_version)
 
     def start_at(self, version: int, next_handle: int) -> None:
