@@ -2,10 +2,13 @@
 
 New pairs form a *run* of their own, and runs of similar length are merged. So a lookup searches only a few
 runs, and a pair needs no memory beyond its columns. A change marks the old row as removed and adds a new one.
+
+A long merge is done in steps, one with each change, so that no turn of the coordinator takes long.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -15,13 +18,15 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
 from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
-from pubsub_cluster.system.memory import release_memory
+from pubsub_cluster.system.memory import release_memory, untouched_zeros
 
 RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
 RUN_LENGTH_MIN = 1_024
 DIRECTORY_PAIRS_MIN, BUCKET_PAIRS = 16_384, 4
 RELEASE_PAIRS_MIN = 1 << 18  # merging this many leaves megabytes of free memory behind
 REMOVED_SHARE_MAX = 0.125
+STEP_PAIRS, STEP_FACTOR = 16_384, 8
+"""One change merges so many pairs, or so many times those that it added if that is more."""
 REMOVED = 0  # no queue has this number
 Mask = npt.NDArray[np.bool_]
 DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64)
@@ -114,12 +119,22 @@ class _Run:
     """
 
     def __init__(self, pairs: Pairs) -> None:
-        self.pairs, self.size, self._starts = pairs, pairs.size, None
+        self.pairs, self.size = pairs, pairs.size
+        self._starts: U4 | None = None
         if self.size >= DIRECTORY_PAIRS_MIN:
-            bits = (self.size // BUCKET_PAIRS).bit_length() - 1
-            self._shift, self._starts = np.uint64(64 - bits), np.zeros(2**bits + 1, np.uint32)
-            counts = np.bincount((pairs.key >> self._shift).view(np.int64), minlength=2**bits)
-            self._starts[1:] = counts.cumsum()
+            self._list(pairs.key, range(self._make_directory(self.size)), 0)
+
+    def _make_directory(self, size: int) -> int:
+        """Allocate an empty directory for so many pairs; return its number of entries."""
+        bits = max(size // BUCKET_PAIRS, 2).bit_length() - 1
+        self._shift, self._starts = np.uint64(64 - bits), untouched_zeros(2**bits + 1, np.uint32)
+        return 1 << bits
+
+    def _list(self, keys: U8, buckets: range, first: int) -> None:
+        """Fill some entries of the directory with their keys, which start at place `first`."""
+        assert self._starts is not None
+        counts = np.bincount((keys >> self._shift).view(np.int64) - buckets.start, minlength=len(buckets))
+        self._starts[buckets.start + 1 : buckets.stop + 1] = first + counts.cumsum()
 
     def places(self, keys: U8) -> I8:
         """Return where some keys are, which are ascending and distinct."""
@@ -132,10 +147,44 @@ class _Run:
             return expand_slices(start[hit], own.searchsorted(keys[hit], "right") - start[hit])
         bucket = (keys >> self._shift).view(np.int64)
         start = self._starts.take(bucket).astype(np.int64)
-        counts = self._starts.take(bucket + 1) - start
+        counts = np.maximum(self._starts.take(bucket + 1) - start, 0)  # a merge may not have got there yet
         near = expand_slices(start, counts)
         found: I8 = near[own.take(near) == keys.repeat(counts)]
         return found
+
+
+class _Merge(_Run):
+    """A run that takes over the pairs of `sources`, key range by key range.
+
+    A pair that has moved is marked as removed in its source, so lookups need not know of the merge.
+    """
+
+    def __init__(self, sources: list[_Run]) -> None:
+        super().__init__(NO_PAIRS)
+        self.sources, self._size_max = sources, sum(run.size for run in sources)
+        self._room = Pairs._make(untouched_zeros(self._size_max, dtype) for dtype in DTYPES)
+        self._left = range(self._make_directory(self._size_max))
+        self._moved = [0] * len(sources)
+
+    def step(self, pair_count: int) -> bool:
+        """Move about so many pairs; return whether none is left."""
+        count = max(pair_count * self._left.stop // self._size_max, 1)
+        buckets, self._left = self._left[:count], self._left[count:]
+        last_key, parts = np.uint64((buckets.stop << int(self._shift)) - 1), []
+        for at, run in enumerate(self.sources):
+            first, self._moved[at] = self._moved[at], int(run.pairs.key.searchsorted(last_key, "right"))
+            parts.append(Pairs._make(column[first : self._moved[at]] for column in run.pairs))
+        moved, first = _merged(parts), self.size
+        for part in parts:
+            if part.size:
+                part.queue[:] = REMOVED
+        self.size += moved.size
+        for column, values in zip(self._room, moved, strict=True):
+            if values.any():  # a column that no queue uses stays unallocated
+                column[first : self.size] = values
+        self.pairs = Pairs._make(column[: self.size] for column in self._room)
+        self._list(moved.key, buckets, first)
+        return not self._left
 
 
 class PairTable:
@@ -150,6 +199,7 @@ class PairTable:
 
     def __init__(self) -> None:
         self._runs: list[_Run] = []
+        self._merging: _Merge | None = None  # it is among the runs, right after its sources
         self.size = 0
         self.counts: Counter[int] = Counter()
 
@@ -178,7 +228,7 @@ class PairTable:
         if len(kept):
             self._runs.append(_Run(added.take(kept[added.key[kept].argsort()])))
             self._count(self._runs[-1].pairs.queue, 1)
-        self._merge()
+        self._merge(max(STEP_PAIRS, STEP_FACTOR * len(kept)))
 
     def put(self, pairs: Pairs) -> None:
         """Add or replace pairs, and remove those that are blank. Of repeated pairs, the last counts."""
@@ -196,21 +246,35 @@ class PairTable:
             if not self.counts[queue]:
                 del self.counts[queue]
 
-    def _merge(self) -> None:
-        runs, count = self._runs, 1
-        if (total := sum(run.size for run in runs)) - self.size > REMOVED_SHARE_MAX * total:
-            count = len(runs)
-        else:
-            merged = runs[-1].size if runs else 0
-            while count < len(runs) and runs[-count - 1].size < max(RUN_RATIO * merged, RUN_LENGTH_MIN):
-                count += 1
-                merged += runs[-count].size
-            if count == 1:
-                return
-        run = _Run(_merged([one.pairs for one in runs[-count:]]))
-        runs[-count:] = [run] if run.size else []
-        if run.size >= RELEASE_PAIRS_MIN:
-            release_memory()
+    def _merge(self, step_pairs: int) -> None:
+        runs = self._runs
+        if (count := self._count_to_merge(step_pairs)) and sum(
+            run.size for run in runs[-count:]
+        ) > step_pairs:
+            self._merging = _Merge(runs[-count:])
+            runs.append(self._merging)
+        elif count:
+            run = _Run(_merged([one.pairs for one in runs[-count:]]))
+            runs[-count:] = [run] if run.size else []
+        if (merge := self._merging) is not None and merge.step(step_pairs):
+            self._runs = [run for run in runs if run.size and run not in merge.sources]
+            self._merging, merge.sources = None, []
+            if merge.size >= RELEASE_PAIRS_MIN:
+                release_memory()
+
+    def _count_to_merge(self, step_pairs: int) -> int:
+        """Return how many of the last runs to merge, or 0. Beside a long merge, they must fit one step."""
+        runs, size_max = self._runs, math.inf
+        if self._merging is not None:
+            runs, size_max = runs[runs.index(self._merging) + 1 :], step_pairs
+        elif (total := sum(run.size for run in runs)) - self.size > REMOVED_SHARE_MAX * total:
+            return len(runs)
+        count, merged = 1, runs[-1].size if runs else 0
+        for run in reversed(runs[:-1]):
+            if run.size >= max(RUN_RATIO * merged, RUN_LENGTH_MIN) or merged + run.size > size_max:
+                break
+            count, merged = count + 1, merged + run.size
+        return count if count > 1 else 0
 
 
 def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
