@@ -50,6 +50,8 @@ class Pruner:
         removed = self._removed[path] = set()
         tree = ast.parse(path.read_text())
         statements = [each for statement in tree.body for each in _one_name_each(statement)]
+        for statement in statements:
+            _without_tuning(statement)
         own = {name for statement in statements for name in _bound(statement)}
         conftests = [folder / "conftest.py" for folder in path.parents if folder.is_relative_to(self._root)]
         fixtures = {name for one in conftests if one.exists() for name in self.prune(one)} - own
@@ -105,6 +107,17 @@ class Pruner:
         except (ImportError, AttributeError):  # moved, or the public name is gone, which the test must show
             return home
         return home if imported is public else None
+
+
+def _without_tuning(statement: ast.stmt) -> None:
+    """Take the patches of internals out of an autouse fixture. Its tests may need the rest."""
+    if isinstance(statement, ast.FunctionDef) and "autouse=True" in "".join(
+        map(ast.unparse, statement.decorator_list)
+    ):
+        for node in ast.walk(statement):
+            match node:
+                case ast.Expr(ast.Call(_, [ast.Constant(str(text)), *_])) if _INTERNAL_OBJECT.fullmatch(text):
+                    node.value = ast.Constant(None)
 
 
 def _is_internal_module(name: str) -> bool:

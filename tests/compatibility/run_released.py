@@ -24,8 +24,9 @@ ROOT = HERE.parents[1]
 COMMIT_VARIABLE = "PUBSUB_CLUSTER_TESTED_RELEASE"
 REASONS = ("corrected result", "wording", "internals")
 TAKEN = ("tests", "docs", "examples", "deploy", "README.md", "pyproject.toml")
-LEFT_OUT = ("algorithms", "benchmarks", "compatibility", "external", "faults", "repository")
-"""Folders that test the checkout or the research code, or need other programs."""
+LEFT_OUT = ("algorithms", "benchmarks", "docs/test_files.py", "external", "faults", "repository")
+LEFT_OUT += ("compatibility/test_releases.py",)  # today's version has the same records
+"""They test the checkout or the research code, or need other programs."""
 
 
 def release(commit: str) -> dict:
