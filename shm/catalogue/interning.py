@@ -1,9 +1,9 @@
 """Remembers which predicates a catalogue holds, so that equal ones are stored once.
 
 A predicate takes about 350 bytes in Python, and rules bring millions that no other rule has: the box and the
-constants of a circle, or a list. So not all are remembered for good. A second copy of a range, a list or a
-check's constants only takes space. Equalities, texts and the shapes of checks must be unique, because the
-index finds rules by them and handles each one in Python.
+constants of a circle. So not all are remembered for good. A second copy of a range, or of a check's few
+numbers, only takes a little space. Equalities, texts and the shapes of checks must be unique, because the
+index finds rules by them and handles each one in Python. Copies of lists could fill the catalogue.
 """
 
 from __future__ import annotations
@@ -16,15 +16,18 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.language.checks.storage import CONSTANTS
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
-from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts, used_columns
 
 SHARDS = 17
 """Dictionaries of predicates, by hash. Resizing one of a million entries would hold up a change."""
 FIRST_KEPT = 32_768
 """The first predicates are all remembered for good. Those that many rules share tend to come early."""
 RECENT_MAX = 16_384
+CONSTANTS_MAX = 4
+ROOM_SHARE = 16
+"""None is forgotten beyond this share of the room for predicates, so that copies cannot fill it."""
 
-_RANGE, _TEXT, _LISTS = PredicateKind.RANGE, ValueKind.TEXT, (PredicateKind.SET, PredicateKind.EXCEPT)
+_RANGE, _TEXT = PredicateKind.RANGE, ValueKind.TEXT
 _OF_RANGES = "", CONSTANTS
 
 
@@ -33,11 +36,14 @@ class PredicateNumbers:
 
     Attributes
     ----------
+    capacity : int
+        The catalogue's room for predicates.
     listed : list of Predicate or None
         By number; None unless it is remembered for good.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, capacity: int = 0) -> None:
+        self.capacity = capacity
         self.listed: list[Predicate | None] = []
         self._shards: list[dict[Predicate, int]] = [{} for _ in range(SHARDS)]
         self._recent: dict[Predicate, int] = {}
@@ -46,9 +52,10 @@ class PredicateNumbers:
     def literals(self, predicates: Iterable[Predicate], count: int, new: list[Predicate]) -> list[int]:
         """Return the literal of each predicate. Unknown ones go to `new`, which follows `count` others."""
         shards, fresh, found = self._shards, 2 * (count + len(new)), []
+        stop = 2 * (self.capacity // ROOM_SHARE)
         for predicate in predicates:
             shard = shards[hash(predicate) % SHARDS]
-            if fresh < 2 * FIRST_KEPT or not _may_repeat(predicate):
+            if not 2 * FIRST_KEPT <= fresh < stop or not _may_repeat(predicate):
                 literal = shard.setdefault(predicate, fresh)
             elif (literal := shard.get(predicate, -1)) < 0:
                 literal = self._recent.setdefault(predicate, self._older.get(predicate, fresh))
@@ -62,8 +69,8 @@ class PredicateNumbers:
 
     def confirm(self, new: Sequence[Predicate]) -> None:
         """Note that the new predicates of `literals` have been stored."""
-        numbered = enumerate(new, len(self.listed))
-        self.listed += [None if at >= FIRST_KEPT and _may_repeat(one) else one for at, one in numbered]
+        numbered, stop = enumerate(new, len(self.listed)), self.capacity // ROOM_SHARE
+        self.listed += [None if FIRST_KEPT <= at < stop and _may_repeat(one) else one for at, one in numbered]
 
     def forget(self, new: Iterable[Predicate]) -> None:
         """Undo `literals`."""
@@ -84,24 +91,26 @@ class PredicateNumbers:
         return [*self._shards, self._recent, self._older, self.listed]
 
 
-def kept_for_good(columns: CatalogueColumns, count: int) -> I8:
-    """Return the numbers below `count` of at least all predicates that must be remembered."""
-    kind, operator = columns.predicate_kind[:count], columns.predicate_operator[:count]
-    is_interval = columns.predicate_lo_whole[:count] != columns.predicate_hi_whole[:count]
-    is_interval |= columns.predicate_lo_part[:count] != columns.predicate_hi_part[:count]
-    is_interval &= (kind == _RANGE) & (columns.predicate_value_kind[:count] != _TEXT)
-    may_repeat = np.isin(kind, _LISTS) | is_interval & np.isin(
-        operator, list(map(TEXT_OPERATOR_NAMES.index, _OF_RANGES))
-    )
-    may_repeat[:FIRST_KEPT] = False
+def kept_for_good(columns: CatalogueColumns, counts: CatalogueCounts) -> I8:
+    """Return the numbers of at least all predicates that must be remembered."""
+    used = CatalogueColumns(**used_columns(columns, counts))
+    may_repeat = used.predicate_lo_whole != used.predicate_hi_whole
+    may_repeat |= used.predicate_lo_part != used.predicate_hi_part
+    may_repeat &= (used.predicate_kind == _RANGE) & (used.predicate_value_kind != _TEXT)
+    may_repeat &= np.isin(used.predicate_operator, list(map(TEXT_OPERATOR_NAMES.index, _OF_RANGES)))
+    texts, first = np.flatnonzero(used.constant_kind == _TEXT), used.predicate_constant_start
+    may_repeat &= texts.searchsorted(first) == texts.searchsorted(first + used.predicate_constant_count)
+    may_repeat &= used.predicate_constant_count <= CONSTANTS_MAX
+    may_repeat[:FIRST_KEPT] = may_repeat[len(columns.predicate_kind) // ROOM_SHARE :] = False
     return np.flatnonzero(~may_repeat)
 
 
 def _may_repeat(predicate: Predicate) -> bool:
-    if predicate[0] is not _RANGE:
-        return predicate[0] in _LISTS
     return (
-        predicate.lo != predicate.hi
+        predicate.kind is _RANGE
+        and predicate.lo != predicate.hi
         and predicate.value_kind is not _TEXT
         and predicate.text_operator in _OF_RANGES
+        and len(predicate.constants) <= CONSTANTS_MAX
+        and _TEXT not in [kind for kind, _ in predicate.constants]
     )

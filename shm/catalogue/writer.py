@@ -69,7 +69,7 @@ class CatalogueWriter:
         self._row_views = [getattr(store.columns, name).data for name in _ROW_COLUMNS]
         self._counts = counts
         self._ensured = NO_COUNTS
-        self._literals = PredicateNumbers()
+        self._literals = PredicateNumbers(store.capacity.predicates)
         self._attributes: dict[str, int] = attributes or {}
         self._owners: dict[str, int] = {}
         self._noted: list[npt.NDArray[np.int64]] | None = None
@@ -339,6 +339,7 @@ class CatalogueWriter:
         store.fill(self._store.used(self._counts), self._counts)
         moved = CatalogueWriter(store, self._counts, self._attributes)
         moved._owners, moved._literals = self._owners, self._literals
+        moved._literals.capacity = store.capacity.predicates
         return moved
 
     def take_over(self, packed: PackedCatalogue) -> None:
@@ -355,7 +356,7 @@ class CatalogueWriter:
         self._counts = packed.counts
         names = names_of(self.columns, "attribute", slice(packed.counts.attributes))
         self._attributes = {name: number for number, name in enumerate(names)}
-        numbers = kept_for_good(self.columns, packed.counts.predicates)
+        numbers = kept_for_good(self.columns, packed.counts)
         listed: list[Predicate | None] = [None] * packed.counts.predicates
         for number, predicate in zip(
             numbers.tolist(), decoded_predicates(self.columns, numbers, names), strict=True

@@ -15,6 +15,7 @@ from tests.support.mixed_catalogue import mixed_events, mixed_rules, naive_match
 
 RULES = ["a = {n}", "a > {n}", "a >= 0", "a IN ({n}, -1)", "a != {n}", "t PREFIX 'x{n}'", "t CONTAINS 'x{n}'"]
 RULES += ["t BETWEEN 'x{n}' AND 'x{n}'", "POINT(x, y) WITHIN 5 km OF ({n}, 1)", "ANY b{n} (c = {n})"]
+RULES += ["ANY b (c = 'x{n}' AND d = 1)", "ANY b (c IN ({n}, -1, -2, -3, -4) AND d = 1)"]
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +24,7 @@ def small_memory(monkeypatch):
     monkeypatch.setattr(interning, "RECENT_MAX", 8)
 
 
-def test_only_ranges_lists_and_constants_repeat_also_after_a_restart_and_a_merge():
+def test_only_ranges_and_few_numbers_repeat_also_after_a_restart_and_a_merge():
     random, writer, forms = Random(1), CatalogueWriter.in_memory(4_096), []
     for step in range(12):
         new = [normalise(parse_text(random.choice(RULES).format(n=random.randrange(20)))) for _ in range(50)]
@@ -41,6 +42,15 @@ def test_only_ranges_lists_and_constants_repeat_also_after_a_restart_and_a_merge
     repeated = [predicate for predicate, count in stored.items() if count > 1]
     assert repeated and all(map(interning._may_repeat, repeated))
     assert None in writer.predicates
+
+
+def test_nothing_is_forgotten_once_a_share_of_the_room_is_used(monkeypatch):
+    monkeypatch.setattr(interning, "ROOM_SHARE", 1 << 15)  # 32 predicates
+    writer = CatalogueWriter.in_memory(4_096)
+    forms = [normalise(parse_text(f"a > {n}")) for n in range(100)] * 10
+    for at, form in enumerate(forms):
+        writer.append_many([NewRow(at + 1, str(at), None, form)])
+    assert 100 < writer.counts().predicates <= 100 + 32
 
 
 @pytest.mark.heavy
