@@ -60,7 +60,8 @@ def _run(
             return 0
         if status != AGAIN:
             return status
-        on_ready = None
+        if lives[0].was_ready:
+            on_ready = None
         pool = lives[0].parts.scheduler.pool_manager.pool
         config = replace(config, shards=pool.shards, replicas=pool.replica_count)
         lives = []

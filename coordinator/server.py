@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
+from pubsub_cluster.registry.index_cache import CacheRemovedError
 from pubsub_cluster.shm.segments.owner import unlink_segment
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
@@ -77,7 +78,7 @@ class Coordinator:
         self._on_ready = on_ready
         self._parent_pid = parent_pid
         self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
-        self._was_ready = False
+        self.was_ready = False
         self._timers_due_s = 0.0
         self._has_background = True  # there may be work to do between requests
         self.parts = Components(config, {} if jobs is None else jobs, gateway, self.carry_out, self.restart)
@@ -122,6 +123,8 @@ class Coordinator:
                     "batches are still unanswered after %g s; their publishers must resend them", DRAIN_S_MAX
                 )
             return AGAIN if parts.maintenance.exchange() and not self._stop_asked else 0
+        except CacheRemovedError:
+            return AGAIN
         finally:
             parts.close()
             log.info("stopped after %.1f s", time.monotonic() - parts.started_s, extra=event("stopped"))
@@ -378,9 +381,9 @@ class Coordinator:
         if not self._serving:
             return
         self.carry_out(parts.compilation.tick(parts.registry.live_count, now_s))
-        if self._was_ready or not parts.scheduler.pool_manager.has_started:
+        if self.was_ready or not parts.scheduler.pool_manager.has_started:
             return
-        self._was_ready = True
+        self.was_ready = True
         parts.maintenance.cluster_is_ready()
         count, seconds = parts.registry.live_count, time.monotonic() - parts.started_s
         log.info(

@@ -45,7 +45,13 @@ from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.registry.clock import Clock
-from pubsub_cluster.registry.index_cache import CACHED_FROM_ROWS, CachedIndex, read_cache, remove_cache
+from pubsub_cluster.registry.index_cache import (
+    CACHED_FROM_ROWS,
+    CachedIndex,
+    CacheRemovedError,
+    read_cache,
+    remove_cache,
+)
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import Snapshot, newest_snapshot, remove_foreign
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
@@ -145,33 +151,46 @@ class MaintenanceService:
             The change log is damaged.
         StartError
             A subscription is incompatible with the schema, limits or engine.
+        CacheRemovedError
+            Either of them happened with the stored index, which may be the cause.
         """
         registry, store, data_dir = self.registry, self.store, self.resources.data_dir
         remove_foreign(data_dir, store.lineage)
         schema = store.stored_schema() or "null"
-        with newest_snapshot(data_dir, store.lineage, schema, store.end.version) as snapshot:
-            cached = self._cache_of(snapshot)
-            if snapshot is not None:
-                try:
-                    registry.take_over(snapshot if cached is None else cached.snapshot, go_on)
-                except PubSubError as error:
-                    raise StartError(
-                        f"the stored subscriptions do not fit: {error.condition}",
-                        seen=error.seen,
-                        limit=error.limit,
-                        remedy=error.remedy
-                        if isinstance(error, SegmentError)
-                        else "Start with limits at least as large as those the subscriptions were created "
-                        "with.",
-                    ) from error
-                self.snapshot_version = snapshot.facts.version
-        go_on()
-        registry.replay(partial(store.replay, self.snapshot_version), go_on)
+        cached = None
+        try:
+            with newest_snapshot(data_dir, store.lineage, schema, store.end.version) as snapshot:
+                cached = self._cache_of(snapshot)
+                if snapshot is not None:
+                    self._take_over(snapshot if cached is None else cached.snapshot, go_on)
+            go_on()
+            registry.replay(partial(store.replay, self.snapshot_version), go_on)
+        except PubSubError as error:
+            if cached is None:
+                raise
+            # Its dead rows take room that the later changes may have got from a compaction.
+            log.warning("starting again without the stored index: %s", error.condition)
+            remove_cache(data_dir)
+            raise CacheRemovedError from error
         check_stored(self.config, registry)
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
         add_checksums(data_dir)
         self._needs_check = bool(registry.version)
         return cached
+
+    def _take_over(self, snapshot: Snapshot, go_on: Callable[[], bool]) -> None:
+        try:
+            self.registry.take_over(snapshot, go_on)
+        except PubSubError as error:
+            raise StartError(
+                f"the stored subscriptions do not fit: {error.condition}",
+                seen=error.seen,
+                limit=error.limit,
+                remedy=error.remedy
+                if isinstance(error, SegmentError)
+                else "Start with limits at least as large as those the subscriptions were created with.",
+            ) from error
+        self.snapshot_version = snapshot.facts.version
 
     def _cache_of(self, snapshot: Snapshot | None) -> CachedIndex | None:
         data_dir = self.resources.data_dir

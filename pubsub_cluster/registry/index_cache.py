@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.registry.snapshots import Snapshot, SnapshotInfo
@@ -34,6 +35,10 @@ FREE_FACTOR = 4
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
+class CacheRemovedError(Exception):
+    """A start from the cache failed, and should be repeated without it."""
+
+
 class CachedIndex(NamedTuple):
     """A snapshot with its dead rows, a layout of its first rows, and the tuner's summary of that; mapped."""
 
@@ -44,7 +49,7 @@ class CachedIndex(NamedTuple):
     def fits(self, capacity: CatalogueCounts) -> bool:
         """Return whether there is room for it. The snapshot alone needs less."""
         counts, columns = self.snapshot.catalogue
-        size_bytes = self.layout.size_bytes + sum(column.nbytes for column in columns.values())
+        size_bytes = _size_bytes(self.layout, columns)
         return all(map(le, counts, capacity)) and size_bytes < shutil.disk_usage(SHM_DIRECTORY).free
 
 
@@ -58,8 +63,7 @@ def write_cache(
 ) -> None:
     """Write the file for the snapshot with these `facts`, if there is room for it."""
     used = used_columns(columns, counts)
-    size_bytes = layout.size_bytes + sum(column.nbytes for column in used.values())
-    if shutil.disk_usage(data_dir).free < FREE_FACTOR * size_bytes:
+    if shutil.disk_usage(data_dir).free < FREE_FACTOR * _size_bytes(layout, used):
         return
     removed = np.where(is_removed(columns, slice(counts.rows), facts.version), used["removed_version"], 0)
     try:
@@ -100,6 +104,10 @@ def remove_cache(data_dir: Path) -> None:
     """Delete the file, and a partial one."""
     for name in (CACHE_FILE, CACHE_FILE + PART_SUFFIX):
         (data_dir / name).unlink(missing_ok=True)
+
+
+def _size_bytes(layout: LayoutView, columns: dict[str, npt.NDArray[Any]]) -> int:
+    return layout.size_bytes + sum(column.nbytes for column in columns.values())
 
 
 def _key(facts: SnapshotInfo) -> list[Any]:

@@ -36,7 +36,7 @@ class Incarnations:
                 outer.overlaps += sum(life() is not None for life in outer.living)
                 outer.living.append(weakref.ref(self))
                 self.itself = self  # a reference cycle, as in a real coordinator
-                self.is_stopped = False
+                self.is_stopped, self.was_ready = False, True
                 pools = SimpleNamespace(pool=SimpleNamespace(shards=3, replica_count=2))
                 self.parts = SimpleNamespace(scheduler=SimpleNamespace(pool_manager=pools))
                 at.get(f"made {len(outer.living)}", lambda: None)()
@@ -99,6 +99,7 @@ def test_start_without_enough_space_names_the_limit(
     registry: Any = SimpleNamespace(take_over=take_over)
     maintenance = with_only(
         MaintenanceService,
+        config=ClusterConfig(tmp_path),
         store=store,
         resources=resources,
         registry=registry,

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from pubsub_cluster import Cluster, SharedIndex, attr, search
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.registry.index_cache import CACHE_FILE, CACHED_FROM_ROWS
 from tests.support.clusters import next_generation, wait_until
 
@@ -93,3 +94,27 @@ def test_a_restart_uses_the_stored_layout_unless_it_is_damaged_or_of_a_replaced_
         with cluster.client() as owner:
             assert "restart" not in [one["reason"] for one in owner.tune_show()["history"]]
         site.checked_state()
+
+
+def test_a_start_drops_the_stored_layout_if_its_dead_rows_leave_no_room_for_later_changes(tmp_data_dir):
+    def lists(first):  # more than half of the room for constants
+        members = (list(range(500 * at, 500 * at + 500)) for at in range(first, first + 1_100))
+        return [{"id": f"list{one[0]}", "expr": f"zip IN {tuple(one)}"} for one in members]
+
+    data_dir, limits = tmp_data_dir / "data", Limits(subscriptions_max=50_000)
+    with Cluster(data_dir, pin=False, limits=limits, snapshot_after=CACHED_FROM_ROWS) as cluster:
+        with cluster.client() as client:
+            client.subscribe_many([{"id": f"r{n}", "expr": f"n = {n}"} for n in range(5_000)])
+            client.subscribe_many(lists(0))
+            client.unsubscribe_many([one["id"] for one in lists(0)])
+            client.subscribe_many([{"id": f"r{n}", "expr": f"n = {n}"} for n in range(5_000, 11_000)])
+            wait_until((data_dir / CACHE_FILE).exists, "the stored index")
+            next_generation(client)
+            client.subscribe_many(lists(2_000))
+        cluster.stop()
+        assert (data_dir / CACHE_FILE).exists()
+        cluster.start()
+        with cluster.client() as client:
+            assert "restart" not in [one["reason"] for one in client.tune_show()["history"]]
+            matches = client.publish([{"zip": 1_000_001, "n": 7}], ids=True)
+            assert sorted(matches.ids_of(0)) == ["list1000000", "r7"]
