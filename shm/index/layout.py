@@ -180,7 +180,7 @@ def is_worth_preparing(layout: LayoutView, catalogue: CatalogueReader) -> bool:
     kinds = catalogue.columns.predicate_kind[: layout.counts.predicates]
     constant_count = len(layout.number_whole) + len(layout.text_prefix)
     return (
-        np.count_nonzero(kinds >= PredicateKind.TEXT) > PREPARED_FROM_TEXTS
+        int(np.count_nonzero(kinds >= PredicateKind.TEXT)) > PREPARED_FROM_TEXTS
         or constant_count > PREPARED_FROM_CONSTANTS
     )
 

@@ -116,7 +116,8 @@ def _unpacked(column: U1) -> Prepared | None:
 
     def array(_: int, reference: memoryview) -> np.ndarray:
         start, size_bytes, dtype = msgspec.msgpack.decode(reference)
-        return frozen(column[_aligned(stop) + start :][:size_bytes].view(dtype))
+        found: np.ndarray = column[_aligned(stop) + start :][:size_bytes].view(dtype)
+        return frozen(found)
 
     (searches, compared), lookup, (mask, screens), *rest = msgspec.msgpack.decode(fields, ext_hook=array)
     bits = BitsPlan([SearchPlan.from_lists(one) for one in searches], compared)

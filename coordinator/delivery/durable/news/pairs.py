@@ -179,7 +179,8 @@ class _Merge(_Run):
             if part.size:
                 part.queue[:] = REMOVED
         self.size += moved.size
-        for column, values in zip(self._room, moved, strict=True):
+        for name in Pairs._fields:
+            column, values = getattr(self._room, name), getattr(moved, name)
             if values.any():  # a column that no queue uses stays unallocated
                 column[first : self.size] = values
         self.pairs = Pairs._make(column[: self.size] for column in self._room)
