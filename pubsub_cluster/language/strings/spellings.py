@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.words import APOSTROPHES, NUMBER_SEPARATORS
@@ -16,14 +17,16 @@ _ELISION = re.compile(
     "(?i)([cdjlmnst]|(?:jus|lors|puis|quoi)?qu|un|(?:a|be|co|da|de|ne|que|su)ll|quest|sant|senz|tutt|mezz|vent|trent)'(.+)"
 )
 _ELIDING_LANGUAGES = ("catalan", "french", "italian")
-_GROUPED_NUMBER = re.compile(r",\d{3}(?:\D[^,]*)?$")
+_GROUPED_NUMBER = re.compile(  # 1,250,000, or in India 12,50,000
+    r"(?<![\d,])(?:\d{1,3}(?:,\d{3})+|\d\d?(?:,\d\d)+,\d{3})(?:[^\d,][^,]*)?$"
+)
 _INNER_APOSTROPHE = re.compile(r"(?<=\D)'(?=.)|(?<=.)'(?=\D)")  # 5'10 is not 510
 _POSSESSIVE = re.compile("(?<=.)'[sS]$")
 _NEGATION = re.compile("(?i).+n't")  # "can't" does not have "can"
 _CONTRACTION = re.compile("(?i)(.+)'(m|d|re|ve|ll)")  # "I'm" does not have the size "M"
-_NUMBER = re.compile(rf"\d++(?:[{NUMBER_SEPARATORS}]\d++)*+")
+_NUMBER = re.compile(rf"\d+(?:[{NUMBER_SEPARATORS}]\d+)*")
 _NUMBER_SEPARATOR = re.compile(f"[{NUMBER_SEPARATORS}]")
-_THOUSANDS = re.compile(r"\d{1,3}(\D)\d{3}(?:\1\d{3})*+(?!\d|\1)")
+_THOUSANDS = re.compile(r"(?!0)\d{1,3}(\D)\d{3}(?:\1\d{3})*(?!\d|\1)")
 _THOUSANDS_MARK = re.compile(r"(?<=\d),")
 
 _ARABIC_LETTERS = str.maketrans(
@@ -42,7 +45,7 @@ def parts_of(word: str, language: str | None) -> list[tuple[str, str]]:
     """
     if word[0] in LEGAL_SIGNS:
         return []
-    if word.count(",") > 1 and not _GROUPED_NUMBER.search(word):  # a list of sizes, such as 40,42,44
+    if _is_list(word):
         return [part for one in word.split(",") for part in parts_of(one, language)]
     word = word.translate(_PLAIN_APOSTROPHE)
     if "'" not in word:
@@ -60,8 +63,10 @@ def pieces_of(word: str) -> tuple[list[str], str]:
     """Return the pieces between a word's apostrophes, and an English contraction that follows them.
 
     "O'Neill's" gives ``(["O", "Neill"], "")``, and "John'll" gives ``(["John"], "'ll")``. There are no pieces
-    if the word stays whole.
+    if the word stays whole. Those of a list are its neighbours in pairs, so that "40,42,44" has "42,44".
     """
+    if _is_list(word) and not _INNER_APOSTROPHE.search(word.translate(_PLAIN_APOSTROPHE)):
+        return list(map(",".join, pairwise(word.split(",")))), ""
     word = _POSSESSIVE.sub("", word.translate(_PLAIN_APOSTROPHE))
     if not _INNER_APOSTROPHE.search(word) or _NEGATION.fullmatch(word):
         return [], ""
@@ -81,6 +86,10 @@ def with_split_numbers(words: str) -> str:
 def with_split_thousands(phrase: str) -> str:
     """Return a phrase with its thousands split too, because "192.168" may begin "192.168.0.1"."""
     return _THOUSANDS_MARK.sub(" ,", phrase)
+
+
+def _is_list(word: str) -> bool:
+    return word.count(",") > 1 and not _GROUPED_NUMBER.search(word)  # sizes, such as 40,42,44
 
 
 def _split_number(number: re.Match[str]) -> str:
