@@ -197,6 +197,7 @@ def test_a_few_text_cells_do_not_retype_stored_numbers() -> None:
         (["3.10", "3.1", "12E3"], range(3), True),
         (["17", "18"], range(2), False),
         (["17", "18", 19], range(2), True),
+        ([*map(str, range(600)), 19], range(600), True),
         ([10115, "01067", 80331], [], True),
     ],
 )

@@ -86,6 +86,7 @@ class Column:
         self.name, self.idx = name, idx
         options = source.options
         self.decimal = options.decimal
+        self.unnoted_codes: list[str] = []  # made it text, which needs a note if a stored number follows
         declared = None if options.schema is None else options.schema.get(name)
         self.domain = None if declared is None else str(declared.domain)
         self.kind = Kind.UNKNOWN if self.domain is None else _DECLARED.get(self.domain, Kind.TEXT)
@@ -143,6 +144,8 @@ class CellReader:
             return str(cell) or None
         if type(cell) is NumberCell and kind is Kind.NUMBER:
             return cell.number
+        if column.unnoted_codes and type(cell) is NumberCell:
+            self._note_codes(column, [*column.unnoted_codes, cell])
         is_marked = type(cell) is TextCell
         cell = str(cell) if kind is Kind.STRING else cell.strip()
         if cell[:1] in GUARD_STARTS and _GUARD.fullmatch(cell):
@@ -249,7 +252,9 @@ class CellReader:
         """Say so if a column became text although it has stored numbers, or what may be amounts."""
         marked = list(filter(_is_code, numbers))
         amounts = [cell for cell in marked if not cell.lstrip("+").isdecimal()]
+        column.unnoted_codes = marked[:1]
         if amounts or any(type(cell) is NumberCell for cell in numbers):
+            column.unnoted_codes = []
             example = (amounts or marked)[0]
             self._source.note(
                 f"column {column.name!r} was read as text: it has text cells like {example[:40]!r}. "
