@@ -20,6 +20,8 @@ HARNESS = {
     "local_session": f"{PACKAGE}.pipeline.spark.session",
 }
 """Internal, but only the way in which tests run the commands and start Spark."""
+OF_TODAY = ("tests/conftest.py", "tests/pipeline/folders.py", "tests/support/layout_folders.py")
+"""They need today's internals: to look for leftovers, and to write a layout folder without Spark."""
 _INTERNAL_OBJECT = re.compile(
     rf"{PACKAGE}(\.\w+){{2,}}|.*\b(from|import) {PACKAGE}\.(?!pipeline import).*", re.S
 )
@@ -37,11 +39,11 @@ def public_names(api_lines: list[str]) -> dict[str, str]:
 
 
 class Pruner:
-    """Rewrites the test modules below `root`. The root's `conftest.py` is left as it is."""
+    """Rewrites the test modules below `root`. Those in `OF_TODAY` are left as they are."""
 
     def __init__(self, root: Path, public: dict[str, str]) -> None:
         self._root, self._public = root, public
-        self._removed: dict[Path, set[str]] = {root / "tests" / "conftest.py": set()}
+        self._removed: dict[Path, set[str]] = {root / name: set() for name in OF_TODAY}
 
     def prune(self, path: Path) -> set[str]:
         """Rewrite a module and those that it needs; return the top-level names that it has lost."""
@@ -60,6 +62,10 @@ class Pruner:
             for statement in gone:
                 del uses[statement]
                 removed.update(_bound(statement))
+        if path.name.startswith("test_") and any(_is_autouse(one) and one not in uses for one in statements):
+            uses = {
+                one: used for one, used in uses.items() if not _is_test(one)
+            }  # they have lost their setup
         tree.body = list(uses)
         path.write_text(ast.unparse(tree))
         return removed
@@ -111,13 +117,19 @@ class Pruner:
 
 def _without_tuning(statement: ast.stmt) -> None:
     """Take the patches of internals out of an autouse fixture. Its tests may need the rest."""
-    if isinstance(statement, ast.FunctionDef) and "autouse=True" in "".join(
-        map(ast.unparse, statement.decorator_list)
-    ):
+    if _is_autouse(statement):
         for node in ast.walk(statement):
             match node:
                 case ast.Expr(ast.Call(_, [ast.Constant(str(text)), *_])) if _INTERNAL_OBJECT.fullmatch(text):
                     node.value = ast.Constant(None)
+
+
+def _is_autouse(statement: ast.stmt) -> bool:
+    return any("autouse=True" in ast.unparse(one) for one in getattr(statement, "decorator_list", ()))
+
+
+def _is_test(statement: ast.stmt) -> bool:
+    return getattr(statement, "name", "").lower().startswith("test")
 
 
 def _is_internal_module(name: str) -> bool:

@@ -17,7 +17,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from public_tests import Pruner, public_names
+from public_tests import OF_TODAY, Pruner, public_names
 
 HERE = Path(__file__).absolute().parent
 ROOT = HERE.parents[1]
@@ -63,7 +63,8 @@ def extract(commit: str, folder: Path) -> None:
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         files.extractall(folder)
-    shutil.copy(ROOT / "tests" / "conftest.py", folder / "tests")  # it needs today's internals
+    for name in OF_TODAY:
+        shutil.copy(ROOT / name, folder / name)
     api = HERE / "releases" / f"{release(commit)['record']}.api.txt"
     pruner = Pruner(folder, public_names(api.read_text().splitlines()))
     for path in sorted(folder.glob("tests/**/test_*.py")):

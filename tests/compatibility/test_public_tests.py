@@ -50,6 +50,16 @@ def test_only_public_tests_are_kept_and_import_from_documented_modules(tmp_path)
     assert "from pubsub_cluster import LimitError" in (tmp_path / "tests" / "helpers.py").read_text()
 
 
+def test_tests_go_with_the_autouse_fixture_that_sets_them_up(tmp_path):
+    path = tmp_path / "test_it.py"
+    path.write_text(
+        "from pubsub_cluster.shm.catalogue import NewRow\n"
+        "@pytest.fixture(autouse=True)\ndef files(): NewRow()\ndef test_it(): pass\n"
+    )
+    Pruner(tmp_path, {}).prune(path)
+    assert not path.read_text()
+
+
 def test_an_expected_failure_needs_one_of_the_reasons(monkeypatch):
     for commit in ("89f4a9a0", "c594799f"):
         run_released.expected_failures(commit)
