@@ -97,6 +97,7 @@ def test_check_rejects_wrong_ids_and_ignores_unsupported_rules(wrong: list[int])
 
 @pytest.mark.cluster
 @pytest.mark.timeout(600)  # may compile the kernels
+@pytest.mark.slow
 def test_engine_and_cluster_are_measured() -> None:
     samples = compare(configure(ENGINE, "NESTED"), configure(CLUSTER, "NESTED"))
     for system in (ENGINE, CLUSTER):

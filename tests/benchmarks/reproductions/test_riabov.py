@@ -148,6 +148,7 @@ def test_verdict_has_an_explanation_only_if_it_fails() -> None:
     assert decided("x", False, "1", "because")[1:] == ("fails", "1", "Conjecture: because.")
 
 
+@pytest.mark.slow
 def test_reproduce_decides_every_claim_and_writes_its_files(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -96,6 +96,7 @@ def test_a_restart_uses_the_stored_layout_unless_it_is_damaged_or_of_a_replaced_
         site.checked_state()
 
 
+@pytest.mark.slow
 def test_a_start_drops_the_stored_layout_if_its_dead_rows_leave_no_room_for_later_changes(tmp_data_dir):
     def lists(first):  # more than half of the room for constants
         members = (list(range(500 * at, 500 * at + 500)) for at in range(first, first + 1_100))
