@@ -16,7 +16,7 @@ from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 
 CELL_KEY = "search cell"
-"""Marks a cell on its way through Spark as ``{CELL_KEY: text}``; a wrapped text would count as typed."""
+"""Spark passes a cell as ``{CELL_KEY: text}``, because a filter with a dialect is read as typed text."""
 
 
 def search_of_cell(cell: str, limits: Limits) -> tuple[dict[str, Any], list[Finding]]:
