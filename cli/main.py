@@ -139,6 +139,8 @@ class LazyGroup(CommandGroup):
         except BrokenPipeError:  # their reader has gone (`| head`)
             discard_stdout()
             raise click.exceptions.Exit(0) from None
+        except KeyboardInterrupt:  # click would print an empty line first
+            raise click.Abort from None
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command with uniform error reporting."""

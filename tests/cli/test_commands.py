@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError, WindowError
 from pubsub_cluster.cli import reference
 from pubsub_cluster.cli.common import error_text
-from pubsub_cluster.cli.main import cli
+from pubsub_cluster.cli.main import cli, run
 from pubsub_cluster.client import Client
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -263,6 +263,15 @@ def test_ctrl_c_at_any_time_ends_without_a_traceback(delay_s: float, tmp_path: P
     assert "Traceback" not in err
     assert process.returncode == 130, err
     assert err == "Stopped.\n"
+
+
+def test_ctrl_c_while_the_arguments_are_read_prints_one_line(monkeypatch, capsys) -> None:
+    def interrupted(*_: Any) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(cli, "parse_args", interrupted)
+    assert run() == 130
+    assert capsys.readouterr().err == "Stopped.\n"
 
 
 @pytest.mark.parametrize("pause_s", [0, 0.02], ids=["at once", "descheduled after setting the timer"])
