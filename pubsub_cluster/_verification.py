@@ -26,6 +26,7 @@ from pubsub_cluster.coordinator.maintenance.process import main as run_task
 from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -134,16 +135,29 @@ class _Verification:
         if window is not None and window[1] <= self._task.clock_us:
             return  # expired: compaction drops its expression
         owner = int(columns.owner[row])
-        form = self._expressions.normalised(msgspec.json.decode(change.expression or b""))
-        form = restricted(form, tenant_of(change.owner)) if change.enabled else PAUSED
         for what, stored, held in (
             ("id", change.subscription_id, reader.subscription_id(row)),
             ("owner", change.owner, reader.owner_name(owner) if owner >= 0 else None),
             ("window", window, window_of(columns, self._counts.windows, row)),
-            ("expression", _comparable(form), _comparable(reader.normal_form(row))),
+            (
+                "expression",
+                True,
+                _comparable(reader.normal_form(row)) in map(_comparable, self._forms(change)),
+            ),
         ):
             if stored != held:
                 self.report(f"{change.subscription_id}: the {what} in the catalogue differs from the store")
+
+    def _forms(self, change: Change) -> Iterator[NormalForm]:
+        """Yield what the catalogue may hold of a subscription: an earlier release may have compiled it."""
+        if not change.enabled:
+            yield PAUSED
+            return
+        tenant = tenant_of(change.owner)
+        yield restricted(self._expressions.normalised(msgspec.json.decode(change.expression or b"")), tenant)
+        yield restricted(
+            normalise(self._expression(change), self._schema, self._limits, is_compact=False), tenant
+        )
 
     def compare_answers(self, changes: list[Change]) -> None:
         """Compare the engine with the naive matcher on events built from the sample."""

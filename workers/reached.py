@@ -38,7 +38,8 @@ def first_reached(
         if predicate.text_operator in CARRIERS or time.thread_time() > until_s:
             return None
         if predicate.kind >= PredicateKind.TEXT:  # it may be slow itself, so it is not run
-            return None if predicate.attribute is None or predicate.attribute in values else False
+            names = predicate.attribute, *predicate.also_in
+            return None if any(name is None or name in values for name in names) else False
         return predicate_holds(predicate, values)
 
     truths = cache(lambda predicate: [truth(predicate, values) for values in events])

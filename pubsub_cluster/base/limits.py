@@ -95,6 +95,8 @@ def check_limit(limit_name: str, seen: int, limit: int, what: str, remedy: str) 
 
 def check_depth(depth: int, limits: Limits) -> None:
     """Raise `LimitError` for more than `limits.nesting_depth_max` levels of connectives."""
+    if depth <= limits.nesting_depth_max:
+        return
     check_limit(
         "nesting_depth_max",
         depth,

@@ -12,6 +12,9 @@ METERS_PER_UNIT = {"m": 1, "km": 1_000, "mi": 1_609.344}
 TOLERANCE_M = 1e-6
 """Added to every radius, so that rounding cannot separate two spellings of a point: 180 and -180."""
 
+GRID_BITS = 5
+"""A side of a shared box has at least ``2 ** (GRID_BITS - 1)`` steps, and grows by one on average."""
+
 _MARGIN_DEGREES = 1e-5  # well above the rounding errors of `is_within`
 
 
@@ -41,6 +44,17 @@ def is_within(latitude: float, longitude: float, circle: Within) -> bool:
     half_angle = (circle.meters + TOLERANCE_M) / (2 * EARTH_RADIUS_M)
     reach = math.sin(half_angle)
     return half_angle >= math.pi / 2 or north * north + narrowing * east * east <= reach * reach
+
+
+def shared_box(circle: Within) -> Box:
+    """Return the bounding box, widened to a grid so that similar circles have the same ranges."""
+    latitudes, longitudes = bounding_box(circle)
+    return Box(_on_grid(*latitudes), [_on_grid(*each) for each in longitudes])
+
+
+def _on_grid(lo: float, hi: float) -> tuple[float, float]:
+    step = math.ldexp(1.0, math.frexp(hi - lo)[1] - GRID_BITS)  # a power of two, so nothing is rounded
+    return lo // step * step, -(-hi // step) * step
 
 
 def bounding_box(circle: Within) -> Box:

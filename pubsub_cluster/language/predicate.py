@@ -63,6 +63,8 @@ class Predicate(NamedTuple):
         For COMPARE.
     stemmed : str or None
         For ``contains words``: a language.
+    also_in : tuple of str
+        For ``contains words``: further attributes whose texts count too. They ascend after `attribute`.
     """
 
     kind: PredicateKind
@@ -78,6 +80,13 @@ class Predicate(NamedTuple):
     other: str | None = None
     ignore_accents: bool = False
     stemmed: str | None = None
+    also_in: tuple[str, ...] = ()
+
+    def by_attribute(self) -> list[Predicate]:
+        """Return predicates without `also_in`, of which one must hold."""
+        if not self.also_in:
+            return [self]
+        return [self._replace(attribute=name, also_in=()) for name in (self.attribute, *self.also_in)]
 
 
 class NormalForm(NamedTuple):

@@ -106,7 +106,7 @@ def restricted(form: NormalForm, tenant: str) -> NormalForm:
     key = tenant_key(tenant)
     if not key or form.clauses == ():
         return form
-    if any(TENANT_ATTRIBUTE in (one.attribute, one.other) for one in form.predicates):
+    if any(TENANT_ATTRIBUTE in (one.attribute, one.other, *one.also_in) for one in form.predicates):
         raise ExpressionError("this attribute name is reserved", seen=TENANT_ATTRIBUTE)
     literal = 2 * len(form.predicates)
     equality = Predicate(PredicateKind.RANGE, TENANT_ATTRIBUTE, ValueKind.NUMBER, key, key)

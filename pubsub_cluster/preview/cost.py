@@ -25,6 +25,7 @@ class CostEstimator:
         self._forms, self._limits, self._events_max = forms, limits, events_max
         predicates = [one for form in forms for one in form.predicates]
         self._names = {one.attribute for one in predicates} | {one.other for one in predicates if one.other}
+        self._names.update(name for one in predicates for name in one.also_in)
         self._events: dict[int, FlatEvent] = {}
         self._seen_count = 0
         self._random = random.Random(0)

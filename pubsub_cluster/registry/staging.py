@@ -86,10 +86,13 @@ class Pace(NamedTuple):
         Time after which a pass over the items stops.
     compile : callable
         Compiles an expensive expression, or raises `NotQuick` to stop before its item.
+    ready : callable
+        Returns the form of an expression that was compiled ahead, and whether the linter found nothing.
     """
 
     pass_s: float = math.inf
     compile: Callable[[bytes, Schema, Limits], NormalForm] = compile_within_budget
+    ready: Callable[[bytes], tuple[NormalForm, bool] | None] = lambda expression: None
 
 
 UNHURRIED = Pace()
@@ -106,7 +109,13 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
     if isinstance(form, Conjunction):
         clauses = 1
         literals = predicates = len(form.numbers)
-    elif form.clauses is None or b"$" in expression or change.owner.startswith(MARK) or has_check(form):
+    elif (
+        form.clauses is None
+        or b"$" in expression
+        or any([one.also_in for one in form.predicates])
+        or change.owner.startswith(MARK)
+        or has_check(form)
+    ):
         return capacity_needed(new_row(change, form))
     else:
         clauses, literals, predicates = len(form.clauses), sum(map(len, form.clauses)), len(form.predicates)
@@ -222,6 +231,8 @@ class Staging:
     expressions : ExpressionReader
     next_version, next_handle : int
         Of the next change and of the next new subscription.
+    general_count : int
+        Expressions so far that took more than looking their predicates up.
     guard : callable or None
         Sees each valid change just before it is staged, and may raise to refuse it.
     """
@@ -247,6 +258,7 @@ class Staging:
         self.linter = Linter(schema, real_clock=False)
         self.guard: Callable[[Change], None] | None = None
         self.pace = UNHURRIED
+        self.general_count = 0
         self._budget = QuickBudget(limits)
         self._quickly = self._budget.context().run
         self._make_reader = make_reader
@@ -691,11 +703,17 @@ class Staging:
             return reader.normalised(given)
         if (kept := self._with_check.get(expression)) is not None:
             return kept
+        if (ready := self.pace.ready(expression)) is not None:
+            self.general_count += 1
+            if ready[1]:
+                self.linter.note_clean(ready[0], expression)
+            return reader.supported(ready[0])
         form = reader.conjunction(expression) or reader.normalised(
             given if type(given) is str else decoded(expression)
         )
         if isinstance(form, Conjunction):
             return form
+        self.general_count += 1
         if has_check(form) and len(expression) <= KEPT_SIZE_BYTES_MAX and b"$s" not in expression:
             if len(self._with_check) >= KEPT_FORMS_MAX:
                 self._with_check.clear()

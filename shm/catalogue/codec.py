@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I8, expand_slices
 from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, has_split_phrase
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
@@ -45,7 +46,10 @@ FLAG_HAS_LO = 8
 FLAG_HAS_HI = 16
 FLAG_IGNORE_ACCENTS = 32
 FLAG_STEMMED = 64
-"""The predicate's last constant is the language."""
+"""The predicate's last text is the language."""
+FLAG_ALSO_IN = 128
+ATTRIBUTE_KIND = 0
+"""With `FLAG_ALSO_IN`, the last constants are of this kind: the numbers of further attributes."""
 
 Record: TypeAlias = tuple[int | float, ...]
 PREDICATE_COLUMNS = tuple(name for name in CatalogueColumns._fields if name.startswith("predicate_"))
@@ -121,11 +125,14 @@ def encode_predicates(
             other,
             accents,
             stemmed,
+            also_in,
         ) = predicate
         lo_key = end_key(lo)
         hi_key = lo_key if hi is lo else end_key(hi)
         flags = FLAG_LO_OPEN * lo_open | FLAG_HI_OPEN * hi_open | FLAG_IGNORE_CASE * folded
         flags |= FLAG_HAS_LO * (lo is not None) | FLAG_HAS_HI * (hi is not None)
+        if also_in:
+            flags |= FLAG_ALSO_IN
         if accents:
             flags |= FLAG_IGNORE_ACCENTS
         if stemmed is not None:
@@ -142,7 +149,7 @@ def encode_predicates(
                 *lo_key,
                 *hi_key,
                 constant_count + len(constants),
-                len(members),
+                len(members) + len(also_in),
             )
         )
         for member_kind, member in members:  # lists can be long, so the usual members need no call
@@ -152,6 +159,8 @@ def encode_predicates(
                 constants.append((_TEXT, heap.add(member), 0.0, len(member)))
             else:
                 add_constant(member_kind, member)
+        for further in also_in:
+            constants.append((ATTRIBUTE_KIND, number_of(further), 0.0, 0))
     return records, constants
 
 
@@ -172,7 +181,10 @@ def decode_predicate(
         hi = lo if lo is not None and hi_key == lo_key else _decode_end(columns, value_kind, *hi_key)
     first = int(columns.predicate_constant_start[predicate_idx])
     count = int(columns.predicate_constant_count[predicate_idx])
-    stemmed = None
+    stemmed, also_in = None, []
+    while flags & FLAG_ALSO_IN and columns.constant_kind[first + count - 1] == ATTRIBUTE_KIND:
+        count -= 1
+        also_in.append(attribute_name(columns, columns.constant_whole[first + count]))
     if flags & FLAG_STEMMED:
         count -= 1
         stemmed = _text(columns, first + count).decode()
@@ -190,7 +202,23 @@ def decode_predicate(
         other,
         bool(flags & FLAG_IGNORE_ACCENTS),
         stemmed,
+        tuple(also_in[::-1]),
     )
+
+
+def attribute_name(columns: CatalogueColumns, attribute_idx: int) -> str:
+    """Return an attribute's name."""
+    start = int(columns.attribute_name_start[attribute_idx])
+    return columns.heap[start : start + int(columns.attribute_name_size[attribute_idx])].tobytes().decode()
+
+
+def further_attributes(columns: CatalogueColumns, predicates: I8) -> tuple[I8, I8]:
+    """Return a predicate and an attribute's number for each name in the `also_in` of some predicates."""
+    predicates = predicates[columns.predicate_flags[predicates] & FLAG_ALSO_IN != 0]
+    counts = columns.predicate_constant_count[predicates]
+    constants = expand_slices(columns.predicate_constant_start[predicates], counts)
+    is_name = columns.constant_kind[constants] == ATTRIBUTE_KIND
+    return predicates.repeat(counts)[is_name], columns.constant_whole[constants[is_name]]
 
 
 def decode_constant(columns: CatalogueColumns, constant_idx: int) -> tuple[ValueKind, CanonicalConstant]:

@@ -14,7 +14,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.arrays import I4, I8, U1, expand_slices
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.language.predicate import ValueKind
-from pubsub_cluster.shm.catalogue.codec import FLAG_HAS_HI, FLAG_HAS_LO
+from pubsub_cluster.shm.catalogue.codec import ATTRIBUTE_KIND, FLAG_HAS_HI, FLAG_HAS_LO, further_attributes
 from pubsub_cluster.shm.catalogue.draft import Draft, NumberedRows
 from pubsub_cluster.shm.catalogue.interning import PredicateNumbers
 from pubsub_cluster.shm.catalogue.rows import blocks_of, clause_ranges, id_ranges, literal_ranges, live_rows
@@ -143,6 +143,7 @@ def copy_live_rows(
         owned[read.numbered.owners] = True
     predicates, owners = np.flatnonzero(used), np.flatnonzero(owned[:-1])
     named = [columns.predicate_attribute[predicates], columns.predicate_other[predicates]]
+    named.append(further_attributes(columns, predicates)[1].astype(np.int32))
     attributes = np.unique(np.concatenate(named))
     attributes = attributes[attributes >= 0]
     numbers = Renumbered(
@@ -236,6 +237,8 @@ def _copy_predicates(
     members = new.predicate_constant_start[: len(kept)]
     members[:] = np.searchsorted(constants, members)
     if len(attribute_of):
+        further = np.flatnonzero(new.constant_kind[: len(constants)] == ATTRIBUTE_KIND)
+        new.constant_whole[further] = attribute_of[new.constant_whole[further]]
         for named in (new.predicate_attribute[: len(kept)], new.predicate_other[: len(kept)]):
             named[:] = np.where(named >= 0, attribute_of[named], named)
     return after

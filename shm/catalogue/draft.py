@@ -111,11 +111,13 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
     values += [end for predicate in predicates for end in (predicate.lo, predicate.hi) if end is not None]
     values += [predicate.stemmed.encode() for predicate in predicates if predicate.stemmed is not None]
     names = [name for one in predicates for name in (one.attribute, one.other) if name is not None]
+    further = [name for predicate in predicates for name in predicate.also_in]
+    names += further
     heap = sum([len(value) for value in values if type(value) is bytes]) + len("".join(names).encode())
     clauses = [one for form in forms for one in ((form.program,) if form.clauses is None else form.clauses)]
     literal_count = sum(map(len, clauses))
     return CatalogueCounts(
-        0, 0, 0, len(clauses), literal_count, len(predicates), len(values), heap, len(names), 0
+        0, 0, 0, len(clauses), literal_count, len(predicates), len(values) + len(further), heap, len(names), 0
     )
 
 

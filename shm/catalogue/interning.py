@@ -1,7 +1,7 @@
 """Remembers which predicates a catalogue holds, so that equal ones are stored once.
 
-A predicate takes about 350 bytes in Python, and rules bring millions that no other rule has: the box and the
-constants of a circle. So not all are remembered for good. A second copy of a range, or of a check's few
+A predicate takes about 350 bytes in Python, and rules bring millions that no other rule has: thresholds, or
+circles' constants. So not all are remembered for good. A second copy of a range, or of a check's few
 numbers, only takes a little space. Equalities, texts and the shapes of checks must be unique, because the
 index finds rules by them and handles each one in Python. Copies of lists could fill the catalogue.
 """
@@ -55,10 +55,11 @@ class PredicateNumbers:
         stop = 2 * (self.capacity // ROOM_SHARE)
         for predicate in predicates:
             shard = shards[hash(predicate) % SHARDS]
-            if not 2 * FIRST_KEPT <= fresh < stop or not _may_repeat(predicate):
-                literal = shard.setdefault(predicate, fresh)
-            elif (literal := shard.get(predicate, -1)) < 0:
-                literal = self._recent.setdefault(predicate, self._older.get(predicate, fresh))
+            if (literal := shard.get(predicate, -1)) < 0:
+                if 2 * FIRST_KEPT <= fresh < stop and _may_repeat(predicate):
+                    literal = self._recent.setdefault(predicate, self._older.get(predicate, fresh))
+                else:
+                    literal = shard[predicate] = fresh
             if literal == fresh:
                 new.append(predicate)
                 fresh += 2

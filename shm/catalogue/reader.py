@@ -15,7 +15,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
-from pubsub_cluster.shm.catalogue.codec import decode_predicate
+from pubsub_cluster.shm.catalogue.codec import attribute_name, decode_predicate
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.rows import id_ranges
 from pubsub_cluster.shm.catalogue.store import FAMILY, CatalogueColumns, CatalogueCounts, view_columns
@@ -41,6 +41,9 @@ class CatalogueReader:
     ) -> None:
         self._family = family
         self.columns = columns
+        self._views = CatalogueColumns._make(
+            column.data for column in columns
+        )  # their items are quicker to read
         self.capacity = capacity
         self._written: list[Predicate | None] = []
 
@@ -86,10 +89,10 @@ class CatalogueReader:
         for written in self._written[predicate_idx : predicate_idx + 1]:
             if written is not None and written.kind is PredicateKind.TEXT:
                 return written
-        attribute = int(self.columns.predicate_attribute[predicate_idx])
-        other = int(self.columns.predicate_other[predicate_idx])
+        attribute = self._views.predicate_attribute[predicate_idx]
+        other = self._views.predicate_other[predicate_idx]
         return decode_predicate(
-            self.columns,
+            self._views,
             predicate_idx,
             None if attribute < 0 else self.attribute_name(attribute),
             None if other < 0 else self.attribute_name(other),
@@ -114,10 +117,7 @@ class CatalogueReader:
 
     def attribute_name(self, attribute_idx: int) -> str:
         """Return an attribute's name."""
-        columns = self.columns
-        return self._text(
-            columns.attribute_name_start[attribute_idx], columns.attribute_name_size[attribute_idx]
-        )
+        return attribute_name(self._views, attribute_idx)
 
     def owner_name(self, owner_idx: int) -> str:
         """Return an owner's name."""

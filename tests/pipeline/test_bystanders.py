@@ -127,6 +127,12 @@ def test_a_search_finds_the_text_beside_an_invalid_value(tmp_path: Path) -> None
     assert run(tmp_path, rules, table) == ({(0, "sofa"), (1, "sofa")}, 0)
 
 
+def test_a_search_with_fields_names_each_of_them(tmp_path: Path) -> None:
+    table = pa.table({"text": ["x", "x", "x"], "title": ["sofa" + LONG, "sofa", "bed"]})
+    rules = {"other": {"dialect": "search", "filter": {"text": "-sofa", "fields": ["text", "title"]}}}
+    assert run(tmp_path, rules, table) == ({(2, "other")}, 1)
+
+
 @pytest.mark.parametrize("closed", [False, True])
 def test_an_invalid_value_in_a_declared_column_rejects_the_event_for_all(
     tmp_path: Path, closed: bool

@@ -21,6 +21,7 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKin
 from pubsub_cluster.language.reference.normal_form import predicate_holds
 from pubsub_cluster.language.values import number_key
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.codec import FLAG_ALSO_IN
 from pubsub_cluster.shm.index.code_space import HAS_HI, HAS_LO, HI_OPEN, LO_OPEN
 from pubsub_cluster.tuner.model.source import Clauses, Source, collect_source, gather
 from pubsub_cluster.tuner.multicast.grid import Bools, Dimension, Grid, as_float, is_exact
@@ -272,6 +273,7 @@ class Literals:
         names = [reader.attribute_name(number) for number in range(counts.attributes)]
         number = names.index(dimension.attribute) if dimension.attribute in names else -2
         is_mine = columns.predicate_attribute[: counts.predicates] == number
+        is_mine &= columns.predicate_flags[: counts.predicates] & FLAG_ALSO_IN == 0  # another one may decide
         predicate = np.flatnonzero(is_mine if used is None else is_mine & used)
         self._position = np.full(counts.predicates, -1, np.int32)
         self._position[predicate] = np.arange(len(predicate), dtype=np.int32)

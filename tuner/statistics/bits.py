@@ -72,7 +72,7 @@ class BitEstimates(NamedTuple):
 
 
 class _Texts(NamedTuple):
-    """The sampled strings of one attribute."""
+    """The sampled strings of the attributes that a predicate reads."""
 
     times: Counter[bytes]
     event_count: float  # that they stand for
@@ -84,14 +84,14 @@ def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> B
     """Return the estimates of predicates of the kinds TEXT and COMPARE; `events` may be empty."""
     compared = UNKNOWN_PROBABILITY, True, -1, KERNEL_TEST_NS, KERNEL_TEST_NS
     found = [compared] * len(predicates)
-    groups: dict[str | None, dict[tuple[Reading, bool], dict[int, Needles]]] = {}
+    groups: dict[tuple[str | None, ...], dict[tuple[Reading, bool], dict[int, Needles]]] = {}
     for bit, predicate in enumerate(predicates):
         if predicate.kind is PredicateKind.TEXT:
             needles = needles_of(predicate)
-            searches = groups.setdefault(predicate.attribute, {})
+            searches = groups.setdefault((predicate.attribute, *predicate.also_in), {})
             searches.setdefault((reading_of(predicate), needles.is_folded), {})[bit] = needles
-    for name, searches in groups.items():
-        texts = _texts_of(events, name)
+    for names, searches in groups.items():
+        texts = _texts_of(events, names)
         for (reading, is_folded), members in searches.items():
             chances = _chances(list(members.values()), texts, reading, is_folded)
             for bit, needles in members.items():
@@ -100,9 +100,13 @@ def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> B
     return BitEstimates(columns[0], columns[1] != 0, columns[2].astype(np.int32), columns[3], columns[4])
 
 
-def _texts_of(events: EventStatistics, name: str | None) -> _Texts:
+def _texts_of(events: EventStatistics, names: tuple[str | None, ...]) -> _Texts:
     """Return the most frequent strings, as far as the bound allows."""
-    known = events.texts(name)
+    known, *others = map(events.texts, names)
+    for other in others:
+        known = known._replace(
+            times=known.times + other.times, event_count=max(known.event_count, other.event_count)
+        )
     total, kept, size_bytes = known.times.total(), Counter[bytes](), 0
     if not total:
         return _Texts(kept, known.event_count, USUAL_TEXT_BYTES, 1.0)

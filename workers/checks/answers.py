@@ -130,7 +130,7 @@ class Answers:
         return held
 
     def _compile(self, constant: int, number: int) -> EncodedTest:
-        predicate = self._predicate_of(constant, number)._replace(attribute=None)
+        predicate = self._predicate_of(constant, number)._replace(attribute=None, also_in=())
         if predicate not in self._compiled:
             self._compiled[predicate] = compile_encoded(predicate)
         test = self._tests[constant, number] = self._compiled[predicate]

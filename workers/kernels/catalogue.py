@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
+from pubsub_cluster.shm.catalogue.codec import ATTRIBUTE_KIND
+from pubsub_cluster.workers.kernels._jit import leaf
 
 
 class PredicateSource(NamedTuple):
@@ -30,3 +32,16 @@ class ConstantSource(NamedTuple):
     constant_part: F8
     constant_size: I4
     heap: U1
+
+
+@leaf
+def is_also_in(
+    name: int, predicate: int, predicates: PredicateSource, constants: ConstantSource, name_of: I4
+) -> bool:
+    """Return whether one of a predicate's further attributes has the number `name` in `name_of`."""
+    is_found = False
+    first = predicates.predicate_constant_start[predicate]
+    for at in range(first, first + predicates.predicate_constant_count[predicate]):
+        if constants.constant_kind[at] == ATTRIBUTE_KIND and name_of[constants.constant_whole[at]] == name:
+            is_found = True
+    return is_found

@@ -75,7 +75,7 @@ def _truth(block: Block, predicate: Predicate, among: I8 | None) -> Mask:
     count = block.event_count if among is None else len(among)
     if predicate.kind is PredicateKind.COMPARE:
         return _compared(block, predicate, np.arange(count) if among is None else among)
-    names = list(block.columns) if predicate.attribute is None else [predicate.attribute]
+    names = list(block.columns) if predicate.attribute is None else [predicate.attribute, *predicate.also_in]
     result: Mask | None = None
     for name in names:
         column = block.columns.get(name)

@@ -69,9 +69,11 @@ def plan_search(
     """
     groups: dict[str | None, _Group] = {}
     for bit, predicate in predicates:
-        if predicate.attribute not in groups:
-            groups[predicate.attribute] = _Group(predicate.attribute is None)
-        groups[predicate.attribute].add(bit, predicate)
+        needles = needles_of(predicate)
+        for name in (predicate.attribute, *predicate.also_in):
+            if name not in groups:
+                groups[name] = _Group(name is None)
+            groups[name].add(bit, predicate, needles)
     patterns = {bit: one for bit, one in predicates if bit in groups[one.attribute].patterns}
     for group in groups.values():
         group.place_patterns(patterns, triggers or {})
@@ -96,15 +98,13 @@ class _Group:
         self.patterns: dict[int, Needles] = {}  # the predicates that their needles do not decide
         self.required: dict[int, list[Choice]] = {}
 
-    def add(self, bit: int, predicate: Predicate) -> None:
+    def add(self, bit: int, predicate: Predicate, needles: Needles) -> None:
         """Add a predicate."""
         if predicate.text_operator == "in_network":
             constant = predicate.constants[0][1]
             assert isinstance(constant, bytes)
             self.networks.append((bit, constant.decode()))
-            return
-        needles = needles_of(predicate)
-        if needles.is_decided:
+        elif needles.is_decided:
             self._report(bit, needles.needles, needles.is_folded)
         else:
             self.patterns[bit] = needles

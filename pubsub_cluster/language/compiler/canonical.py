@@ -37,6 +37,7 @@ TypedConstant = tuple[ValueKind, CanonicalConstant]
 # Text operators that check their pattern when it is compiled.
 _COMPILED: Final = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS})
 _ASCII_WORD: Final = re.compile("[A-Za-z0-9]")
+_CONSTANTS_FIELD: Final = Predicate._fields.index("constants")
 _AFFIXES: Final = frozenset({Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS})
 _ORDERED_COMPARISONS: Final = WITH_ORDER & COMPARISONS
 # Domains whose canonical values are the values themselves, by what they compare with.
@@ -326,6 +327,16 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
             )
         )
     return Literal(_text_predicate(name, atom))
+
+
+def with_phrase(predicate: Predicate, phrase: str) -> Predicate:
+    """Return a predicate of ``contains words`` with another phrase, or raise `ExpressionError`."""
+    if not _ASCII_WORD.search(phrase):
+        options = predicate.ignore_case, predicate.ignore_accents, predicate.stemmed
+        compile_operator(predicate.text_operator, phrase, *options)
+    fields = list(predicate)
+    fields[_CONSTANTS_FIELD] = ((TEXT, phrase.encode()),)
+    return tuple.__new__(Predicate, fields)  # `_replace` takes three times as long
 
 
 def _text_predicate(name: str | None, atom: Atom) -> Predicate:

@@ -27,7 +27,8 @@ def _indexed(form: NormalForm) -> Expression:
             return And(())
         if code & 1 and predicate.kind is PredicateKind.EXISTS:
             return Atom(predicate.attribute, Operator.NOT_EXISTS)
-        atom = atom_of(predicate)
+        atoms = tuple(map(atom_of, predicate.by_attribute()))
+        atom = atoms[0] if len(atoms) == 1 else Or(atoms)
         return Not(atom) if code & 1 else atom
 
     if form.clauses is not None:
@@ -50,7 +51,7 @@ def _all(children: list[Expression]) -> Expression:
 
 
 def atom_of(predicate: Predicate) -> Atom:
-    """Return a predicate as an atom over canonical values."""
+    """Return a predicate on one attribute as an atom over canonical values."""
     name = predicate.attribute
     match predicate.kind:
         case PredicateKind.EXISTS:

@@ -4,7 +4,7 @@ Predicates repeat heavily: 200,000 flight alerts have only a few thousand distin
 them up and builds no tree. Unusual shapes, inputs near a limit and all errors fall back to
 `expression_from_json` and `normalise`, which define the result and the error messages.
 
-Without this module, loading JSON rules with an OR takes 1.3 times the CPU time.
+Without this module, loading JSON rules with an OR takes 1.6 times the CPU time.
 """
 
 from __future__ import annotations
@@ -16,20 +16,19 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.from_template import TemplateCompiler
 from pubsub_cluster.language.compiler.normalise import (
-    FALSE_NODE,
-    TRUE_NODE,
     Node,
     Predicates,
     joined,
     normalise,
 )
-from pubsub_cluster.language.expression import Atom, Presence
+from pubsub_cluster.language.expression import Atom, Operator, Presence
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 LITERALS_KEPT_MAX = 65_536
 PLAIN_CONSTANTS: Final = frozenset({str, int, float, bool})
+_WORDS: Final = Operator.WORDS.value
 _PRESENCES: Final = ("is null", *Presence)
 
 # The type is part of the key: 1, 1.0 and True are equal in Python and differ here.
@@ -74,12 +73,7 @@ class JsonCompiler:
         if type(obj) is not dict or depth_left <= 0 or self._nodes_left <= 0:
             raise _Fallback
         if "op" in obj:
-            literal = self._literal(obj)
-            if literal is None:
-                return TRUE_NODE if negated else FALSE_NODE
-            predicate, predicate_negated = literal
-            found = predicates.found
-            return 2 * found.setdefault(predicate, len(found)) + (predicate_negated is not negated)
+            return predicates.code(self._literal(obj), negated)
         if len(obj) != 1:
             raise _Fallback
         ((connective, body),) = obj.items()
@@ -87,6 +81,8 @@ class JsonCompiler:
             return self._node(body, not negated, depth_left - 1, predicates)
         if (connective != "and" and connective != "or") or type(body) is not list:
             raise _Fallback
+        if connective == "or" and _WORDS in [child.get("op") for child in body if type(child) is dict]:
+            raise _Fallback  # they may become one predicate
         children = [self._node(child, negated, depth_left - 1, predicates) for child in body]
         return joined((connective == "and") is not negated, children)
 

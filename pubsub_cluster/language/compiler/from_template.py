@@ -1,7 +1,9 @@
-"""The fast path for rules with a check: cuts out their constants and looks up a `Template` for the rest.
+"""Compiles rules with a check or a search: cuts out their constants and looks up a `Template` for the rest.
 
     POINT(lat, lon) WITHIN 500 m OF (48.1, 11.5) AND kind IN ("cafe", "bar")
                            ---       ----  ----              ---------------      four constants
+
+The constants of a search are its words and phrases.
 
 What is left is the rule's *skeleton*. When a skeleton has come several times, the parser reads it once more
 with stand-ins for the constants, so the grammar is defined only there. A wrong cut is harmless: a stand-in
@@ -16,10 +18,20 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
+from msgspec.structs import asdict
+
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
-from pubsub_cluster.language.expression import ARITHMETIC_OPERATORS, Expression, has_computed
+from pubsub_cluster.language.dialects.search_box import Search, read_search, term_groups, text_of
+from pubsub_cluster.language.expression import (
+    ARITHMETIC_OPERATORS,
+    Atom,
+    Expression,
+    Operator,
+    has_computed,
+    predicates_of,
+)
 from pubsub_cluster.language.names import utf8_size_bytes
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -63,7 +75,7 @@ _PLAIN: Final = frozenset({str, int, float, bool})
 
 
 class TemplateCompiler:
-    """Compiles rules with a check under one schema and its limits. Not thread-safe.
+    """Compiles rules with a check or a search under one schema and its limits. Not thread-safe.
 
     Attributes
     ----------
@@ -123,7 +135,6 @@ class TemplateCompiler:
         if not isinstance(known, int):
             return known
         if not known and len(self._templates) >= SKELETONS_MAX:
-            self._meanings.clear()
             self._templates.clear()
         known = self._templates[skeleton] = (
             known + 1 if known + 1 < SIGHTINGS else self._made(skeleton, probe_of)
@@ -134,7 +145,9 @@ class TemplateCompiler:
         stand_ins: list[Any] = []
         try:
             probe = probe_of(skeleton, stand_ins)
-            if has_computed(probe):
+            if has_computed(probe) or any(
+                type(one) is Atom and one.operator is Operator.WORDS for one, _ in predicates_of(probe)
+            ):
                 return Template(probe, stand_ins, self._schema, self._limits, self._meanings)
         except (Unsuited, PubSubError):
             pass
@@ -176,6 +189,8 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
     if room < 0:
         raise Unsuited
     if kind is dict:
+        if obj.get("dialect") == "search" and len(obj) == 2:
+            return _cut_search(read_search(obj.get("filter")), skeleton, given, room)
         skeleton += dict, len(obj)
         for key, value in obj.items():
             if type(key) is not str or key in _EXPANDING_KEYS:
@@ -183,6 +198,10 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
             if type(value) is str and key not in _CONSTANT_KEYS:  # the usual case, without a call
                 skeleton += key, str, value
                 room -= 1 + len(value)
+            elif key in _CONSTANT_KEYS and (name := _JSON_KINDS.get(type(value))):
+                skeleton += key, None, name
+                given.append(value)
+                room -= 1 + len(key)
             elif key == "value" and type(value) is list and len(value) <= room:
                 if not _PLAIN.issuperset(map(type, value)):
                     raise Unsuited
@@ -207,6 +226,20 @@ def _cut_json(obj: Any, is_constant: bool, skeleton: list[Any], given: list[Any]
     return room - 1
 
 
+def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int) -> int:
+    fields = search.fields or ("",)
+    room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
+    if room < 0:
+        raise Unsuited
+    signs = []
+    for group in term_groups(search.text):
+        are_excluded, phrases = zip(*group, strict=True)
+        signs.append(are_excluded)
+        given += phrases
+    skeleton += Search, (tuple(signs), search.fields, search.stemmed, search.ignore_accents)
+    return room
+
+
 def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any]) -> Any:
     """Undo `_cut_json`, with stand-ins for the constants."""
     kind, detail = next(skeleton), next(skeleton)
@@ -214,6 +247,10 @@ def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any]) -> Any:
         return {next(skeleton): _joined_json(skeleton, stand_ins) for _ in range(detail)}
     if kind is list:
         return [_joined_json(skeleton, stand_ins) for _ in range(detail)]
+    if kind is Search:
+        signs, *options = detail
+        text = text_of([(sign, _stand_in("text", stand_ins)) for sign in group] for group in signs)
+        return {"dialect": "search", "filter": asdict(Search(text, *options))}
     if kind is not None:
         return detail
     constant = _stand_in(detail, stand_ins)

@@ -26,7 +26,7 @@ from typing import Final, NamedTuple, cast
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.compiler.normalise import Predicates, node_of_codes
+from pubsub_cluster.language.compiler.normalise import normalise_literals
 from pubsub_cluster.language.expression import And, Atom, Constant, Expression, Modifiers, Operator
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
@@ -119,14 +119,13 @@ class TextCompiler:
         if found is None:
             return None
         shape, spellings = found
-        predicates = Predicates(self._schema, self._limits)
-        numbers, codes = predicates.found, []
+        literals = []
         for spelling in spellings:
             literal = self._literals.get(spelling) or self._new_literal(spelling)
             if literal is None:
                 return None
-            codes.append(2 * numbers.setdefault(literal.predicate, len(numbers)) + literal.negated)
-        return predicates.normal_form(node_of_codes(shape.tree, codes, False))
+            literals.append(literal)
+        return normalise_literals(shape.tree, literals, self._schema, self._limits)
 
     def _new_literal(self, spelling: str) -> Literal | None:
         literal = self.literal(spelling)

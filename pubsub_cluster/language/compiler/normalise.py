@@ -11,22 +11,27 @@ could satisfy each.
 The size of the DNF is computed before expansion. Beyond the limit the expression becomes a postfix program,
 which avoids exponential growth.
 
+One phrase in several attributes, as in ``title CONTAINS WORDS "x" OR text CONTAINS WORDS "x"``, is one
+predicate. Otherwise each word of a search would multiply the clauses by the number of fields.
+
 With computed predicates, the clauses are a necessary condition and carry a check (`language.checks`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from itertools import chain, pairwise
+from itertools import chain, groupby, pairwise
+from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias, cast
 
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits, check_depth
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits, check_depth
 from pubsub_cluster.language.checks.storage import with_check
-from pubsub_cluster.language.compiler.canonical import canonical_literal, intersection
+from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, intersection
 from pubsub_cluster.language.compiler.split import ADDED_LEVELS, check_for, necessary_condition
-from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Or
+from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Operator, Or
+from pubsub_cluster.language.geometry import bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 
@@ -45,12 +50,19 @@ class _Group(NamedTuple):
 Node: TypeAlias = "int | _Group"
 TRUE_NODE: Final = -1
 FALSE_NODE: Final = -2
+_WORDS: Final = Operator.WORDS.value
+
+_test_of: Final = attrgetter("constants", "ignore_case", "ignore_accents", "stemmed")
 
 _Clauses: TypeAlias = tuple[tuple[int, ...], ...]
 
 
 def normalise(
-    expression: Expression, schema: Schema = EMPTY_SCHEMA, limits: Limits = DEFAULT_LIMITS
+    expression: Expression,
+    schema: Schema = EMPTY_SCHEMA,
+    limits: Limits = DEFAULT_LIMITS,
+    *,
+    is_compact: bool = True,
 ) -> NormalForm:
     """Return the normal form of a well-formed expression.
 
@@ -61,6 +73,9 @@ def normalise(
     schema : Schema
     limits : Limits
         `clauses_max` and `nesting_depth_max` apply.
+    is_compact : bool
+        False gives the form that releases up to 0.2.0 stored: a predicate for each attribute of a phrase,
+        and the smallest box around a circle.
 
     Returns
     -------
@@ -76,9 +91,21 @@ def normalise(
     LimitError
         Nested too deep.
     """
-    predicates = Predicates(schema, limits, expression)
+    predicates = Predicates(schema, limits, expression, is_compact)
     form = predicates.normal_form(predicates.node(expression, False, 0))
     return form if predicates.check is None or never(form) else with_check(form, predicates.check)
+
+
+def normalise_literals(
+    tree: Expression, literals: Sequence[Literal | None], schema: Schema, limits: Limits
+) -> NormalForm:
+    """Do what `normalise` does, for connectives over atoms whose values are indices into `literals`.
+
+    The caller has checked the depth of the expression that the tree stands for.
+    """
+    predicates = Predicates(schema, limits)
+    predicates.literal_of = lambda atom: literals[cast(int, atom.value)]
+    return predicates.normal_form(predicates.node(tree, False, INT64_MIN))
 
 
 def never(form: NormalForm) -> bool:
@@ -93,10 +120,13 @@ class Predicates:
     `root`.
     """
 
-    __slots__ = ("check", "found", "limits", "root", "schema")
+    __slots__ = ("check", "found", "is_compact", "limits", "literal_of", "root", "schema")
 
-    def __init__(self, schema: Schema, limits: Limits, root: Expression | None = None) -> None:
-        self.root = root
+    def __init__(
+        self, schema: Schema, limits: Limits, root: Expression | None = None, is_compact: bool = True
+    ) -> None:
+        self.root, self.is_compact = root, is_compact
+        self.literal_of: Callable[[Atom], Literal | None] = lambda atom: canonical_literal(atom, schema)
         self.check: Expression | None = None
         self.schema = schema
         self.limits = limits
@@ -105,14 +135,13 @@ class Predicates:
     def node(self, expression: Expression, negated: bool, depth: int) -> Node:
         """Return an expression, or its negation, folded, with negations at the predicates only."""
         if type(expression) is Atom:
-            literal = canonical_literal(expression, self.schema)
-            if literal is None:
-                return TRUE_NODE if negated else FALSE_NODE
-            predicate, predicate_negated = literal
-            return 2 * self.found.setdefault(predicate, len(self.found)) + (predicate_negated is not negated)
+            return self.code(self.literal_of(expression), negated)
         if type(expression) is And or type(expression) is Or:
             check_depth(depth + 1, self.limits)
-            children = [self.node(child, negated, depth + 1) for child in expression.children]
+            if type(expression) is Or and self.is_compact:
+                children = self.alternatives(expression.children, negated, depth + 1)
+            else:
+                children = [self.node(child, negated, depth + 1) for child in expression.children]
             return (
                 children[0]
                 if len(children) == 1
@@ -126,7 +155,39 @@ class Predicates:
         if self.check is None:
             assert self.root is not None
             self.check = check_for(self.root, self.schema)
-        return self.node(necessary_condition(expression, self.schema, negated), False, -ADDED_LEVELS)
+        box_of = shared_box if self.is_compact else bounding_box
+        return self.node(necessary_condition(expression, self.schema, negated, box_of), False, -ADDED_LEVELS)
+
+    def code(self, literal: Literal | None, negated: bool) -> int:
+        """Return the node of a literal, or of its negation."""
+        if literal is None:
+            return TRUE_NODE if negated else FALSE_NODE
+        return 2 * self.found.setdefault(literal[0], len(self.found)) + (literal[1] is not negated)
+
+    def alternatives(self, children: Sequence[Expression], negated: bool, depth: int) -> list[Node]:
+        """Return the nodes of an OR's operands; neighbours that look for the same phrase become one."""
+        nodes: list[Node] = []
+        phrases: list[Predicate] = []
+        for child in children:
+            literal = self.literal_of(child) if type(child) is Atom else None
+            if (
+                literal is not None
+                and literal[0].text_operator == _WORDS
+                and literal[0].attribute is not None
+            ):
+                phrases.append(literal[0])
+                continue
+            if phrases:
+                nodes += self.phrase_codes(phrases, negated)
+                phrases = []
+            nodes.append(
+                self.code(literal, negated) if type(child) is Atom else self.node(child, negated, depth)
+            )
+        return nodes + self.phrase_codes(phrases, negated) if phrases else nodes
+
+    def phrase_codes(self, phrases: list[Predicate], negated: bool) -> list[Node]:
+        """Return a node for each run of predicates that differ only in their attributes."""
+        return [self.code(Literal(in_any_of(list(run))), negated) for _, run in groupby(phrases, _test_of)]
 
     def normal_form(self, root: Node) -> NormalForm:
         """Return the normal form of an expression whose walk gave `root`."""
@@ -192,15 +253,10 @@ def joined(is_and: bool, children: Iterable[Node]) -> Node:
     return next(iter(operands), neutral)
 
 
-def node_of_codes(tree: Expression, codes: Sequence[int], negated: bool) -> Node:
-    """Return what `Predicates.node` does, for a tree in which each atom's value is an index into `codes`."""
-    if isinstance(tree, Atom):
-        return codes[cast(int, tree.value)] ^ negated  # this also exchanges TRUE_NODE and FALSE_NODE
-    if isinstance(tree, Not):
-        return node_of_codes(tree.child, codes, not negated)
-    assert isinstance(tree, And | Or)
-    children = [node_of_codes(child, codes, negated) for child in tree.children]
-    return joined(isinstance(tree, And) is not negated, children)
+def in_any_of(phrases: Sequence[Predicate]) -> Predicate:
+    """Return the disjunction of predicates that look for one phrase in named attributes."""
+    first, *others = sorted({str(name) for one in phrases for name in (one.attribute, *one.also_in)})
+    return phrases[0]._replace(attribute=first, also_in=tuple(others))
 
 
 def _expansion(root: Node, clauses_max: int, literals_max: int) -> _Clauses | None:

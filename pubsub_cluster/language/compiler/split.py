@@ -31,7 +31,7 @@ from pubsub_cluster.language.expression import (
     renamed,
     with_full_names,
 )
-from pubsub_cluster.language.geometry import bounding_box, coordinate_paths
+from pubsub_cluster.language.geometry import Box, coordinate_paths
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.values import fold
 
@@ -39,6 +39,7 @@ ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
 
 _OfAtom = Callable[[Atom, str | None], Expression]
+_BoxOf = Callable[[Within], Box]
 _TRUE, _FALSE = And(()), Or(())
 _AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}", Operator.CONTAINS: "*{}*"}
 _WILDCARD = re.compile(r"[*?\\]")
@@ -53,9 +54,9 @@ def check_for(expression: Expression, schema: Schema) -> Expression:
     return undecided(expression, schema, of_atom)
 
 
-def necessary_condition(expression: Expression, schema: Schema, negated: bool = False) -> Expression:
+def necessary_condition(expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf) -> Expression:
     """Return the necessary condition of an expression, or of its negation."""
-    return _necessary(expression, negated, schema, None)
+    return _necessary(expression, negated, schema, None, box_of)
 
 
 def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:
@@ -75,15 +76,19 @@ def _computed_conjuncts(expression: Expression) -> list[Expression]:
     return [expression] if has_computed(expression) else []
 
 
-def _necessary(node: Expression, negated: bool, schema: Schema, scope: str | None) -> Expression:
+def _necessary(
+    node: Expression, negated: bool, schema: Schema, scope: str | None, box_of: _BoxOf
+) -> Expression:
     """Return a condition on the whole event that follows if the node, or its negation, holds."""
     if isinstance(node, Within):
-        return _TRUE if negated else Or(tuple(_boxes(node, schema, scope)))
+        return _TRUE if negated else Or(tuple(_boxes(node, box_of(node), schema, scope)))
     if isinstance(node, Not):
-        return _necessary(node.child, not negated, schema, scope)
+        return _necessary(node.child, not negated, schema, scope, box_of)
     if isinstance(node, And | Or):
         connective = And if isinstance(node, And) is not negated else Or
-        return connective(tuple([_necessary(child, negated, schema, scope) for child in node.children]))
+        return connective(
+            tuple([_necessary(child, negated, schema, scope, box_of) for child in node.children])
+        )
     if isinstance(node, Atom):
         # What one element lacks, another may have.
         if scope is not None and negated is not (node.operator is Operator.NOT_EXISTS):
@@ -91,14 +96,14 @@ def _necessary(node: Expression, negated: bool, schema: Schema, scope: str | Non
         atom = with_full_names(node, scope)
         return Not(atom) if negated else atom
     if isinstance(node, Quantified) and node.every == negated:
-        return _necessary(node.condition, negated, schema, full_name(node.path, scope))
+        return _necessary(node.condition, negated, schema, full_name(node.path, scope), box_of)
     if isinstance(node, Comparison) and not negated:
         return And(tuple(Atom(full_name(path, scope), Operator.EXISTS) for path in paths_of(node)))
     return _TRUE
 
 
-def _boxes(node: Within, schema: Schema, scope: str | None) -> Iterator[Expression]:
-    (south, north), longitudes = bounding_box(node)
+def _boxes(node: Within, box: Box, schema: Schema, scope: str | None) -> Iterator[Expression]:
+    (south, north), longitudes = box
     for paths in coordinate_paths(node):
         latitude, longitude = (full_name(path, scope) for path in paths)
         if schema.closed and schema.get(latitude) is None:

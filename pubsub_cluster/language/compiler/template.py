@@ -1,4 +1,4 @@
-"""Compiles rules with a check that differ only in their constants, without a syntax tree for each.
+"""Compiles rules that differ only in their constants, without a syntax tree for each.
 
 A `Template` is made from a *probe*: the tree of such a rule with a unique stand-in for each constant. Where
 the stand-ins end up shows where each constant belongs. What does not depend on the constants is then worked
@@ -8,12 +8,13 @@ out once: the division into a necessary condition and a check, the clauses, and 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 from typing import Any, NamedTuple, cast
 
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import names_read, shape_and_constants, with_carriers
-from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
-from pubsub_cluster.language.compiler.normalise import FALSE_NODE, Predicates, never, node_of_codes
+from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_phrase
+from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, never, normalise_literals
 from pubsub_cluster.language.compiler.split import checked_atom, necessary_condition, undecided
 from pubsub_cluster.language.expression import (
     COMPARISONS,
@@ -24,18 +25,20 @@ from pubsub_cluster.language.expression import (
     Operator,
     Or,
     Within,
+    has_computed,
     predicates_of,
+    renamed,
     with_constants,
     with_full_names,
 )
-from pubsub_cluster.language.geometry import METERS_PER_UNIT, bounding_box
+from pubsub_cluster.language.geometry import METERS_PER_UNIT, bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.wellformed import check_atom, check_circle, checked_constant
 
 VARIANTS_MAX = 64
 """Arrangements of clauses, and shapes of the check, that one template keeps."""
-MEANINGS_MAX, MEANING_SIZE_MAX = 4_096, 256
+MEANINGS_MAX, MEANING_SIZE_MAX = 16_384, 256
 """Atoms that all templates together keep, and the characters of their constant."""
 _PLAIN_OPERATORS = COMPARISONS | {Operator.BETWEEN}
 
@@ -53,6 +56,8 @@ class _Part(NamedTuple):
     hi: int
     in_check: Atom | None  # as it is written there
     is_plain: bool  # it compares with one constant or two, without modifiers
+    test: str  # equal for the parts of all templates that mean the same with the same constants
+    phrase: Predicate | None = None  # the probe's, if it looks for words outside the check
 
 
 class _Meaning(NamedTuple):
@@ -64,7 +69,7 @@ class _Meaning(NamedTuple):
     constants: Sequence[Any] = ()
 
 
-Meanings = dict[tuple[int, int, type, Any], _Meaning]
+Meanings = dict[tuple[Any, ...], _Meaning]
 
 
 class Template:
@@ -73,13 +78,13 @@ class Template:
     Parameters
     ----------
     probe : Expression
-        Well formed, and with a computed predicate.
+        Well formed.
     stand_ins : sequence
         The probe's constant for each slot; no two are equal.
     schema : Schema
     limits : Limits
     meanings : dict
-        A cache that templates share. It must be cleared when a template is dropped.
+        A cache that templates share.
 
     Raises
     ------
@@ -105,7 +110,9 @@ class Template:
         # In the order of the stored constants: a slot, or the complement of a part's number.
         self._constants = [~one.start if type(one) is range else self._slot(one) for one in constants]
         self._leaves: list[int] = []  # the parts of the necessary condition, in order
-        self._necessary = self._numbered(necessary_condition(probe, schema))
+        self._neighbours: list[tuple[int, int]] = []  # slots of phrases that become one predicate if equal
+        self._necessary = self._numbered(probe, False)
+        self._has_check = has_computed(probe)
         if self._unused:
             raise Unsuited
         self._arrangements: dict[tuple[int, ...], tuple[list[int], NormalForm]] = {}
@@ -124,7 +131,7 @@ class Template:
         for point, latitude, longitude, distance, unit, first in self._circles:
             circle = Within(point, values[latitude], values[longitude], values[distance] * unit)
             check_circle(circle)
-            latitudes, longitudes = bounding_box(circle)
+            latitudes, longitudes = shared_box(circle)
             if len(longitudes) > 1:
                 raise Unsuited
             values[first : first + 5] = circle.meters, *latitudes, *longitudes[0]
@@ -137,18 +144,25 @@ class Template:
                 constants += meanings[~slot].constants
             else:
                 constants.append(checked_constant(values[slot], self._limits))
-        form = self._necessary_form(meanings)
-        if never(form):
+        form = self._necessary_form(meanings, values)
+        if not self._has_check or never(form):
             return form
         shape, names = self._shape(meanings[: self._checked_count])
         return with_carriers(form, shape, constants, names)
 
     def _meaning(self, number: int, values: list[Any]) -> _Meaning:
-        atom, value_slot, lo, hi, in_check, is_plain = self._parts[number]
+        atom, value_slot, lo, hi, in_check, is_plain, test, phrase = self._parts[number]
         value = values[value_slot]
         kind = type(value)
-        is_kept = lo == hi and kind is not tuple and (kind is not str or len(value) <= MEANING_SIZE_MAX)
-        key = id(self), number, kind, value  # with the type, because 1 and 1.0 are equal
+        if phrase is not None:  # too many differ for the cache, and they only need to be put in place
+            return _Meaning(Literal(with_phrase(phrase, cast(str, checked_constant(value, self._limits)))))
+        if kind is tuple:
+            is_kept = len(value) == 1 and type(value[0]) is str and len(value[0]) <= MEANING_SIZE_MAX
+        elif lo == hi:
+            is_kept = kind is not str or len(value) <= MEANING_SIZE_MAX
+        else:
+            is_kept = type(values[lo]) is type(values[hi]) is float
+        key = test, kind, value, values[lo], values[hi]  # with the type, because 1 and 1.0 are equal
         if is_kept and (known := self._meanings.get(key)) is not None:
             return known
         atom = with_constants(atom, value, values[lo], values[hi])
@@ -183,24 +197,24 @@ class Template:
         self._ranges[key] = check, shape
         return _Meaning(literal, check, shape, constants)
 
-    def _necessary_form(self, meanings: list[_Meaning]) -> NormalForm:
-        """Return the clauses. Without unique attributes, they depend only on which predicates are equal."""
+    def _necessary_form(self, meanings: list[_Meaning], values: list[Any]) -> NormalForm:
+        """Return the clauses. Unless predicates are joined, they depend only on which ones are equal."""
+        literals = [meanings[number].literal for number in self._leaves]
+        has_joined = self._neighbours and any(values[one] == values[other] for one, other in self._neighbours)
+        if has_joined or self._schema.has_unique:
+            return normalise_literals(self._necessary, literals, self._schema, self._limits)
         found: dict[Predicate, int] = {}
         codes = tuple(
             [
-                FALSE_NODE
-                if (literal := meanings[number].literal) is None
-                else 2 * found.setdefault(literal[0], len(found)) + literal[1]
-                for number in self._leaves
+                FALSE_NODE if one is None else 2 * found.setdefault(one[0], len(found)) + one[1]
+                for one in literals
             ]
         )
         if (known := self._arrangements.get(codes)) is not None:
             (used, form), listed = known, list(found)
             return NormalForm(tuple([listed[number] for number in used]), form.clauses, form.program)
-        predicates = Predicates(self._schema, self._limits)
-        predicates.found = found
-        form = predicates.normal_form(node_of_codes(self._necessary, codes, False))
-        if not self._schema.has_unique and len(self._arrangements) < VARIANTS_MAX:
+        form = normalise_literals(self._necessary, literals, self._schema, self._limits)
+        if len(self._arrangements) < VARIANTS_MAX:
             self._arrangements[codes] = [found[one] for one in form.predicates], form
         return form
 
@@ -255,7 +269,8 @@ class Template:
         is_plain = atom.operator in _PLAIN_OPERATORS and not (
             atom.other or atom.ignore_case or atom.ignore_accents
         )
-        self._parts.append(_Part(atom, value, lo, hi, in_check, is_plain))
+        test = repr([one and with_constants(one, None, None, None) for one in (atom, in_check)])
+        self._parts.append(_Part(atom, value, lo, hi, in_check, is_plain, test))
         self._part_numbers[repr(atom)] = len(self._parts) - 1  # atoms with 1 and with TRUE are equal
         return len(self._parts) - 1
 
@@ -264,13 +279,49 @@ class Template:
         number = self._add_part(with_full_names(atom, scope), atom)
         return Atom(None, Operator.EQ, cast(Any, range(number, number + 1)))
 
-    def _numbered(self, node: Expression) -> Expression:
-        """Return the necessary condition with the index of a leaf as each atom's value."""
+    def _numbered(self, node: Expression, negated: bool) -> Expression:
+        """Return the tree that `normalise` walks, with the index of a leaf as each atom's value."""
         if isinstance(node, Not):
-            return Not(self._numbered(node.child))
-        if isinstance(node, And | Or):
-            return type(node)(tuple(map(self._numbered, node.children)))
-        assert isinstance(node, Atom)
+            return Not(self._numbered(node.child, not negated))
+        if isinstance(node, And):
+            return And(tuple([self._numbered(child, negated) for child in node.children]))
+        if isinstance(node, Or):
+            return Or(tuple(self._alternatives(node, negated)))
+        if not isinstance(node, Atom):
+            # The smallest box, because the ends of a shared one would not tell the slots apart.
+            necessary = self._numbered(necessary_condition(node, self._schema, negated, bounding_box), False)
+            return Not(necessary) if negated else And((necessary,))
+        if node.operator is Operator.WORDS:
+            return self._phrase([node])
         number = self._part_numbers.get(repr(node))
-        self._leaves.append(self._add_part(node, None) if number is None else number)
+        return self._leaf(self._add_part(node, None) if number is None else number)
+
+    def _alternatives(self, node: Or, negated: bool) -> Iterator[Expression]:
+        """Yield the numbered operands of an OR. The fields of a search's term are one leaf."""
+        before = None
+        for test, run in groupby(node.children, _phrase_test):
+            if test is None:
+                yield from (self._numbered(child, negated) for child in run)
+                continue
+            yield self._phrase(cast(list[Atom], list(run)))
+            if before is not None:
+                self._neighbours.append((before, self._parts[-1].value))
+            before = self._parts[-1].value
+
+    def _phrase(self, atoms: list[Atom]) -> Atom:
+        """Add the leaf of atoms that differ only in their attributes."""
+        each = [cast(Literal, canonical_literal(atom, self._schema)).predicate for atom in atoms]
+        number = self._add_part(atoms[0], None)
+        self._parts[number] = self._parts[number]._replace(phrase=in_any_of(each) if each[1:] else each[0])
+        return self._leaf(number)
+
+    def _leaf(self, part: int) -> Atom:
+        self._leaves.append(part)
         return Atom(None, Operator.EQ, len(self._leaves) - 1)
+
+
+def _phrase_test(node: Expression) -> Atom | None:
+    """Return a node without its attribute if it looks for words in a named one."""
+    if type(node) is Atom and node.operator is Operator.WORDS and node.attribute is not None:
+        return renamed(node, None)
+    return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from collections.abc import Iterable
 from typing import Annotated, Any
 
 import msgspec
@@ -26,6 +27,7 @@ _MINUS = "-\u2013\u2212\uff0d"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
 _TERM = re.compile(rf"([{_MINUS}]*+)(?:\+?[{_QUOTES}]([^{_QUOTES}]*+)[{_QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))")
 _COMMA = re.compile(r"[;、\uff1b]|(?<!\d)[,\uff0c]|[,\uff0c](?!\d)")  # "bike,red" is no phrase
+_PLAIN_WORDS = re.compile("[A-Za-z0-9 ]*")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _PICTURES = ("So", "Cn")  # emoji, including those that are newer than this Python
 _WORDS = Reading(by_words=True, ignore_accents=True)
@@ -34,11 +36,30 @@ Term = tuple[bool, str]
 """Whether it is excluded, and its phrase."""
 
 
-class _Search(msgspec.Struct, forbid_unknown_fields=True):
+class Search(msgspec.Struct, forbid_unknown_fields=True):
+    """A typed text, and how to search for it."""
+
     text: str
-    fields: Annotated[list[str], msgspec.Meta(min_length=1)] | None = None
+    fields: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] | None = None
     stemmed: str | None = None
     ignore_accents: bool = True
+
+
+def read_search(given: Any) -> Search:
+    """Return the search of a text or an object; raises `ExpressionError`."""
+    try:
+        return Search(given) if isinstance(given, str) else msgspec.convert(given, Search)
+    except msgspec.ValidationError as error:
+        remedy = "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow."
+        raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
+
+
+def check_options(search: Search, limits: Limits) -> None:
+    """Check the fields and the language; a text without a word gives no predicate that would be checked."""
+    for name in search.fields or ():
+        check_name(name, limits=limits)
+    if search.stemmed is not None:
+        check_language(search.stemmed)
 
 
 def translate_search(given: Any, limits: Limits) -> Expression:
@@ -51,16 +72,8 @@ def translate_search(given: Any, limits: Limits) -> Expression:
     LimitError
         The text has thousands of different terms.
     """
-    try:
-        search = _Search(given) if isinstance(given, str) else msgspec.convert(given, _Search)
-    except msgspec.ValidationError as error:
-        remedy = "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow."
-        raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
-    # Checked here, because a text without a word gives no predicate that would be.
-    for name in search.fields or ():
-        check_name(name, limits=limits)
-    if search.stemmed is not None:
-        check_language(search.stemmed)
+    search = read_search(given)
+    check_options(search, limits)
     fields: list[str | None] = [*dict.fromkeys(search.fields)] if search.fields else [None]
     modifiers: dict[str, Any] = {"ignore_accents": search.ignore_accents, "stemmed": search.stemmed}
 
@@ -70,7 +83,7 @@ def translate_search(given: Any, limits: Limits) -> Expression:
         )
         return Not(anywhere) if is_excluded else anywhere
 
-    groups = _groups(encodable(search.text))
+    groups = term_groups(search.text)
     check_limit(
         "nodes_per_subscription_max",
         sum(map(len, groups)) * len(fields),
@@ -86,11 +99,13 @@ def encodable(text: str) -> str:
     return _SURROGATE.sub(" ", text)
 
 
-def _groups(text: str) -> list[tuple[Term, ...]]:
+def term_groups(text: str) -> list[tuple[Term, ...]]:
     """Return the distinct groups of terms, of each of which one must hold."""
+    if _PLAIN_WORDS.fullmatch(text) and "or" not in text.lower().split():  # most searches
+        return [((False, word),) for word in dict.fromkeys(text.split())]
     terms = [
         (bool(minus), phrase or word, not minus and word.lower() == "or")
-        for minus, phrase, word in _TERM.findall(_COMMA.sub(" ", visible(text)))
+        for minus, phrase, word in _TERM.findall(_COMMA.sub(" ", visible(encodable(text))))
         if _has_word(phrase or word)
     ]
     last = max((at for at, (_, _, is_or) in enumerate(terms) if not is_or), default=0)
@@ -105,6 +120,11 @@ def _groups(text: str) -> list[tuple[Term, ...]]:
             groups[-1].append((is_excluded, phrase))
             is_joined = False
     return list(dict.fromkeys(tuple(dict.fromkeys(group)) for group in groups))
+
+
+def text_of(groups: Iterable[Iterable[Term]]) -> str:
+    """Undo `term_groups`, for phrases without quotes."""
+    return " ".join(" OR ".join(f'{"-" * minus}"{phrase}"' for minus, phrase in group) for group in groups)
 
 
 def _has_word(phrase: str) -> bool:

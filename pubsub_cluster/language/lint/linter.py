@@ -98,13 +98,18 @@ class Linter:
                 found = _with_cost(found, form.normal_form(), expression)
         elif self._clean_forms.get(expression) is not form:
             found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
-            if not found and _is_small(expression):
-                if len(self._clean_forms) >= CLEAN_FORMS_MAX:
-                    self._clean_forms.clear()
-                self._clean_forms[expression] = form
+            if not found:
+                self.note_clean(form, expression)
         if (valid_from is not None or valid_until is not None) and self.real_clock:
             return [*found, *rules.window_findings(valid_from, valid_until, self.clock_us())]
         return found
+
+    def note_clean(self, form: NormalForm, expression: bytes) -> None:
+        """Remember for a while that a form has no finding."""
+        if _is_small(expression):
+            if len(self._clean_forms) >= CLEAN_FORMS_MAX:
+                self._clean_forms.clear()
+            self._clean_forms[expression] = form
 
     def doubtful(self, forms: Sequence[Form]) -> list[int]:
         """Return the positions of the forms that need `check`; the others need it only for a window."""
@@ -210,6 +215,7 @@ class Linter:
         return type(atom.value) is int and rules.is_harmless(atom, constants[atom.value], self.schema)
 
     def _of_predicates(self, suspects: list[Predicate], expression: bytes) -> Iterator[Finding | None]:
+        suspects = [each for one in suspects for each in one.by_attribute()]
         yield from (rules.constant_finding(one, self.schema) for one in suspects)
         if _is_text(expression) and (doubtful := list(filter(rules.has_doubtful_name, suspects))):
             text = decoded(expression)

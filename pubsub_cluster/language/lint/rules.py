@@ -106,8 +106,13 @@ def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
 
 def has_doubtful_name(predicate: Predicate | Atom) -> bool:
     """Return whether `name_finding` may find something."""
-    name = predicate.attribute or ""
-    return predicate.other is not None or name[-1:] == ":" or name[:2] == "$."
+    if predicate.other is not None or _is_odd(predicate.attribute or ""):
+        return True
+    return type(predicate) is Predicate and any(map(_is_odd, predicate.also_in))
+
+
+def _is_odd(name: str) -> bool:
+    return name[-1:] == ":" or name[:2] == "$."
 
 
 def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | None:

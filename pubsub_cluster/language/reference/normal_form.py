@@ -90,7 +90,7 @@ def literals_hold(form: NormalForm, literal_holds: Callable[[int], bool]) -> boo
 def _candidates(predicate: Predicate, values: Values) -> Iterator[Any]:
     if predicate.attribute is None:
         return (value for entry in values.values() for value in entry)
-    return iter(values.get(predicate.attribute, ()))
+    return (value for name in (predicate.attribute, *predicate.also_in) for value in values.get(name, ()))
 
 
 def _value_holds(predicate: Predicate, value: Any) -> bool:

@@ -22,6 +22,7 @@ from pubsub_cluster.protocol.batch.decode import column_views, event_of_columns
 from pubsub_cluster.protocol.batch.decode_rows import decode_event
 from pubsub_cluster.protocol.batch.payload import Payload, payload_from_dicts
 from pubsub_cluster.protocol.batch.slicing import take_payload
+from pubsub_cluster.shm.catalogue.codec import further_attributes
 
 
 class LenientMatcher:
@@ -109,6 +110,8 @@ class LenientMatcher:
                 near = [at for at, name in enumerate(names) if _overlap(name, column)]
                 table = catalogue.columns
                 is_near = np.isin(table.predicate_attribute, near) | np.isin(table.predicate_other, near)
+                phrases, further = further_attributes(table, np.arange(len(is_near)))
+                is_near[phrases[np.isin(further, near)]] = True
                 handles.append(table.handle[rows_using(catalogue, np.flatnonzero(is_near))].astype(np.int64))
             self._naming[column] = np.concatenate(handles)
         return self._naming[column]

@@ -5,18 +5,22 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
+import orjson
 import pytest
 
 from pubsub_cluster import _verification as verification
+from pubsub_cluster import point, search
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.maintenance import process
 from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
+from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import RESTORE_FILE
+from pubsub_cluster.registry.staging import Compiled
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.shm.segments.owner import current_owner
 from tests.support.kept_catalogue import change_at_random, contents, new_registry, replayed, table, task_for
@@ -53,6 +57,34 @@ def test_maintenance_task_completes_on_a_replaced_catalogue(
         assert contents(replayed(tmp_path, with_snapshot=True)) == expected
     else:
         assert done["in_catalogue"] == len(expected) and not done["differences"]
+
+
+@pytest.mark.parametrize(("held", "is_intact"), [("red bike", True), ("red", False)])
+def test_verify_accepts_the_form_that_an_earlier_release_stored(
+    held: str, is_intact: bool, tmp_path: Path
+) -> None:
+    circle = point("lat", "lon").within(meters=500, lat=1, lon=2)
+    form = normalise((search(held, ["a", "b"]) & circle).expression, is_compact=False)
+    written = orjson.dumps((search("red bike", ["a", "b"]) & circle).written)
+    writer = CatalogueWriter.create(current_owner("4d2a5c12"), Limits(subscriptions_max=1 << 14))
+    registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")
+    store.start()
+    store.commit([registry.staging.subscribe({"id": "old"}, Compiled(form, written))[0]])
+    store.close()
+    registry.apply(1)
+    task = task_for(
+        tmp_path,
+        registry,
+        tmp_path,
+        kind="verify",
+        sample=1,
+        catalogue=writer.name,
+        counts=tuple(writer.counts()),
+    )
+    done = verification.verify(task)
+    writer.unlink()
+    writer.close()
+    assert done["in_store"] == 1 and (done["differences"] == 0) == is_intact
 
 
 def test_a_backup_that_does_not_fit_into_shared_memory_is_refused(

@@ -164,6 +164,7 @@ def test_single_literal_selects_the_expected_cells() -> None:
     rows = {
         "x exists": "1 2 3 4 ab b other false true",
         "x not exists": "missing",
+        "x CONTAINS WORDS 'b' OR y CONTAINS WORDS 'b'": "missing 1 2 3 4 ab b other false true",
         "x = 2": "2",
         "NOT x = 2": "missing 1 2 3 4 ab b other false true",
         "x > 2": "3 4",

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster import search
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.language.compiler.normalise import normalise
@@ -80,6 +81,11 @@ def _matching(form: NormalForm, given: list[Any], parts: int, schema: Schema) ->
     thin = [order[np.flatnonzero(kept)[event]] for event in events_of(selected(block, kept), form)]
     assert thin == [number for number in every if number % 2 == 0]
     return sorted(every)
+
+
+def test_a_phrase_is_found_in_each_field_of_a_search() -> None:
+    form = normalise(search("red", ["a", "b"]).expression)
+    assert _matching(form, [{"a": "red"}, {"b": "red"}, {"c": "red"}], 1, EMPTY_SCHEMA) == [0, 1]
 
 
 @settings(max_examples=60)

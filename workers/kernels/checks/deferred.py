@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I1, I4, I8, U1, U4
 from pubsub_cluster.language.predicate import PredicateKind
-from pubsub_cluster.shm.catalogue.codec import FLAG_IGNORE_ACCENTS
+from pubsub_cluster.shm.catalogue.codec import FLAG_ALSO_IN, FLAG_IGNORE_ACCENTS
 from pubsub_cluster.shm.index.code_space import IGNORE_CASE
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
-from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource
+from pubsub_cluster.workers.kernels.catalogue import ConstantSource, PredicateSource, is_also_in
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
@@ -113,8 +113,14 @@ def _evaluate(
         verdict, steps = compare_pairs(outline, (start, stop), names, mode, tests.folding, work.pair_table)
     elif start != FALLBACK:
         verdict, steps = FAILS, stop - start
+        has_more = predicates.predicate_flags[predicate] & FLAG_ALSO_IN != 0
         for entry in range(start, stop):
-            if attribute >= 0 and outline.name[Index(entry)] != name:
+            own = int64(outline.name[Index(entry)])
+            if (
+                attribute >= 0
+                and own != name
+                and not (has_more and is_also_in(own, predicate, predicates, tests.constants, work.name_of))
+            ):
                 continue
             value, found = value_at(outline.values, entry), int64(FAILS)
             if kind != _TEXT:

@@ -15,7 +15,9 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import F8, I1, I4, I8, U1
 from pubsub_cluster.language.predicate import PredicateKind
+from pubsub_cluster.shm.catalogue.codec import FLAG_ALSO_IN
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
+from pubsub_cluster.workers.kernels.catalogue import is_also_in
 from pubsub_cluster.workers.kernels.checks.values import value_holds
 from pubsub_cluster.workers.kernels.delta.guards import (
     ALWAYS_MARKED,
@@ -96,14 +98,20 @@ def predicate_holds(predicate: int, rules: Rules, events: Events, event: int, sc
     predicates, constants, name_of = rules.predicates, rules.constants, rules.name_of
     kind, attribute = predicates.predicate_kind[predicate], predicates.predicate_attribute[predicate]
     first, state = events.event_first[event], scratch.state
-    is_any = attribute < 0
-    at = events.event_stop[event] - first - 1 if is_any else scratch.head[name_of[attribute] % BUCKETS]
+    has_more = predicates.predicate_flags[predicate] & FLAG_ALSO_IN != 0
+    reads_all = attribute < 0 or has_more
+    at = events.event_stop[event] - first - 1 if reads_all else scratch.head[name_of[attribute] % BUCKETS]
     holds = False
     while at >= 0 and state[STEPS_LEFT] >= 0 and (kind == _TEXT or not holds):
         entry = first + at
-        at = at - 1 if is_any else scratch.link[at]
+        at = at - 1 if reads_all else scratch.link[at]
         state[STEPS_LEFT] -= 1
-        if not is_any and events.name[entry] != name_of[attribute]:
+        own = int64(events.name[entry])
+        if (
+            attribute >= 0
+            and own != name_of[attribute]
+            and not (has_more and is_also_in(own, predicate, predicates, constants, name_of))
+        ):
             continue
         value = int64(events.kind[entry]), events.whole[entry], events.part[entry], events.stop[entry]
         if kind != _TEXT:
