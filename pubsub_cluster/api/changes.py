@@ -128,9 +128,10 @@ def expression_json(expression: Any) -> bytes:
     """
     if isinstance(expression, orjson.Fragment):
         return orjson.dumps(expression)
-    if isinstance(expression, str | dict):
+    written = getattr(expression, "written", expression)  # a `Condition` with a search has its JSON form
+    if isinstance(written, str | dict):
         try:
-            data = orjson.dumps(expression)
+            data = orjson.dumps(written)
         except orjson.JSONEncodeError:
             pass
         else:

@@ -60,6 +60,8 @@ class Reading(NamedTuple):
 
     def phrases(self, phrase: str) -> tuple[str, ...]:
         """Return the substrings that stand for a phrase; raises `ExpressionError` if it has no word."""
+        if self.by_words and (plain := self._plain_word(phrase)):
+            return (f" {plain}",)
         versions = self._versions(spaced_words(phrase, self.joins))
         if " " in versions:
             raise ExpressionError(
@@ -79,6 +81,8 @@ class Reading(NamedTuple):
 
     def versions_of(self, word: str) -> tuple[str, str, str]:
         """Return what a word becomes in the three versions, with its space; nothing if it is left out."""
+        if plain := self._plain_word(word):
+            return plain, plain, plain
         firsts, seconds = [], []
         for closed, base in parts_of(word, self.stemmed):
             first = closed if self.stemmed is None else stem(closed, self.stemmed)
@@ -93,6 +97,13 @@ class Reading(NamedTuple):
             return first, second, second
         thirds = [self._stem(self._before_stemming(piece)) for piece in pieces]
         return first, second, _joined([*thirds, ending if self.stemmed is None else ending.lower()])
+
+    def _plain_word(self, word: str) -> str | None:
+        """Return the only version of a word of ASCII letters, as most are; None for other words."""
+        if not (word.isascii() and word.isalpha()) or self.stemmed == "turkish":
+            return None
+        written = word if self.stemmed is None else stem(word, self.stemmed)
+        return f"{written} " if written.isascii() and written.isalpha() else None
 
     def _before_stemming(self, word: str) -> str:
         if not self.ignore_accents:

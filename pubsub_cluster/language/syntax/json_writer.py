@@ -75,8 +75,9 @@ def _atom_to_json(atom: Atom) -> dict[str, Any]:
         obj["value"] = _constant_to_json(atom.value)
     if atom.operator is Operator.BETWEEN:
         obj.update(lo=_constant_to_json(atom.lo), hi=_constant_to_json(atom.hi))
-    flags = ("lo_open", "hi_open", "ignore_case", "ignore_accents")
-    obj.update({flag: True for flag in flags if getattr(atom, flag)})
+    for flag in ("lo_open", "hi_open", "ignore_case", "ignore_accents"):
+        if getattr(atom, flag):
+            obj[flag] = True
     if atom.stemmed is not None:
         obj["stemmed"] = atom.stemmed
     return obj

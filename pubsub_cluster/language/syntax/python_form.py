@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, TypeAlias, Unpack
+from typing import Any, TypeAlias, Unpack, cast
 from uuid import UUID
 
 import msgspec
@@ -24,6 +24,7 @@ import numpy as np
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.language.dialects.search_box import check_options, encodable, read_search
 from pubsub_cluster.language.expression import (
     And,
     Arithmetic,
@@ -51,6 +52,11 @@ from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import python_scalar
 
 ConstantLike: TypeAlias = Constant | date | time | timedelta | Decimal | UUID | Enum
+_Pending: TypeAlias = "Expression | dict[str, Any] | tuple[type[And | Or], _Pending, _Pending]"
+"""A tree, the JSON form of a search, or a connective with two of these."""
+_PLAIN = frozenset({str, int, float, bool})
+_PENDING_DEPTH_MAX = 32  # making a tree recurses this deep
+_SAFE_SEARCH_SIZE = 4_096  # characters times fields: far below the limits, so that no text is refused
 
 
 class Condition:
@@ -58,27 +64,40 @@ class Condition:
 
     Attributes
     ----------
-    expression : Expression
     written : dict or None
         Its JSON form if it contains a `search`, whose typed text the tree does not have.
     """
 
-    __slots__ = ("expression", "written")
+    # Only the JSON form of a search is sent to a cluster, so its tree is made when someone asks for it.
+    __slots__ = ("_pending_depth", "_tree", "written")
 
     def __init__(self, expression: Expression, written: dict[str, Any] | None = None) -> None:
-        self.expression, self.written = expression, written
+        self._tree: _Pending = expression
+        self._pending_depth, self.written = 0, written
+
+    @property
+    def expression(self) -> Expression:
+        """The tree."""
+        self.expression = tree = _tree_of(self._tree)
+        return tree
+
+    @expression.setter
+    def expression(self, tree: Expression) -> None:
+        self._tree, self._pending_depth = tree, 0
 
     def __and__(self, other: Condition) -> Condition:
         """Both hold; a chain of ``&`` makes one conjunction."""
-        if not isinstance(other, Condition):
-            return NotImplemented
-        return Condition(And((*_operands(self, And), *_operands(other, And))), _written("and", self, other))
+        return self._joined(And, "and", other) if isinstance(other, Condition) else NotImplemented
 
     def __or__(self, other: Condition) -> Condition:
         """At least one holds; a chain of ``|`` makes one disjunction."""
-        if not isinstance(other, Condition):
-            return NotImplemented
-        return Condition(Or((*_operands(self, Or), *_operands(other, Or))), _written("or", self, other))
+        return self._joined(Or, "or", other) if isinstance(other, Condition) else NotImplemented
+
+    def _joined(self, connective: type[And | Or], key: str, other: Condition) -> Condition:
+        written, depth = _written(key, self, other), max(self._pending_depth, other._pending_depth)
+        if 0 < depth < _PENDING_DEPTH_MAX:
+            return _pending((connective, self._tree, other._tree), depth + 1, written)
+        return Condition(_tree_of((connective, self._tree, other._tree)), written)
 
     def __invert__(self) -> Condition:
         """Plain negation: true wherever the condition is false, also where the attribute is missing."""
@@ -326,6 +345,8 @@ class NamedAttribute(Operand, AnyAttribute):
         return f"attr({self._path[0]!r})" + "".join(f"[{step!r}]" for step in self._path[1:])
 
     def _compare(self, operator: Operator, value: Any, **modifiers: Unpack[Modifiers]) -> Condition:
+        if type(value) in _PLAIN and len(self._path) == 1:
+            return _checked(Atom(cast(str, self._path[0]), operator, value, **modifiers))
         if isinstance(value, Operand):
             return super()._compare(operator, value, **modifiers)
         if operator in (Operator.EQ, Operator.NE) and len(_spellings(value)) > 1:
@@ -379,8 +400,6 @@ def search(
 
     Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
     """
-    from pubsub_cluster.language.dialects.search_box import encodable
-
     given = {
         "text": encodable(text) if isinstance(text, str) else text,
         "fields": fields if fields is None or isinstance(fields, str) else list(fields),
@@ -388,7 +407,11 @@ def search(
         "ignore_accents": ignore_accents,
     }
     written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
-    return Condition(expression_from_any(written), written)
+    typed = read_search(written["filter"])
+    if type(text) is not str or len(text) * len(typed.fields or "*") > _SAFE_SEARCH_SIZE:
+        return Condition(expression_from_any(written), written)
+    check_options(typed, DEFAULT_LIMITS)
+    return _pending(written, 1, written)
 
 
 def to_json(obj: Any) -> dict[str, Any]:
@@ -433,16 +456,30 @@ def _term(value: Any) -> Any:
     return value._term if isinstance(value, Operand) else _constant(value)
 
 
-def _operands(condition: Condition, connective: type[And] | type[Or]) -> tuple[Expression, ...]:
-    expression = condition.expression
-    return expression.children if isinstance(expression, connective) else (expression,)
+def _pending(tree: _Pending, depth: int, written: dict[str, Any] | None) -> Condition:
+    condition = object.__new__(Condition)
+    condition._tree, condition._pending_depth, condition.written = tree, depth, written
+    return condition
 
 
-def _written(connective: str, *conditions: Condition) -> dict[str, Any] | None:
-    if not any(each.written for each in conditions):
+def _tree_of(pending: _Pending) -> Expression:
+    if isinstance(pending, dict):
+        return expression_from_any(pending)
+    if not isinstance(pending, tuple):
+        return pending
+    connective, *sides = pending
+    operands: list[Expression] = []
+    for tree in map(_tree_of, sides):
+        operands += tree.children if isinstance(tree, connective) else (tree,)
+    return connective(tuple(operands))
+
+
+def _written(key: str, one: Condition, other: Condition) -> dict[str, Any] | None:
+    if not one.written and not other.written:
         return None
-    forms = [each.written or expression_to_json(each.expression) for each in conditions]
-    return {connective: [operand for form in forms for operand in form.get(connective, [form])]}
+    left = one.written or expression_to_json(one.expression)
+    right = other.written or expression_to_json(other.expression)
+    return {key: [*left.get(key, (left,)), *right.get(key, (right,))]}
 
 
 def _constants(values: Iterable[Any]) -> tuple[Constant, ...]:
@@ -474,6 +511,8 @@ def _bound(value: Any, is_start: bool) -> Any:
 
 def _constant(value: Any) -> Any:
     """Convert a Python value as it is converted in an event; `check_atom` validates the result."""
+    if type(value) in _PLAIN:
+        return value
     if isinstance(value, Enum):
         return _constant(value.value)
     if isinstance(value, np.generic):
