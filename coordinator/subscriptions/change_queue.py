@@ -18,6 +18,7 @@ import time
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any
 
 from pubsub_cluster.base.budget import NotQuick
@@ -36,7 +37,8 @@ from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Committed
 from pubsub_cluster.coordinator.storage.request_origins import RecoveredRequests, origin_of
 from pubsub_cluster.coordinator.subscriptions.backpressure import Backpressure
-from pubsub_cluster.coordinator.subscriptions.compiler import Compilation, Compiler
+from pubsub_cluster.coordinator.subscriptions.compiler import Ahead, Compilation, Compiler
+from pubsub_cluster.coordinator.subscriptions.compiler_process import Linted
 from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
 from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.coordinator.transport.reply_cache import defect
@@ -85,6 +87,7 @@ class ChangeRequest:
     slice_items_max: int = SLICE_ITEMS_MOST
     received_s: float = 0.0
     set_change: SetChange | None = None  # instead of items
+    ahead: deque[Ahead] = field(default_factory=deque)  # its items, or the next parts of its set
     error: PubSubError | None = None  # of the whole set change
 
     @property
@@ -144,6 +147,7 @@ class ChangeQueue:
         self._change_count = 0  # of these groups
         self._reports: deque[Committed] = deque()
         self._failed = False
+        self._compiler: Compiler | None = None
         self._current: ChangeRequest | None = None  # while it is staged
         self._exclusive: bytes | None = None  # the connection whose set change is being staged
         self._is_set_in_flight = False  # a large one, which is the only group until it is applied
@@ -155,7 +159,20 @@ class ChangeQueue:
 
     def compile_with(self, compiler: Compiler) -> None:
         """Hand expensive expressions to `compiler`; only their own connection waits for them."""
-        self._registry.set_pace(Pace(PASS_S_MAX, functools.partial(self._compiled, compiler)))
+        self._compiler = compiler
+        self._registry.set_pace(Pace(PASS_S_MAX, functools.partial(self._compiled, compiler), self._ready))
+
+    def _ready(self, expression: bytes) -> Linted | None:
+        ahead = self._current.ahead if self._current else None
+        if not ahead or ahead[0].schema is not self._registry.staging.schema:
+            return None
+        return ahead[0].forms.get(expression)
+
+    def _work_ahead(self, identity: bytes, compiled_count: int) -> None:
+        """Let the compiler prepare a connection's next two requests, and after those the current one."""
+        loads = [*islice((one for each in self._queues.get(identity, ()) for one in each.ahead), 3)]
+        if self._compiler is not None:
+            self._compiler.work_ahead(loads[1:] + loads[:1], compiled_count, self._registry.limits)
 
     def _compiled(self, compiler: Compiler, expression: bytes, schema: Schema, limits: Limits) -> NormalForm:
         request = self._current
@@ -204,13 +221,16 @@ class ChangeQueue:
                 remedy="Split the request.",
                 limit_name="subscriptions_per_request_max",
             )
-        self._enqueue(identity, ChangeRequest(key, op, items, retained_max=retained_max, stage=stage))
+        ahead = deque([Ahead(items, self._registry.staging.schema)])
+        self._enqueue(
+            identity, ChangeRequest(key, op, items, retained_max=retained_max, stage=stage, ahead=ahead)
+        )
 
     def submit_set(self, identity: bytes, key: tuple[str, ...], change: SetChange) -> None:
         """Queue an `apply` request; raises `LimitError` or `BusyError`."""
         what, remedy = "bytes of changed rules", "Split the set, or apply it in several steps."
         check_limit("apply_size_bytes_max", change.size_bytes, APPLY_SIZE_BYTES_MAX, what, remedy)
-        request = ChangeRequest(key, Op.APPLY, [], set_change=change)
+        request = ChangeRequest(key, Op.APPLY, [], set_change=change, ahead=change.ahead)
         if self._recalled is not None and self._recalled.has(Op.APPLY.value, change.identified(key[-1])):
             self._finish(request)  # applying it again could undo a later change of the set
         else:
@@ -240,6 +260,7 @@ class ChangeQueue:
     def _dequeue(self, identity: bytes) -> None:
         queue = self._queues[identity]
         request = queue.popleft()
+        request.ahead.clear()
         self._request_count -= 1
         self._item_count -= len(request.items)
         if request.set_change is not None:
@@ -300,9 +321,16 @@ class ChangeQueue:
             identity = next(key for key, queue in self._queues.items() if not queue[0].is_compiling)
         self._queues.move_to_end(identity)
         request = self._queues[identity][0]
+        staging, position = self._registry.staging, request.position
+        general_count = staging.general_count
         if request.set_change is not None:
             self._work_on_set(identity, request, request.set_change)
-            return
+        else:
+            self._work_on_items(identity, request)
+        if (compiled_count := staging.general_count - general_count) > (request.position - position) // 4:
+            self._work_ahead(identity, compiled_count)
+
+    def _work_on_items(self, identity: bytes, request: ChangeRequest) -> None:
         if not self._recall_slice(request):
             begin_s, first = time.thread_time(), request.position
             self._current = request
@@ -313,6 +341,7 @@ class ChangeQueue:
             took_s = time.thread_time() - begin_s
             if request.position - first == self._slice_items[request.op] or took_s > SLICE_S:
                 self._fit_slices(request.op, took_s)
+        request.ahead[0].position = request.position
         if request.position == len(request.items):
             self._dequeue(identity)
 

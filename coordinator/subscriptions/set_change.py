@@ -32,6 +32,7 @@ from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.storage.change_log import NO_ORIGIN, Origin, encoded_rows
 from pubsub_cluster.coordinator.storage.change_log_format import Row
+from pubsub_cluster.coordinator.subscriptions.compiler import Ahead
 from pubsub_cluster.coordinator.subscriptions.set_entries import Entry, Member, Rule, Run, SetEntries
 from pubsub_cluster.language.record import record_of
 from pubsub_cluster.language.subscription import Form
@@ -64,6 +65,8 @@ class SetChange:
     ----------
     changes : list of Change
         Those that are staged.
+    ahead : deque of Ahead
+        The rules of the decoded buffers: the current one and the next.
     """
 
     def __init__(self, scoped: ScopedChanges, fields: ApplyFields, buffers: Sequence[Buffer]) -> None:
@@ -71,6 +74,7 @@ class SetChange:
         self._registry, self._tenant = scoped.registry, scoped.who.scope.tenant
         self.size_bytes = sum(map(len, buffers))
         self.changes: list[Change] = []
+        self.ahead: deque[Ahead] = deque()
         self._buffers = deque(buffers)
         self._decoded: deque[tuple[int, ChangeItem]] = deque()
         self._decoded_removals: deque[str] = deque()
@@ -114,13 +118,15 @@ class SetChange:
         if self._decoded_removals:
             self._prepare(Entry(self._decoded_removals.popleft(), None), self._removals)
             return
-        if not self._decoded:
+        if self._buffers and len(self.ahead) < 2:
             try:
                 part = _decode_part(self._buffers.popleft())
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 raise ProtocolError("a buffer of `apply` is malformed", seen=str(error)) from None
             self._decoded_removals += part.remove
             self._decoded += part.put
+            if part.put:
+                self.ahead.append(Ahead([item for _, item in part.put], self._registry.staging.schema))
             return
         digest, item = self._decoded[0]
         body = item.body()
@@ -139,6 +145,9 @@ class SetChange:
         except PubSubError as error:
             self._refuse(body.get("id"), error)
         self._decoded.popleft()
+        self.ahead[0].position += 1
+        if self.ahead[0].position == len(self.ahead[0].items):
+            self.ahead.popleft()
 
     def _prepare(self, entry: Entry, steps: deque[Run | Entry]) -> None:
         """Add an entry to the last run or to a new one, or else by itself."""
