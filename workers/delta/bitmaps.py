@@ -1,6 +1,7 @@
 """Matches the delta rows that cannot be keyed, as bitmaps over blocks of events.
 
-Rows are compiled in *parts*. Each part builds its own ordered dictionaries, so it needs no layout.
+Rows are compiled in *parts*. Each part builds its own ordered dictionaries, so it needs no layout. It does
+take the bits that a layout has computed anyway: new searches mostly have words that older ones have too.
 
 Without this module, 200 new NESTED or range rules per 10,000 events take 2.4 to 2.8 times the CPU time.
 """
@@ -10,6 +11,7 @@ from __future__ import annotations
 from typing import NamedTuple, TypeAlias
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
 from pubsub_cluster.language.predicate import PredicateKind
@@ -27,7 +29,7 @@ from pubsub_cluster.shm.index.code_space import (
 )
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.pairs import PairArrays, Pairs, Step
-from pubsub_cluster.workers.encoding.encoder import Encoder
+from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import bitmaps as kernels
@@ -40,6 +42,9 @@ _fill_bitmaps = FixedSignature(kernels.fill_bitmaps)
 _match_rows = FixedSignature(kernels.match_rows)
 
 BLOCK_EVENTS = 1_024
+CACHE_BYTES_MAX = 1 << 20  # of one part
+BIT_WORK, LABEL_WORK = 100, 3
+"""What compiling a string predicate and a label costs, in units of one literal (about 0.15 µs)."""
 RARE_USES, RARE_SHARE = 8, 1 / 32
 _MATCHES = TEXT_OPERATOR_NAMES.index("matches")
 Block: TypeAlias = tuple[int, int, int]
@@ -150,25 +155,44 @@ def label_intervals(tests: LabelTests, label_start: I8) -> tuple[I4, I8, I8]:
     return predicate.astype(np.int32), base + low, base + high
 
 
+def _found_in(ascending: I4, values: I4) -> tuple[npt.NDArray[np.bool_], I8]:
+    """Return which values are in an array, and where those are."""
+    at = ascending.searchsorted(values)
+    is_found = ascending.take(at, mode="clip") == values if len(ascending) else np.zeros(len(values), bool)
+    return is_found, at[is_found]
+
+
+def _bits_of(encoded: EncodedBatch, first_event: int, stop_event: int) -> tuple[I4, I4]:
+    """Return the event, counted from the first, and the number of each bit that is set."""
+    start = encoded.bit_start[first_event : stop_event + 1]
+    events = np.arange(stop_event - first_event, dtype=np.int32).repeat(start[1:] - start[:-1])
+    return events, encoded.bit[start[0] : start[-1]]
+
+
 class BitmapPart:
     """The compiled form of an ascending list of catalogue rows.
 
-    With `may_defer`, the predicates in the attribute `deferred` are assumed to hold.
+    With `may_defer`, the predicates in the attribute `deferred` are assumed to hold. `layout_bits` has the
+    catalogue predicate of each of the layout's bits. The attribute `work` is what building the part has cost.
     """
 
-    def __init__(self, catalogue: CatalogueReader, rows: I4, may_defer: bool = False) -> None:
+    def __init__(self, catalogue: CatalogueReader, rows: I4, may_defer: bool, layout_bits: I4) -> None:
         programs = compile_rows(catalogue, rows, may_defer)
         self.rows, self.deferred = rows, programs.deferred
         predicates = gather_predicates(catalogue.columns, programs.predicate_id)
         spaces, tests = build_code_spaces(predicates)
-        self._bit_catalogue = programs.predicate_id[tests.bit_predicate]
-        self._bits = bits = TextBits([catalogue.predicate(int(i)) for i in self._bit_catalogue])
+        bit_catalogue = programs.predicate_id[tests.bit_predicate]
+        is_shared, shared_bit = _found_in(layout_bits, bit_catalogue)
+        self._shared_bit, self._shared_row = shared_bit.astype(np.int32), tests.bit_predicate[is_shared] + 1
+        self._bit_catalogue, self._bit_row = bit_catalogue[~is_shared], tests.bit_predicate[~is_shared] + 1
+        self._bits = bits = TextBits(
+            [catalogue.predicate(int(i)) for i in self._bit_catalogue], None, CACHE_BYTES_MAX
+        )
         names = [catalogue.attribute_name(int(i)) for i in predicates.attribute_id]
         self._encoder = Encoder(spaces, names, bits, tests.test)
         self._label_start = kernel_input(spaces.label_start, np.int64)
         predicate, low, high = label_intervals(tests, spaces.label_start)
         self._intervals = (kernel_input(predicate + 1, np.int32), frozen(low), frozen(high))
-        self._bit_row = tests.bit_predicate + 1
         self._programs = (
             kernel_input(programs.start, np.int64),
             kernel_input(programs.code, np.int32),
@@ -178,6 +202,11 @@ class BitmapPart:
         self._alive: tuple[int, tuple[I8, I4, I4]] | None = None
         self._program_size_max = int(np.diff(programs.start).max(initial=1))
         self._predicate_count = len(programs.predicate_id) + 1
+        self.work = (
+            len(programs.code)
+            + BIT_WORK * bits.bit_count
+            + LABEL_WORK * (len(low) + int(spaces.label_start[-1]))
+        )
 
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by catalogue predicate."""
@@ -207,14 +236,15 @@ class BitmapPart:
             self._alive = (dead_count, alive)
         return self._alive[1]
 
-    def match(self, batch: EventBatch, row_stop: int, version: int, pairs: Pairs) -> None:
+    def match(
+        self, batch: EventBatch, by_layout: EncodedBatch | None, row_stop: int, version: int, pairs: Pairs
+    ) -> None:
         """Add the matches of rows below `row_stop` that are not removed at `version` to `pairs`."""
         programs = self.programs_at(version)
         encoded = self._encoder.encode_batch(batch)
         entry_event = np.repeat(
             np.arange(batch.event_count, dtype=np.int32), np.diff(encoded.entry_start).astype(np.int64)
         )
-        bit_event = np.repeat(np.arange(batch.event_count, dtype=np.int32), np.diff(encoded.bit_start))
         word_count = -(-min(batch.event_count, BLOCK_EVENTS) // 64)
         bitmap = np.zeros((self._predicate_count, word_count), np.uint64)
         stack = np.empty((self._program_size_max, word_count), np.uint64)
@@ -226,11 +256,15 @@ class BitmapPart:
             events = frozen(entry_event[entry] - np.int32(first_event))
             labels = (events, encoded.entry_attribute[entry], encoded.entry_label[entry])
             _sort_by_slot(labels, self._label_start, slot_stop, slot_event)
-            bit = slice(*encoded.bit_start[[first_event, stop_event]].tolist())
-            bits = (
-                frozen(bit_event[bit] - np.int32(first_event)),
-                frozen(self._bit_row[encoded.bit[bit]]),
-            )
+            bit_event, bit = _bits_of(encoded, first_event, stop_event)
+            bit_row = self._bit_row[bit]
+            if len(self._shared_bit):
+                assert by_layout is not None
+                event, bit = _bits_of(by_layout, first_event, stop_event)
+                is_used, at = _found_in(self._shared_bit, bit)
+                bit_event = np.concatenate((bit_event, event[is_used]))
+                bit_row = np.concatenate((bit_row, self._shared_row[at]))
+            bits = frozen(bit_event), frozen(bit_row)
             bitmap.fill(0)
             bitmap[0] = kernels.ALL_ONES
             _fill_bitmaps(self._intervals, frozen(slot_stop), frozen(slot_event), bits, bitmap)

@@ -12,7 +12,9 @@ from time import perf_counter_ns
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
-from pubsub_cluster.language.strings.encoded import compile_encoded
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
+from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.index.layout import frozen
@@ -25,11 +27,13 @@ from pubsub_cluster.workers.kernels.delta import direct as kernels
 from pubsub_cluster.workers.kernels.delta.guards import MARKS, Rules
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.relevance import skipped
+from pubsub_cluster.workers.strings.words import rewritten_texts
 
 GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
 """The most values of an event, operands of a program, and text tests of a batch."""
 
+_WORDS = TEXT_OPERATOR_NAMES.index("contains words")
 _GUARDS_MIN = 1_024
 _SUBSTRING_OPERATORS = sum(
     1 << TEXT_OPERATOR_NAMES.index(name) for name in ("prefix", "suffix", "contains", "like")
@@ -58,7 +62,7 @@ class DirectRows:
         self._numbered: tuple[NameTable, int] | None = None
         self._attribute_count = 0
         self._guard_stop = base_row
-        self._text_test = cache(lambda predicate: compile_encoded(catalogue.predicate(predicate)))
+        self._text_test = cache(lambda predicate: _test_of(catalogue.predicate(predicate)))
         self._test_count = 0
         self._tests_ns: Counter[int] = Counter()
         self._scratch = kernels.Scratch(
@@ -155,15 +159,42 @@ class DirectRows:
 
     def _answer(self, question_count: int, data: U1) -> None:
         answers, unused = [], skipped.get()
+        questions = self._scratch.question[:question_count].tolist()
+        rewritten: dict[Reading, dict[tuple[int, int], bytes]] = {}
         span, text = (0, 0), b""
-        for predicate, start, stop in self._scratch.question[:question_count].tolist():
-            if (start, stop) != span:
-                span, text = (start, stop), data[start:stop].tobytes()
+        for predicate, start, stop in questions:
             if unused and self._catalogue.predicate(predicate) in unused:
                 answers.append(False)
                 continue
-            test, started_ns = self._text_test(predicate), perf_counter_ns()
-            answers.append(test(text))
+            (test, reading), started_ns = self._text_test(predicate), perf_counter_ns()
+            if reading is None:
+                if (start, stop) != span:
+                    span, text = (start, stop), data[start:stop].tobytes()
+                answers.append(test(text))
+            else:
+                if reading not in rewritten:
+                    rewritten[reading] = self._rewritten(questions, data, reading)
+                answers.append(test(rewritten[reading][start, stop]))
             self._tests_ns[predicate] += perf_counter_ns() - started_ns
         self._test_count += question_count
         self._scratch.answer[:question_count] = answers
+
+    def _rewritten(
+        self, questions: list[list[int]], data: U1, reading: Reading
+    ) -> dict[tuple[int, int], bytes]:
+        """Return the texts of the questions for words that have one reading, by start and stop."""
+        operator_of = self._rules.predicate_operator.item
+        spans = list(
+            {
+                (start, stop)
+                for one, start, stop in questions
+                if operator_of(one) == _WORDS and self._text_test(one)[1] == reading
+            }
+        )
+        return dict(zip(spans, rewritten_texts(data, spans, reading), strict=True))
+
+
+def _test_of(predicate: Predicate) -> tuple[EncodedTest, Reading | None]:
+    """Return a predicate's test, and how to rewrite texts for it if it looks for words."""
+    reading = reading_of(predicate)
+    return compile_encoded(predicate, reading.by_words), reading if reading.by_words else None

@@ -3,7 +3,7 @@
 A row is indexed by key (`keyed`) if each of its clauses has an equality and the layout knows its constants.
 Other rows are evaluated directly (`direct`) while that is cheap, and otherwise as bitmaps (`bitmaps`). A new
 bitmap part is merged with earlier parts of similar size, so there are few parts and each row is compiled a
-logarithmic number of times.
+logarithmic number of times. Events wait for a merge, so large parts stay as they are until the next layout.
 
 A single event evaluates the newest rows directly too, until that has cost about as much as indexing them. It
 then indexes a bounded number, so that it never waits for a bulk load.
@@ -33,6 +33,8 @@ PART_MATCH_STEPS = 20_000
 PART_BUILD_STEPS = 200_000
 """The fixed costs of matching a bitmap part and of building one, in steps of direct evaluation."""
 MERGE_FACTOR = 2
+MERGE_WORK_MAX = 150_000
+"""Of the parts that one merge compiles again: some tens of milliseconds."""
 PART_ROW_STEPS = 2
 """What a row of a bitmap part costs a single event."""
 SINGLE_ROW_STEPS = 32
@@ -53,11 +55,12 @@ class DeltaIndex:
         catalogue: CatalogueReader,
         base_rows: int,
         limits: Limits,
+        layout_bits: I4,
         keyed: KeyedRows | None = None,
         defer: Callable[[I4], None] | None = None,
     ) -> None:
         self._catalogue = catalogue
-        self._defer = defer
+        self._defer, self._layout_bits = defer, layout_bits
         self._spent = Spent.joined([])  # by parts that have been merged
         self._pairs = Pairs(limits)
         self._shard = (0, 1)
@@ -82,7 +85,7 @@ class DeltaIndex:
         ----------
         batch : EventBatch
         encoded : EncodedBatch or None
-            The same events in the labels of the generation; needed with `keyed`.
+            The same events in the labels of the generation; needed unless the layout is empty.
         counts : CatalogueCounts
         shard_idx, shard_count, version : int
 
@@ -112,13 +115,15 @@ class DeltaIndex:
             if direct.stop < counts.rows:
                 self._steps_until_index -= budget - left
             if left == GAVE_UP:
-                self._match_parts(batch, counts, version)
+                self._match_parts(batch, encoded, counts, version)
         if keyed is not None and keyed.clause_count:  # last, because `_match_parts` may add rows
             assert encoded is not None
             keyed.match(encoded, counts.rows, version, pairs)
         return pairs
 
-    def _match_parts(self, batch: EventBatch, counts: CatalogueCounts, version: int) -> None:
+    def _match_parts(
+        self, batch: EventBatch, encoded: EncodedBatch | None, counts: CatalogueCounts, version: int
+    ) -> None:
         """Match the bitmap parts. Newer rows get one once evaluating them has cost as much as building it."""
         direct, first = self._direct, self._rows_in_parts()
         if row_count := direct.count - first + max(counts.rows - direct.stop, 0):
@@ -130,7 +135,7 @@ class DeltaIndex:
                 self._steps_until_build = min(self._steps_until_build, left)
         for part in self._parts:
             if part.rows[0] < counts.rows:
-                part.match(batch, counts.rows, version, self._pairs)
+                part.match(batch, encoded, counts.rows, version, self._pairs)
 
     def prepare(self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int) -> bool:
         """Index up to `rows_max` more rows below `row_stop`; return whether the delta has caught up.
@@ -178,7 +183,9 @@ class DeltaIndex:
         """Run every kernel of the delta once, on no rows."""
         pairs = self._pairs
         self._direct.warm_up(pairs)
-        BitmapPart(self._catalogue, np.zeros(0, np.int32)).match(batch, 0, 0, pairs)
+        BitmapPart(self._catalogue, np.zeros(0, np.int32), False, self._layout_bits).match(
+            batch, encoded, 0, 0, pairs
+        )
         if self._keyed is not None:
             self._keyed.warm_up(encoded, pairs)
 
@@ -188,13 +195,15 @@ class DeltaIndex:
     def _add_part(self) -> None:
         self._steps_until_build = PART_BUILD_STEPS
         rows = self._direct.rows_from(self._rows_in_parts())
+        work = 0
         while self._parts:
             last = self._parts[-1]
-            if len(last.rows) >= MERGE_FACTOR * len(rows):
+            work += last.work
+            if len(last.rows) >= MERGE_FACTOR * len(rows) or work > MERGE_WORK_MAX:
                 break
             self._spent = Spent.joined([self._spent, last.spent()])
             rows = np.concatenate((self._parts.pop().rows, rows))
-        part = BitmapPart(self._catalogue, rows, self._defer is not None)
+        part = BitmapPart(self._catalogue, rows, self._defer is not None, self._layout_bits)
         if self._defer is not None:
             self._defer(part.deferred)
         self._parts.append(part)

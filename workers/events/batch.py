@@ -62,11 +62,14 @@ class EventBatch:
         The scanner's output, before event types and tenants are applied.
     layout_labels : EncodedBatch or None
         Set by a caller that knows the labels for the one layout that the batch will be matched against.
+    rewritten : dict or None
+        Texts of `flat` as searches have rewritten them. The layout and the parts of the delta share them.
     """
 
     flat: FlatBatch | None = None
     scanned: FlatBatch | None = None
     layout_labels: Any = None  # the encoder imports this module
+    rewritten: dict[Any, Any] | None = None
     dense: DenseColumns | None = None
     _has_unread_times = False
     fallback_count = 0
@@ -186,7 +189,7 @@ class EventBatch:
 
     def forget_derived(self) -> None:
         """Drop what was computed from `flat`, after the scanner has refilled its arrays."""
-        self._raw = None
+        self._raw = self.rewritten = None
 
     def named_texts(self, names: Container[str] | None) -> Iterable[tuple[str, TextEntries]]:
         """Return the texts of some attributes, or of all, with their names."""

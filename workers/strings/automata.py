@@ -127,15 +127,17 @@ def _filters(automata: Sequence[AutomatonNeedles], counts: list[int]) -> tuple[I
     begins = np.zeros((1 + len(own), kernels.FILTER_SIZE), np.uint8)
     begins[0] = _ANY_FOURTH
     shape = (1 << kernels.CLASS_BITS,) * 3
-    class_of = folding().class_of
+    class_of = folding().class_of.tobytes()
     other = kernels.CLASS_OTHER
     for number, automaton in enumerate(own.tolist(), 1):
         mine = begins[number].reshape(shape)
         mine[other], mine[:, other], mine[:, :, other] = (_ANY_FOURTH,) * 3
-        for needle in {needle[:4] for needle in automata[automaton].outputs}:
-            # One of fewer than three characters leaves the rest open.
-            classes = class_of[list(needle)].tolist()
-            mine[tuple(classes[:3])] |= 0x80 | 1 << (classes[3] & 7) if len(classes) > 3 else _ANY_FOURTH
+        starts = {needle[:4].translate(class_of) for needle in automata[automaton].outputs}
+        whole = np.frombuffer(b"".join([one for one in starts if len(one) == 4]), np.uint8).reshape(-1, 4).T
+        np.bitwise_or.at(mine, tuple(whole[:3]), 0x80 | 1 << (whole[3] & 7))
+        for classes in starts:
+            if len(classes) < 4:  # it leaves the rest open
+                mine[tuple(classes)] = _ANY_FOURTH
     return frozen(begins_at), frozen(begins.reshape(-1))
 
 

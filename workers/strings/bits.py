@@ -59,13 +59,20 @@ class TextBits:
         Kinds TEXT and COMPARE; the position is the bit.
     plan : BitsPlan, optional
         With it, a predicate is read only when it has to be tested in Python.
+    cache_bytes_max : int, optional
+        A lower limit than the usual one for each `TextCache`.
     """
 
-    def __init__(self, predicates: Sequence[Predicate], plan: BitsPlan | None = None) -> None:
+    def __init__(
+        self,
+        predicates: Sequence[Predicate],
+        plan: BitsPlan | None = None,
+        cache_bytes_max: int | None = None,
+    ) -> None:
         self.bit_count = len(predicates)
         searches, compared = plan or plan_bits(predicates)
         self._comparisons = Comparisons([(bit, predicates[bit]) for bit in compared]) if compared else None
-        self._searches = [TextSearch(each, predicates.__getitem__) for each in searches]
+        self._searches = [TextSearch(each, predicates.__getitem__, cache_bytes_max) for each in searches]
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
         self._one_out = np.zeros(2, np.int64), np.empty(_BITS_KEPT, np.int32)
@@ -95,7 +102,7 @@ class TextBits:
         parts = []
         for search in self._searches:
             if batch.flat is not None:
-                parts.append(search.find_flat(batch.flat, batch.names))
+                parts.append(search.find_flat(batch, batch.flat))
             else:
                 for name, texts in batch.named_texts(search.wanted_names):
                     parts.append(search.find(_rows_of(texts, search.group_of(name))))

@@ -31,7 +31,8 @@ class TextCache:
         Valid until the next `reserve`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, size_bytes_max: int | None = None) -> None:
+        self._size_bytes_max = size_bytes_max
         self.table = _empty(_TEXTS_MIN, _HEAP_BYTES_MIN, _BITS_MIN, 0)
 
     def reserve(self, count: int, heap_bytes: int, bit_count: int) -> None:
@@ -40,7 +41,7 @@ class TextCache:
         texts_used, heap_used, stamp = table.state.tolist()
         bits_used = int(table.bit_start[texts_used])
         size_bytes = heap_used + heap_bytes + 4 * (bits_used + bit_count)
-        if texts_used + count > TEXTS_MAX or size_bytes > SIZE_BYTES_MAX:
+        if texts_used + count > TEXTS_MAX or size_bytes > (self._size_bytes_max or SIZE_BYTES_MAX):
             # Keep the arrays: growing again would copy everything several times.
             texts_used = heap_used = bits_used = 0
             table.state[:2] = 0

@@ -21,8 +21,8 @@ from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import AS_WRITTEN
 from pubsub_cluster.shm.index.layout import frozen
+from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
-from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
 from pubsub_cluster.workers.kernels.checks.instructions import TEXT_BYTES_PER_STEP
 from pubsub_cluster.workers.kernels.parsing.names import Trie
@@ -74,6 +74,7 @@ class TextSearch:
     plan : SearchPlan
     predicate_of : callable
         Returns the predicate of a bit. It is called only for patterns that a text reaches.
+    cache_bytes_max : int, optional
 
     Attributes
     ----------
@@ -83,7 +84,9 @@ class TextSearch:
         Some predicate is on any attribute.
     """
 
-    def __init__(self, plan: SearchPlan, predicate_of: Callable[[int], Predicate]) -> None:
+    def __init__(
+        self, plan: SearchPlan, predicate_of: Callable[[int], Predicate], cache_bytes_max: int | None = None
+    ) -> None:
         self._reading, self.names, self.looks_at_all, groups, self._automata, self._networks = plan
         self._predicate_of, pattern_stop = predicate_of, len(groups.like_start)
         self._groups = groups._replace(work=np.zeros(2 * pattern_stop, np.int64))
@@ -98,7 +101,7 @@ class TextSearch:
         self._any_group = len(self.names) if self.looks_at_all else kernels.NO_GROUP
         self._stamps = needle_stamps(self._automata)
         self._output_max = int(groups.output_max.max())
-        self._cache = TextCache()
+        self._cache = TextCache(cache_bytes_max)
         self._use_out(np.empty(_PAIRS_MIN, np.int32), np.empty(_PAIRS_MIN, np.int32))
         self._buffers = _RowBuffers(_ROWS_KEPT)
         self._trie: Trie | None = None
@@ -124,8 +127,9 @@ class TextSearch:
         )
         return Spent.chained([in_kernel, Spent.of_times(self._tests_ns)])
 
-    def find_flat(self, flat: FlatBatch, names: NameTable) -> tuple[I4, I4]:
+    def find_flat(self, batch: EventBatch, flat: FlatBatch) -> tuple[I4, I4]:
         """As `find`, for the texts of scanned rows; valid until the next call."""
+        names = batch.names
         if names.trie is not self._trie:
             self._group_by_number = names.positions_of(self.names)
             self._trie = names.trie
@@ -134,19 +138,29 @@ class TextSearch:
         if count > buffers.size:
             buffers = _RowBuffers(count)
             _select_texts.call(flat[1:8], group_of, self.looks_at_all, buffers.columns)
-        return self._find(buffers.rows(count, flat.data), buffers) if count else NO_BITS
+        if not count:
+            return NO_BITS
+        rows = buffers.rows(count, flat.data)
+        if self._reading != AS_WRITTEN:
+            known = batch.rewritten = batch.rewritten or {}
+            key = self._reading, rows.start.tobytes(), rows.stop.tobytes()
+            if key not in known:
+                _, _, start, stop, data = rewritten(rows, self._reading)
+                if start is rows.start:  # unchanged, and so in buffers that the next search refills
+                    return self._find(rows, buffers)
+                known[key] = start, stop, data
+            rows = TextRows(rows.event, rows.group, *known[key])
+        return self._find(rows, buffers)
 
     def find(self, rows: TextRows) -> tuple[I4, I4]:
         """Return read-only (event int32[], bit int32[]) for every bit that a text sets.
 
         Repeats are possible, and negative bits, which mean nothing.
         """
-        event, bit = self._find(rows, _RowBuffers(len(rows.event)))
+        event, bit = self._find(rewritten(rows, self._reading), _RowBuffers(len(rows.event)))
         return frozen(event.copy()), frozen(bit.copy())
 
     def _find(self, rows: TextRows, buffers: _RowBuffers) -> tuple[I4, I4]:
-        if self._reading != AS_WRITTEN:
-            rows = rewritten(rows, self._reading)
         slow = self._stamps, *buffers.slow[:3]
         row, turn, count, slow_count = 0, 0, 0, 0
         while True:

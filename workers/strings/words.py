@@ -8,7 +8,7 @@ from functools import cache, partial
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8, U2, expand_slices
+from pubsub_cluster.base.arrays import I8, U1, U2, expand_slices
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import (
@@ -27,6 +27,7 @@ from pubsub_cluster.workers.strings.word_table import STEP_NAME, WORD_TABLE, war
 
 NO_CLASSES: U2 = frozen(np.zeros(0, np.uint16))
 _SPARSE = 16
+_KERNEL_BYTES_MIN = 512  # Python rewrites fewer in the time that calling the kernels takes
 _space_texts = FixedSignature(kernels.space_texts)
 
 
@@ -75,6 +76,17 @@ def rewritten(rows: TextRows, reading: Reading) -> TextRows:
     if not reading.joins:
         return spaced
     return _completed(*WORD_TABLE.replaced(spaced, reading), spaced, reading.words)
+
+
+def rewritten_texts(data: U1, spans: list[tuple[int, int]], reading: Reading) -> list[bytes]:
+    """Return `Reading.text` of the texts between some starts and stops."""
+    if sum([stop - start for start, stop in spans]) < _KERNEL_BYTES_MIN:
+        return [reading.text(data[start:stop].tobytes().decode()).encode() for start, stop in spans]
+    starts, stops = (frozen(np.array(column, np.int64)) for column in zip(*spans, strict=True))
+    unused = frozen(np.zeros(len(spans), np.int32))
+    rows = rewritten(TextRows(unused, unused, starts, stops, data), reading)
+    text = rows.data.tobytes()
+    return [text[start:stop] for start, stop in zip(rows.start.tolist(), rows.stop.tolist(), strict=True)]
 
 
 def warm_up_words() -> None:

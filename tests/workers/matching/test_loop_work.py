@@ -18,6 +18,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRo
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.layout_folder import map_part, write_part
 from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.workers.delta import index as delta
 from pubsub_cluster.workers.matching import costs, prepared
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.prepared import with_prepared
@@ -106,6 +107,32 @@ def test_a_swap_an_edit_and_a_step_of_the_cost_report_do_not_grow_with_the_catal
     for turn in small:
         assert large[turn].calls <= 1.1 * small[turn].calls, (turn, small, large)
         assert large[turn].size_bytes <= 2 * small[turn].size_bytes, (turn, small, large)
+
+
+def test_no_edit_of_a_long_series_compiles_all_earlier_ones_again(monkeypatch):
+    monkeypatch.setattr(delta, "MERGE_WORK_MAX", 8_000)
+    writer = CatalogueWriter.in_memory(1 << 16)
+    engine, calls = MatchEngine(CatalogueReader.of(writer)), []
+    for key in range(40):
+        append(writer, [key])
+        calls.append(work_of(lambda: engine.prepare(0, writer.counts(), 0, 1, 0, 1_000)).calls if key else 0)
+        engine.prepare(0, writer.counts(), 0, 1, 0, 1_000)
+    assert max(calls[12:]) <= 1.2 * max(calls[4:12])
+
+
+def test_new_rules_with_known_words_need_no_search_of_their_own(monkeypatch):
+    writer, reader = CatalogueWriter.in_memory(1 << 10), ExpressionReader()
+    catalogue = CatalogueReader.of(writer)
+    for row, word in enumerate(["red", "blue", "blue", "green"]):
+        if row == 2:
+            engine = attached(catalogue, build_layout(catalogue, writer.counts(), 0, None, 1))
+        writer.append(row + 1, str(row), None, reader.normalised(f"a CONTAINS WORDS '{word}'"))
+    decoded, decode = [], catalogue.predicate
+    monkeypatch.setattr(catalogue, "predicate", lambda number: decoded.append(number) or decode(number))
+    engine.prepare(1, writer.counts(), 0, 1, 0, 1_000)
+    assert [decode(number).constants[0][1] for number in decoded] == [b"green"]
+    batch = engine.read(*payload_from_dicts([{"a": "red"}] * 1_500 + [{"a": "blue green"}])[:2])
+    assert sorted(engine.match_batch(batch, 1, writer.counts()).rows) == [0] * 1_500 + [1, 2, 3]
 
 
 def test_the_cost_report_does_not_depend_on_the_size_of_its_blocks(monkeypatch):
