@@ -128,7 +128,8 @@ def expression_json(expression: Any) -> bytes:
     """
     if isinstance(expression, orjson.Fragment):
         return orjson.dumps(expression)
-    written = getattr(expression, "written", expression)  # a `Condition` with a search has its JSON form
+    # A `Condition` with a search has its JSON form.
+    written = expression if isinstance(expression, str | dict) else getattr(expression, "written", None)
     if isinstance(written, str | dict):
         try:
             data = orjson.dumps(written)

@@ -112,7 +112,7 @@ def capacity_bound(change: Change, form: Form) -> CatalogueCounts:
     elif (
         form.clauses is None
         or b"$" in expression
-        or any([one.also_in for one in form.predicates])
+        or any([one.also_in or one.stemmed for one in form.predicates])
         or change.owner.startswith(MARK)
         or has_check(form)
     ):

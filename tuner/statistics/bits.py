@@ -72,7 +72,7 @@ class BitEstimates(NamedTuple):
 
 
 class _Texts(NamedTuple):
-    """The sampled strings of the attributes that a predicate reads."""
+    """The sampled strings of one attribute."""
 
     times: Counter[bytes]
     event_count: float  # that they stand for
@@ -84,29 +84,28 @@ def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> B
     """Return the estimates of predicates of the kinds TEXT and COMPARE; `events` may be empty."""
     compared = UNKNOWN_PROBABILITY, True, -1, KERNEL_TEST_NS, KERNEL_TEST_NS
     found = [compared] * len(predicates)
-    groups: dict[tuple[str | None, ...], dict[tuple[Reading, bool], dict[int, Needles]]] = {}
+    groups: dict[str | None, dict[tuple[Reading, bool], dict[int, Needles]]] = {}
     for bit, predicate in enumerate(predicates):
         if predicate.kind is PredicateKind.TEXT:
             needles = needles_of(predicate)
-            searches = groups.setdefault((predicate.attribute, *predicate.also_in), {})
-            searches.setdefault((reading_of(predicate), needles.is_folded), {})[bit] = needles
-    for names, searches in groups.items():
-        texts = _texts_of(events, names)
+            search, found[bit] = (reading_of(predicate), needles.is_folded), (0.0, False, -1, 0.0, 0.0)
+            for name in (predicate.attribute, *predicate.also_in):
+                groups.setdefault(name, {}).setdefault(search, {})[bit] = needles
+    for name, searches in groups.items():
+        texts = _texts_of(events, name)
         for (reading, is_folded), members in searches.items():
             chances = _chances(list(members.values()), texts, reading, is_folded)
             for bit, needles in members.items():
-                found[bit] = _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
+                own = _estimate(predicates[bit].text_operator, needles, chances, texts, reading)
+                chance, _, _, first_ns, last_ns = found[bit]  # of the predicate's other attributes
+                found[bit] = min(chance + own[0], 1.0), own[1], own[2], first_ns + own[3], last_ns + own[4]
     columns = np.array(found, np.float64).reshape(-1, len(compared)).T
     return BitEstimates(columns[0], columns[1] != 0, columns[2].astype(np.int32), columns[3], columns[4])
 
 
-def _texts_of(events: EventStatistics, names: tuple[str | None, ...]) -> _Texts:
+def _texts_of(events: EventStatistics, name: str | None) -> _Texts:
     """Return the most frequent strings, as far as the bound allows."""
-    known, *others = map(events.texts, names)
-    for other in others:
-        known = known._replace(
-            times=known.times + other.times, event_count=max(known.event_count, other.event_count)
-        )
+    known = events.texts(name)
     total, kept, size_bytes = known.times.total(), Counter[bytes](), 0
     if not total:
         return _Texts(kept, known.event_count, USUAL_TEXT_BYTES, 1.0)

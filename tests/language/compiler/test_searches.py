@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from pubsub_cluster import attr, point, search
+from pubsub_cluster.api.changes import expression_json
 from pubsub_cluster.base.errors import ExpressionError, LimitError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.compiler import from_json
@@ -87,3 +88,10 @@ def test_words_of_plain_letters_are_read_as_all_others(monkeypatch, ignore_accen
     quickly = read()
     monkeypatch.setattr(reading.Reading, "_plain_word", lambda *_: None)
     assert quickly == read()
+
+
+def test_a_dictionary_with_attribute_access_is_not_taken_for_a_condition():
+    class Dotted(dict):
+        __getattr__ = dict.__getitem__
+
+    assert expression_json(Dotted(attr="a", op="exists")) == b'{"attr":"a","op":"exists"}'

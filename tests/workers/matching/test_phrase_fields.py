@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from pubsub_cluster import search
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.reference.normal_form import compile_form
@@ -13,7 +14,10 @@ from pubsub_cluster.protocol.batch.payload import payload_from_dicts
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter, NewRow, capacity_needed
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.statistics.bits import estimate_bits
+from pubsub_cluster.tuner.statistics.selectivity import EventSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
+from tests.registry.test_registry import new_registry
 from tests.support.matching_cases import rows_of_events
 from tests.support.searches import random_offer, random_rule
 
@@ -61,3 +65,20 @@ def test_stored_forms_agree_with_the_naive_matcher_and_fit_their_reservation():
         tests.append(compile_form(CatalogueReader.of(writer).normal_form(0)))
     found = [[row for row, test in enumerate(tests) if test(one)] for one in map(flatten_event, EVENTS)]
     assert found == expected(RULES)
+
+
+@pytest.mark.parametrize("fields", [["t"], list("abcdefghij")])
+def test_a_staged_search_fits_its_reservation(fields):
+    registry = new_registry()
+    registry.stage_subscribe({"expr": search(" ".join(map(str, range(99))), fields, "portuguese").written})
+    reserved = registry.staging.reserved
+    registry.apply(1)
+    assert all(used <= room for used, room in zip(registry.catalogue.counts(), reserved, strict=True))
+
+
+def test_a_build_reads_the_sample_of_each_attribute_once(monkeypatch):
+    sample, read = EventSample(), []
+    monkeypatch.setattr(sample, "texts", lambda name, texts=sample.texts: read.append(name) or texts(name))
+    rules = [search("red", list(fields)).written for fields in ("a", "ab", "abc", "bc")]
+    found = estimate_bits([ExpressionReader().normalised(rule).predicates[0] for rule in rules], sample)
+    assert read == ["a", "b", "c"] and found.probability[0] < found.probability[1] < found.probability[2]
