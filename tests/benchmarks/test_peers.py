@@ -340,3 +340,14 @@ def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: py
         "after 0.5 s, against 4 s",
     ):
         assert shown in text
+
+
+def test_oracle_and_engine_agree_on_saved_searches() -> None:
+    workload = workloads.WORKLOADS["MARKETPLACE"]
+    draw, spell = workload.draw(Random(1), 20), configure(ENGINE, "MARKETPLACE").spell
+    oracle, engine = workload.oracle(draw.rules), Engine()
+    engine.subscribe_many({"expr": spell(rule).decode(), "id": str(at)} for at, rule in enumerate(draw.rules))
+    events = [orjson.dumps(draw.event(0) | rule[0][2].wanted() | {"price": 1_000}) for rule in draw.rules]
+    found = list(map(oracle.match, events))
+    assert found == [sorted(map(int, engine.match(event))) for event in events]
+    assert any(found) and not all(found)

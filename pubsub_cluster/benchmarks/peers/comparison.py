@@ -14,7 +14,6 @@ import orjson
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.peers.contender import Answers, Contender
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
 from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
 from pubsub_cluster.benchmarks.peers.workloads import Workload
 from pubsub_cluster.benchmarks.runner import (
@@ -26,7 +25,6 @@ CHANGES = 100
 CHECKED = 30
 CLUSTER_SINGLES = 200
 FIRST_EVENTS = 1_000
-JVM_WARM_UP_FACTOR = 4  # its compiler is still running when the other systems are warm
 ORJSON = "orjson.loads"
 Samples = dict[tuple[str, str], list[float]]
 """By system and quantity, one value per round or per load."""
@@ -55,7 +53,8 @@ class Comparison:
     def __init__(self, workload: Workload, size: int, settings: Settings) -> None:
         draw = workload.draw(Random(SEED), size + CHANGES)
         self._settings = settings
-        self._oracle = Oracle(draw.rules[:size])
+        self._jvm_warm_up_factor = workload.jvm_warm_up_factor
+        self._oracle = workload.oracle(draw.rules[:size])
         self._new_rules = itertools.chain(draw.rules[size:], map(draw.rule, itertools.count(size + CHANGES)))
         self._events = (orjson.dumps(draw.event(number)) for number in itertools.count())
         self._round_size = {"batch": workload.events, "single": workload.singles, "change": CHANGES}
@@ -68,7 +67,7 @@ class Comparison:
             loaded = [self._start(system, warm_events, cleanup) for system in systems]
             contenders = [one for one in loaded if one is not None]
             for one in contenders:
-                factor = JVM_WARM_UP_FACTOR if one.system.is_java else 1
+                factor = self._jvm_warm_up_factor if one.system.is_java else 1
                 one.warm_up(warm_events, factor * self._settings.warm_up_s)
             for command in self._round_size:
                 note(f"  timing {command}")

@@ -53,7 +53,7 @@ def java_command(name: str) -> tuple[str, ...]:
     if not built.exists() or any(path.stat().st_mtime > built.stat().st_mtime for path in source.iterdir()):
         shutil.rmtree(target, ignore_errors=True)
         _run("mvn", "-q", "-B", "-f", source / "pom.xml", COPY_JARS, f"-DoutputDirectory={target}")
-        _run("javac", "-cp", f"{target}/*", "-d", target, source / "Driver.java")
+        _run("javac", "-cp", f"{target}/*", "-d", target, *source.glob("*.java"))
     return ("java", *JVM_FLAGS, HEAP_FLAGS[name], "-cp", f"{target}:{target}/*", "Driver")
 
 

@@ -62,6 +62,7 @@ TITLES = {
     "EVENTBRIDGE": "EventBridge patterns",
     "TEXT": "Substrings and wildcards",
     "WORDS": "Words and phrases",
+    "MARKETPLACE": "Saved searches",
     "WEBHOOKS": "GitHub webhooks",
     "WEBHOOKS-WIDE": "GitHub webhooks, any field",
     "ADS": "Ad targeting",

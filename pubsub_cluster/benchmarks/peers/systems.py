@@ -8,12 +8,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.peers import fetch, regex_driver, rules
+from pubsub_cluster.benchmarks.peers import fetch, regex_driver, rules, searches
 
 SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")
 ENGINE, CLUSTER, RULER, QUAMINA, LUCENE, RE2_FILTER, HYPERSCAN = SYSTEMS
 PEERS = {
     "WORDS": (LUCENE,),
+    "MARKETPLACE": (LUCENE,),
     "AGENTS": (RE2_FILTER, HYPERSCAN),
     "AGENTS-SHORT": (RE2_FILTER, HYPERSCAN),
     "LOGS": (),
@@ -85,7 +86,7 @@ def configure(name: str, workload: str) -> System:
         driver = (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name)
         if workload == "EVENTBRIDGE":
             return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
-        return System(name, driver)
+        return System(name, driver, searches.expression if workload == "MARKETPLACE" else rules.expression)
     if name in (RE2_FILTER, HYPERSCAN):
         accepts = regex_driver.hyperscan_accepts if name == HYPERSCAN else bool
         # As a script, so that its memory does not include this package.
@@ -93,7 +94,8 @@ def configure(name: str, workload: str) -> System:
         return System(name, driver, functools.partial(rules.regex, accepts))
     if name.startswith(LUCENE):
         options = name.partition(":")[2] or LUCENE_BEST
-        return System(name, (*fetch.java_command("lucene"), *options.split("+")), rules.phrase)
+        spell = searches.form if workload == "MARKETPLACE" else rules.phrase
+        return System(name, (*fetch.java_command("lucene"), workload, *options.split("+")), spell)
     if name == QUAMINA:
         command, operators = fetch.quamina_command(), rules.QUAMINA_OPERATORS
     else:

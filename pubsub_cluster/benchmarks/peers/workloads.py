@@ -12,10 +12,12 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
+from pubsub_cluster.benchmarks.marketplace import listing, saved_search
 from pubsub_cluster.benchmarks.peers.fetch import user_agents, webhook_payloads
-from pubsub_cluster.benchmarks.peers.oracle import leaves
+from pubsub_cluster.benchmarks.peers.oracle import Oracle, leaves
 from pubsub_cluster.benchmarks.peers.regex_driver import ATTRIBUTE
 from pubsub_cluster.benchmarks.peers.rules import Rule
+from pubsub_cluster.benchmarks.peers.searches import SearchOracle
 
 Event = dict[str, Any]
 REGIONS = [f"{area}-{side}-1" for area in ("ap", "eu", "sa", "us") for side in ("east", "west")]
@@ -45,6 +47,8 @@ class Workload(NamedTuple):
     rules: int = 100_000
     events: int = 16_000
     singles: int = 2_000
+    oracle: type[Oracle] = Oracle
+    jvm_warm_up_factor: int = 4  # its compiler is still running when the other systems are warm
 
 
 def words_of(rng: Random, count: int) -> list[str]:
@@ -234,6 +238,15 @@ def word_alerts(rng: Random, count: int) -> Draw:
     return Draw(rules, rule, event)
 
 
+def marketplace(rng: Random, count: int) -> Draw:
+    """The saved searches of ``benchmarks.service``: words, categories, a highest price and a distance."""
+
+    def rule(_: int) -> Rule:
+        return [("", "search", saved_search(rng))]
+
+    return Draw(list(map(rule, range(count))), rule, lambda _: listing(rng))
+
+
 def webhooks(fields: re.Pattern[str], rng: Random, count: int) -> Draw:
     """Real GitHub payloads. A rule takes a repository, the action and one of `fields` from one payload.
 
@@ -363,6 +376,9 @@ WORKLOADS = {
     "EVENTBRIDGE": Workload(functools.partial(nested, same_element=True)),
     "TEXT": Workload(text, rules=20_000),
     "WORDS": Workload(word_alerts, rules=50_000),
+    "MARKETPLACE": Workload(
+        marketplace, events=4_000, singles=1_000, oracle=SearchOracle, jvm_warm_up_factor=20
+    ),
     "WEBHOOKS": Workload(functools.partial(webhooks, ROUTING_FIELDS), events=4_000),
     "WEBHOOKS-WIDE": Workload(functools.partial(webhooks, ALL_FIELDS), events=4_000),
     "ADS": Workload(ads, rules=10_000, events=2_000, singles=500),

@@ -1,6 +1,5 @@
 import com.fasterxml.jackson.core.JsonFactory;
 import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonToken;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
@@ -9,43 +8,50 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import org.apache.lucene.analysis.Analyzer;
-import org.apache.lucene.analysis.standard.StandardAnalyzer;
+import java.util.function.Predicate;
 import org.apache.lucene.document.Document;
-import org.apache.lucene.document.Field;
-import org.apache.lucene.document.TextField;
 import org.apache.lucene.monitor.Monitor;
 import org.apache.lucene.monitor.MonitorQuery;
 import org.apache.lucene.monitor.MultiMatchingQueries;
-import org.apache.lucene.monitor.MultipassTermFilteredPresearcher;
 import org.apache.lucene.monitor.QueryMatch;
-import org.apache.lucene.monitor.TermFilteredPresearcher;
-import org.apache.lucene.util.QueryBuilder;
+import org.apache.lucene.search.Query;
 
 /**
- * Drives Lucene Monitor with the protocol described in process.py. A rule is a phrase in the field "text".
- * Arguments: the presearcher's passes, and the documents in a batch.
+ * Drives Lucene Monitor with the protocol described in process.py.
+ * Arguments: the workload, the presearcher's passes, and the documents in a batch.
  */
 public final class Driver {
-    private static final String FIELD = "text";
+    /** How rules and events are given to Lucene. */
+    interface Workload {
+        Monitor monitor(int passes) throws IOException;
+
+        Query query(String id, String rule);
+
+        Event event(JsonParser parser) throws IOException;
+    }
+
+    /** The fields that the queries read, and a last check of each id that the Monitor finds. */
+    record Event(Document document, Predicate<String> check) {}
+
     private static final int RULES_PER_COMMIT = 5_000; // the Monitor's own default
 
     private final JsonFactory json = new JsonFactory();
-    private final Analyzer analyzer = new StandardAnalyzer(); // lower case, no stop words
-    private final QueryBuilder queries = new QueryBuilder(analyzer);
     private final List<List<String>> answers = new ArrayList<>();
+    private final Workload workload;
     private final int passes;
     private final int batchSize;
     private List<String> events = List.of();
     private Monitor monitor;
 
-    private Driver(int passes, int batchSize) {
+    private Driver(Workload workload, int passes, int batchSize) {
+        this.workload = workload;
         this.passes = passes;
         this.batchSize = batchSize;
     }
 
     public static void main(String[] args) throws IOException {
-        Driver driver = new Driver(Integer.parseInt(args[0]), Integer.parseInt(args[1]));
+        Workload workload = args[0].equals("MARKETPLACE") ? new Searches() : new Phrases();
+        Driver driver = new Driver(workload, Integer.parseInt(args[1]), Integer.parseInt(args[2]));
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         try {
             for (String line; (line = input.readLine()) != null; ) {
@@ -67,8 +73,7 @@ public final class Driver {
         switch (command) {
             case "new" -> {
                 close();
-                monitor = new Monitor(analyzer,
-                        passes == 1 ? new TermFilteredPresearcher() : new MultipassTermFilteredPresearcher(passes));
+                monitor = workload.monitor(passes);
             }
             case "read" -> events = Files.readAllLines(Path.of("events"));
             case "load", "change" -> {
@@ -96,7 +101,7 @@ public final class Driver {
         try (BufferedReader rules = Files.newBufferedReader(Path.of("rules"))) {
             for (String line; System.nanoTime() < deadline && (line = rules.readLine()) != null; count++) {
                 String[] parts = line.split(" ", 2);
-                pending.add(new MonitorQuery(parts[0], queries.createPhraseQuery(FIELD, parts[1])));
+                pending.add(new MonitorQuery(parts[0], workload.query(parts[0], parts[1])));
                 if (matchAfterEach || pending.size() == RULES_PER_COMMIT) {
                     monitor.register(pending);
                     pending.clear();
@@ -114,25 +119,16 @@ public final class Driver {
 
     private void matchNext(int count) throws IOException {
         Document[] batch = new Document[Math.min(count, events.size() - answers.size())];
+        Event[] parsed = new Event[batch.length];
         for (int i = 0; i < batch.length; i++) {
-            batch[i] = document(events.get(answers.size() + i));
+            try (JsonParser parser = json.createParser(events.get(answers.size() + i))) {
+                parsed[i] = workload.event(parser);
+            }
+            batch[i] = parsed[i].document();
         }
         MultiMatchingQueries<QueryMatch> found = monitor.match(batch, QueryMatch.SIMPLE_MATCHER);
         for (int i = 0; i < batch.length; i++) {
-            answers.add(found.getMatches(i).stream().map(QueryMatch::getQueryId).toList());
+            answers.add(found.getMatches(i).stream().map(QueryMatch::getQueryId).filter(parsed[i].check()).toList());
         }
-    }
-
-    /** Indexes only the field that the rules read. */
-    private Document document(String event) throws IOException {
-        Document document = new Document();
-        try (JsonParser parser = json.createParser(event)) {
-            for (JsonToken token; (token = parser.nextToken()) != null; ) {
-                if (token == JsonToken.VALUE_STRING && FIELD.equals(parser.currentName())) {
-                    document.add(new TextField(FIELD, parser.getText(), Field.Store.NO));
-                }
-            }
-        }
-        return document;
     }
 }
