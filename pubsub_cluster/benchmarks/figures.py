@@ -65,6 +65,42 @@ def _systems() -> str:
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
+    "service": Table(
+        "service",
+        _part("service"),
+        {
+            "matches per event": "matches per event",
+            "steady: delay p50": "median delay of a notification, ms",
+            "steady: delay p99": "p99 delay, ms",
+            "edited: delay p99": "p99 delay with edits, ms",
+            "rebuilt: delay max": "longest delay with edits and a rebuild, ms",
+            "edited: edit p99": "p99 time of an edit, ms",
+            "workers' CPU per batched event": "matching in batches, CPU µs per event",
+            "coordinator's CPU per notification": "coordinator, CPU µs per notification",
+            "workers' and tuner's CPU, edited / steady": "CPU of worker and tuner, with edits / without",
+            "workers' CPU, trickle / steady": "CPU of the worker, `trickle` / `steady`",
+            "loading": "loading and indexing, s",
+            "loading, CPU of all processes": "the same in CPU s, with the client",
+            "peak memory above empty": "peak memory above an empty cluster, bytes per rule",
+            "worker's private memory / empty": "a worker's private memory / that of an empty one",
+            "restart": "restart to the first answer, s",
+            **{f"{one}: builds": f"builds in `{one}`" for one in ("steady", "trickle", "edited", "rebuilt")},
+            "planned time of a phase": "length of a phase, s",
+        },
+    ),
+    "sizing": Table(
+        "service",
+        _part("service"),
+        {
+            "peak memory": "peak memory, MiB",
+            "peak /dev/shm": "peak `/dev/shm`, MiB",
+            "worker's private memory": "a worker's private memory, MiB",
+            "peak disk": "disk, MiB",
+            "loading": "loading and indexing, s",
+            "restart": "restart, s",
+        },
+        run_per_row=True,
+    ),
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "matching": Table(

@@ -1,0 +1,79 @@
+"""Turns the phases of a site's runs into the recorded figures."""
+
+from __future__ import annotations
+
+from benchmarks.service.meter import MIB, Figures
+from benchmarks.service.traffic import Plan
+from pubsub_cluster.benchmarks.runner import Results
+
+Phases = dict[str, Figures]
+TARGETS = {
+    "p99 delay, edited / steady": "<= 2",
+    "longest delay of rebuilt / p99 of steady": "<= 5",
+    "p99 / median delay, steady": "<= 3",
+    "workers' CPU, trickle / steady": "<= 0.15",
+    "workers' and tuner's CPU, edited / steady": "<= 2",
+}
+LARGE_RULES = 1_000_000
+LARGE_TARGETS = {"peak memory above empty": "<= 1800", "worker's private memory / empty": "<= 1.5"}
+
+
+def summary(phases: Phases, size: int) -> Figures:
+    """Return the figures that combine several measurements of one run."""
+    empty, steady, edited, batches = (phases[name] for name in ("empty", "steady", "edited", "batches"))
+    if not all(phases[name]["notifications"] for name in ("steady", "edited", "rebuilt")):
+        raise SystemExit("a phase had no notification to time: raise --sizes or --seconds")
+    loading, p99_ms = (phases["load"], phases["settle"]), steady["delay p99 [ms]"]
+    with_edits_s, without_s = (one["workers CPU [s]"] + one["tuner CPU [s]"] for one in (edited, steady))
+
+    def peak(name: str) -> float:
+        return max(phase[f"{name} [MiB]"] for phase in phases.values())
+
+    return {
+        "p99 delay, edited / steady": edited["delay p99 [ms]"] / p99_ms,
+        "longest delay of rebuilt / p99 of steady": phases["rebuilt"]["delay max [ms]"] / p99_ms,
+        "p99 / median delay, steady": p99_ms / steady["delay p50 [ms]"],
+        "workers' CPU, trickle / steady": phases["trickle"]["workers CPU [s]"] / steady["workers CPU [s]"],
+        "workers' and tuner's CPU, edited / steady": with_edits_s / without_s,
+        "loading [s]": sum(one["time [s]"] for one in loading),
+        "loading, CPU of all processes [s]": sum(
+            one[name] for one in loading for name in one if "CPU" in name
+        ),
+        "matches per event": batches["matches"] / batches["events"],
+        "workers' CPU per batched event [us]": 1e6 * batches["workers CPU [s]"] / batches["events"],
+        "coordinator's CPU per notification [us]": 1e6
+        * steady["coordinator CPU [s]"]
+        / steady["notifications"],
+        **{f"{name} [MiB]": peak(name) for name in ("peak memory", "peak /dev/shm", "peak disk")},
+        "peak memory above empty [bytes per rule]": (peak("peak memory") - empty["memory [MiB]"])
+        * MIB
+        / size,
+        "worker's private memory [MiB]": peak("workers private"),
+        "worker's private memory / empty": peak("workers private") / empty["workers private [MiB]"],
+        "restart [s]": phases["restart"]["first answer [s]"],
+    }
+
+
+def name_and_unit(label: str) -> tuple[str, str]:
+    """Split a key of `Figures`."""
+    name, _, unit = label.removesuffix("]").partition(" [")
+    return name, unit
+
+
+def results_of(plan: Plan, rounds: list[Phases], baseline: list[Phases]) -> Results:
+    """Return every figure of every phase, then the summary, then its ratios to the baseline's rounds."""
+    targets = TARGETS | (LARGE_TARGETS if plan.size >= LARGE_RULES else {})
+    results = Results(plan.site, plan.size, plan.seed, targets)
+    results.add("planned time of a phase", "s", plan.seconds)
+    for phases in rounds:
+        details = {f"{phase}: {name}": value for phase in phases for name, value in phases[phase].items()}
+        for label, value in (details | summary(phases, plan.size)).items():
+            results.add(*name_and_unit(label), value)
+    for phases, other in zip(rounds, baseline, strict=False):
+        ours = summary(phases, plan.size)
+        for label, value in summary(other, plan.size).items():
+            name, unit = name_and_unit(label)
+            results.add(f"baseline: {name}", unit, value)
+            if unit and value:
+                results.add(f"{name} / baseline", "", ours[label] / value)
+    return results
