@@ -14,7 +14,7 @@ compiler.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -65,6 +65,7 @@ _members: Final = re.compile(_MEMBER, re.DOTALL).findall
 _before_regex: Final = re.compile(r"(?<![\w.$@:-])(?ai:matches)\s*\Z").search
 # By a constant's first character. The sign matters, because `a -1` is a sum and `a 1` is an error.
 _KINDS: Final = {"": "", "(": "list", "-": "negative", **dict.fromkeys("\"'r", "text")}
+_AGAIN: Final = "again"
 
 _CONSTANT_KEYS: Final = frozenset(
     {"value", "lo", "hi", "lat", "lon", "meters", "left", "right", *ARITHMETIC_OPERATORS}
@@ -105,6 +106,8 @@ class TemplateCompiler:
         for cut in _CUTS:
             pieces, lexemes = zip(*cut(text), strict=True)
             kinds = tuple([_KINDS.get(lexeme[:1], "number") for lexeme in lexemes])
+            if "words" in text.lower():
+                kinds = _with_repeated_phrases(pieces, lexemes, kinds)
             template = self._template((pieces, kinds), self._text_probe)
             if template is not None or "list" not in kinds:
                 break
@@ -112,7 +115,9 @@ class TemplateCompiler:
             return None
         try:
             given = [
-                _constant(lexeme, piece) for piece, lexeme in zip(pieces, lexemes, strict=True) if lexeme
+                _constant(lexeme, piece)
+                for piece, lexeme, kind in zip(pieces, lexemes, kinds, strict=True)
+                if kind and kind != _AGAIN
             ]
             return template.normal_form(given)
         except (Unsuited, PubSubError):
@@ -158,12 +163,25 @@ class TemplateCompiler:
         for piece, kind in zip(*skeleton, strict=True):
             text += piece
             if kind:
-                constant = _stand_in(kind, stand_ins)
+                constant = stand_ins[-1] if kind == _AGAIN else _stand_in(kind, stand_ins)
                 text += f"({constant[0]!r})" if kind == "list" else repr(constant)
         return parse_text(text, self._schema, self._probe_limits)
 
     def _json_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
         return expression_from_json(_joined_json(iter(skeleton), stand_ins), self._probe_limits)
+
+
+def _with_repeated_phrases(
+    pieces: Sequence[str], lexemes: Sequence[str], kinds: Sequence[str]
+) -> tuple[str, ...]:
+    """Mark each phrase that repeats the constant before it, so that the template can join their fields."""
+    marked = list(kinds)
+    for at in range(1, len(kinds)):
+        is_same = kinds[at] == "text" and lexemes[at] == lexemes[at - 1]
+        # A backslash means something else after MATCHES.
+        if is_same and "\\" not in lexemes[at] and pieces[at].rstrip()[-5:].lower() == "words":
+            marked[at] = _AGAIN
+    return tuple(marked)
 
 
 def _stand_in(kind: str, stand_ins: list[Any]) -> Any:
