@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import numpy as np
-
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.protocol.blocks import Row
 from pubsub_cluster.protocol.pushes import grouped, split_text
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue.owners import owner_texts
 
 
 def build_rows(
@@ -39,10 +38,5 @@ def build_rows(
 
 def owner_names(catalogue: CatalogueReader, owner_idx: I4, skip_bytes: int = 0) -> list[str]:
     """Return the names of owners, each without its first `skip_bytes`."""
-    columns = catalogue.columns
-    start = columns.owner_name_start.take(owner_idx) + skip_bytes
-    sizes = columns.owner_name_size.take(owner_idx) - skip_bytes
-    offsets = np.zeros(len(owner_idx) + 1, np.int64)
-    np.cumsum(sizes, out=offsets[1:])
-    text = columns.heap.take(np.repeat(start - offsets[:-1], sizes) + np.arange(offsets[-1]))
-    return split_text(offsets.tolist(), text.tobytes())
+    offsets, text = owner_texts(catalogue.columns, owner_idx, skip_bytes)
+    return split_text(offsets.tolist(), text)

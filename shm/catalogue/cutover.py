@@ -176,6 +176,9 @@ class CatalogueCutover:
         self._predicates.grow(counts.predicates)
         self._owners.grow(counts.owners)
         listed = self._old.predicates
+        owners = np.unique(read.numbered.owners[read.numbered.owners >= 0])
+        owners = owners[self._owners.array[owners] == GONE]
+        names = list(map(self._reader.owner_name, owners.tolist()))
 
         def collect(draft: Draft) -> tuple[Slices, CatalogueCounts]:
             unknown = read.predicates[self._predicates.array[read.predicates] == GONE]
@@ -183,16 +186,13 @@ class CatalogueCutover:
                 [listed[idx] or self._reader.predicate(idx) for idx in unknown.tolist()]
             )
             self._predicates.array[unknown] = np.array(literals, np.int32) >> 1
-            owners = np.unique(read.numbered.owners)
-            for idx in owners[owners >= 0].tolist():
-                if self._owners.array[idx] == GONE:
-                    self._owners.array[idx] = draft.number_of_owner(self._reader.owner_name(idx))
+            self._owners.array[owners] = list(map(draft.number_of_owner, names))
             taken = renumbered(
                 read.numbered, self.new.counts().rows, 2 * self._predicates.array, self._owners.array
             )
             return draft.slices_of(taken, self.new.columns)
 
-        first_row = self.new.write(collect)
+        first_row = self.new.write(collect, names)
         self._rows.grow(first + count)
         self._rows.array[live] = np.arange(first_row, first_row + len(live), dtype=np.int32)
 

@@ -23,6 +23,7 @@ from pubsub_cluster.shm.catalogue.codec import (
     encode_predicates,
 )
 from pubsub_cluster.shm.catalogue.interning import PredicateNumbers
+from pubsub_cluster.shm.catalogue.owners import OwnerNumbers
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts, CatalogueStore
 
 Slices: TypeAlias = list[tuple[npt.NDArray[Any], int, npt.NDArray[Any]]]
@@ -122,14 +123,14 @@ def forms_capacity(forms: Sequence[NormalForm]) -> CatalogueCounts:
 
 
 class Draft:
-    """Collects the new items of one append, with rollback."""
+    """Collects the new items of one append, with rollback. It only reads `owners`."""
 
     def __init__(
         self,
         counts: CatalogueCounts,
         literals: PredicateNumbers,
         attributes: dict[str, int],
-        owners: dict[str, int],
+        owners: OwnerNumbers | dict[str, int],
     ) -> None:
         self._counts = counts
         self._literals = literals
@@ -139,7 +140,8 @@ class Draft:
         self._vocabularies: list[Vocabulary] = []  # those that cached new predicate numbers
         self.new_predicates: list[Predicate] = []
         self._new_attributes: dict[str, Record] = {}  # heap start and size, by name
-        self._new_owners: dict[str, Record] = {}
+        self.new_owners: dict[str, int] = {}
+        self._owner_records: list[Record] = []
 
     def forget(self) -> None:
         """Undo all interning."""
@@ -148,8 +150,6 @@ class Draft:
         self._literals.forget(self.new_predicates)
         for name in self._new_attributes:
             del self._attributes[name]
-        for name in self._new_owners:
-            del self._owners[name]
 
     def collect(self, rows: NewRows, columns: CatalogueColumns) -> tuple[Slices, CatalogueCounts]:
         """Return the slices to write, as (column, first item, values), and the counts afterwards."""
@@ -268,12 +268,12 @@ class Draft:
     def _shared_items(self) -> tuple[list[_Table], tuple[int, int, int, int, int]]:
         """Encode new predicates and names; return them, and the new counts from `predicates` on."""
         counts = self._counts
-        if not self.new_predicates and not self._new_owners:
+        if not self.new_predicates and not self.new_owners:
             return [], counts[5:]
         predicates, constants = encode_predicates(
             self.new_predicates, self._number_of_attribute, counts.constants, self._heap
         )
-        attributes, owners = list(self._new_attributes.values()), list(self._new_owners.values())
+        attributes, owners = list(self._new_attributes.values()), self._owner_records
         tables: list[_Table] = [
             (PREDICATE_COLUMNS, counts.predicates, predicates),
             (CONSTANT_COLUMNS, counts.constants, constants),
@@ -343,15 +343,20 @@ class Draft:
 
     def number_of_owner(self, name: str | None) -> int:
         """Return an owner's number, or -1 for None."""
-        return -1 if name is None else self._intern_name(name, self._owners, self._new_owners)
+        if name is None:
+            return -1
+        if (found := self._owners.get(name)) is None and (found := self.new_owners.get(name)) is None:
+            self._owner_records.append(self._stored(name))
+            found = self.new_owners[name] = self._counts.owners + len(self.new_owners)
+        return found
 
     def _number_of_attribute(self, name: str) -> int:
-        return self._intern_name(name, self._attributes, self._new_attributes)
-
-    def _intern_name(self, name: str, known: dict[str, int], new: dict[str, Record]) -> int:
-        found = known.get(name)
-        if found is None:
-            text = name.encode()
-            found = known[name] = len(known)
-            new[name] = self._heap.add(text), len(text)
+        if (found := self._attributes.get(name)) is None:
+            record = self._stored(name)
+            found = self._attributes[name] = len(self._attributes)
+            self._new_attributes[name] = record
         return found
+
+    def _stored(self, name: str) -> Record:
+        text = name.encode()
+        return self._heap.add(text), len(text)

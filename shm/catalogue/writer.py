@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterable, Sequence
-from itertools import count
 from operator import add, gt
 from typing import Any
 
@@ -26,6 +25,7 @@ from pubsub_cluster.language.predicate import NormalForm, Predicate
 from pubsub_cluster.shm.catalogue.bulk import RowColumns
 from pubsub_cluster.shm.catalogue.draft import NO_ROWS, Draft, NewRow, NewRows, Slices
 from pubsub_cluster.shm.catalogue.interning import PredicateNumbers, kept_for_good
+from pubsub_cluster.shm.catalogue.owners import OwnerNumbers
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, decoded_predicates, names_of
 from pubsub_cluster.shm.catalogue.store import (
     NO_COUNTS,
@@ -71,7 +71,7 @@ class CatalogueWriter:
         self._ensured = NO_COUNTS
         self._literals = PredicateNumbers(store.capacity.predicates)
         self._attributes: dict[str, int] = attributes or {}
-        self._owners: dict[str, int] = {}
+        self._owners = OwnerNumbers(store.columns)
         self._noted: list[npt.NDArray[np.int64]] | None = None
         self._held_counts: CatalogueCounts | None = None
         self._held_removals = array("q"), array("q")  # rows and versions
@@ -101,10 +101,7 @@ class CatalogueWriter:
 
     def know_owners(self, stop: int) -> None:
         """Intern the next owners already stored in the columns, up to `stop`."""
-        first = len(self._owners)
-        self._owners.update(
-            zip(names_of(self.columns, "owner", slice(first, stop)), count(first), strict=False)
-        )
+        self._owners.read(stop)
 
     @property
     def store(self) -> CatalogueStore:
@@ -189,6 +186,8 @@ class CatalogueWriter:
             draft.forget()
             raise
         self._literals.confirm(draft.new_predicates)
+        if draft.new_owners:
+            self._owners.add(list(draft.new_owners))
         return row_idx
 
     def _write_row(
@@ -242,7 +241,7 @@ class CatalogueWriter:
 
     def append_rows(self, rows: NewRows) -> int:
         """Like `append_many`, with one sequence per field."""
-        return self.write(lambda draft: draft.collect(rows, self.columns))
+        return self.write(lambda draft: draft.collect(rows, self.columns), rows.owners)
 
     def store_predicates(self, forms: Sequence[NormalForm | Conjunction]) -> list[NormalForm | Conjunction]:
         """Store the predicates of future rows; return equal forms that are quick to append.
@@ -272,9 +271,17 @@ class CatalogueWriter:
         return self.write(lambda draft: draft.collect_columns(rows, self.columns))
 
     @fault_point("catalogue.append")
-    def write(self, collect: Callable[[Draft], tuple[Slices, CatalogueCounts]]) -> int:
-        """Append what `collect` makes of a draft; return the row of the first one. Errors: `append_many`."""
-        draft = Draft(self._counts, self._literals, self._attributes, self._owners)
+    def write(
+        self,
+        collect: Callable[[Draft], tuple[Slices, CatalogueCounts]],
+        owners: Iterable[str | None] | None = None,
+    ) -> int:
+        """Append what `collect` makes of a draft; return the row of the first one. Errors: `append_many`.
+
+        `owners`, if given, are all that it will ask for; looking them up together is faster.
+        """
+        known = self._owners if owners is None else self._owners.among(owners)
+        draft = Draft(self._counts, self._literals, self._attributes, known)
         try:
             slices, counts = collect(draft)
             self._store.make_room(counts)
@@ -284,6 +291,7 @@ class CatalogueWriter:
         for column, start, values in slices:
             column[start : start + len(values)] = values
         self._literals.confirm(draft.new_predicates)
+        self._owners.add(list(draft.new_owners))
         first_row = self._counts.rows
         self._counts = counts
         return first_row
@@ -330,15 +338,16 @@ class CatalogueWriter:
 
     def take_dictionaries(self) -> list[Any]:
         """Detach and return the interning dictionaries; no appends may follow."""
-        taken: list[Any] = [self._owners, *self._literals.pools()]
-        self._owners, self._literals = {}, PredicateNumbers()
+        taken: list[Any] = self._literals.pools()
+        self._owners, self._literals = OwnerNumbers(self.columns), PredicateNumbers()
         return taken
 
     def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
         """Return this writer's successor, over a copy in an empty store in which nothing is renumbered."""
         store.fill(self._store.used(self._counts), self._counts)
         moved = CatalogueWriter(store, self._counts, self._attributes)
-        moved._owners, moved._literals = self._owners, self._literals
+        moved.know_owners(self._counts.owners)
+        moved._literals = self._literals
         moved._literals.capacity = store.capacity.predicates
         return moved
 
