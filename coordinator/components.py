@@ -21,6 +21,7 @@ from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
+from pubsub_cluster.coordinator.delivery.durable.news.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
@@ -51,6 +52,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
+from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.coordinator.subscriptions.compiler import Compiler
 from pubsub_cluster.coordinator.subscriptions.engine_support import limits_of, reader_of
 from pubsub_cluster.coordinator.subscriptions.rule_facts import RuleFacts
@@ -111,6 +113,7 @@ class Components:
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
         self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock
+        self.summaries = SummaryReader(self.registry, self.store)
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
         self.compilation = Compilation(self.scheduler)
@@ -200,6 +203,7 @@ class Components:
             lambda record, error: self.publishing.kept(record, error),
             self.commands.offer,
             RuleFacts(self.resources, self.registry, self.store, texts),
+            SubscriptionIdentities(self.registry, self.summaries, lambda: self.resources.catalogue_reader),
             clock.peek_us,
         )
         if is_log_new:

@@ -96,6 +96,7 @@ class Coordinator:
             self._spawn_due(time.monotonic())  # workers start up during recovery
             is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
             parts.store.start()
+            parts.summaries.start(parts.maintenance.snapshot_version)
             parts.durable.start()
             if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
                 parts.building.adopt(built, "layout folder", time.monotonic())
@@ -178,6 +179,8 @@ class Coordinator:
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
+        if is_timer_due:  # which it is whenever no request is waiting
+            parts.summaries.work()
         self.carry_out(parts.building.epochs.work())
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
@@ -187,13 +190,15 @@ class Coordinator:
             [*parts.frontend.sockets, parts.store.wake_fd, durable.wake_fd, *parts.multicast.sockets]
         )
         self._router.may_have_started_work = False
-        self._has_background = not changes.idle or durable.active or parts.building.epochs.busy
+        self._has_background = (
+            not changes.idle or durable.active or parts.building.epochs.busy or parts.summaries.busy
+        )
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
-        return 0 if parts.durable.busy else math.ceil(1_000 * wait_s)
+        return 0 if parts.durable.busy or parts.summaries.busy else math.ceil(1_000 * wait_s)
 
     def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""

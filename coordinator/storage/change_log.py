@@ -225,6 +225,20 @@ class ChangeLog:
         for row, _ in self._rows_with(sorted(versions), skip_damaged):
             yield from decode_changes(row.body, self.path)
 
+    def changes_from(self, version: int, count: int) -> tuple[list[Change], int]:
+        """Return about `count` changes, in whole rows from `version` on, and the version to go on with.
+
+        Damaged rows are skipped. Raises `StoreError`.
+        """
+        changes: list[Change] = []
+        with self.reading() as connection:
+            for row in scan_rows(connection, version - 1):
+                if isinstance(row, Row):
+                    changes += decode_changes(row.body, self.path)
+                    if len(changes) >= count:
+                        return changes, row.last_version + 1
+        return changes, self._last_version + 1
+
     def _rows_with(self, versions: list[int], skip_damaged: bool = False) -> Iterator[tuple[Row, list[int]]]:
         """Yield the rows that cover ascending versions, each with its share of them."""
         first = 0

@@ -22,9 +22,11 @@ from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form, owned_form
 from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.registry.cutover import RegistryCutover
 from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.held import HeldChanges
 from pubsub_cluster.registry.owner_rows import OwnerRows
+from pubsub_cluster.registry.row_summaries import RowSummaries
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.registry.snapshots import Snapshot
 from pubsub_cluster.registry.staging import Answer, LiveSubscription, Pace, Staging
@@ -90,6 +92,7 @@ class Registry:
         self.details = Details()
         self._held: HeldChanges | None = None
         self.row_versions = RowVersions()
+        self._summaries: RowSummaries | None = None
         self.staging = Staging(
             schema,
             limits,
@@ -97,12 +100,18 @@ class Registry:
             self.rows_of,
             self._named,
             self._live_row,
-            self.row_versions.version_of,
+            lambda row: self.row_versions.version_of(row),
             lambda row: self.expression_of(row),
             self._ensure_capacity,
             self._live.__len__,
             make_reader,
         )
+
+    def summaries(self) -> RowSummaries:
+        """Return those of the present epoch. They are kept from the first call on; an engine needs none."""
+        if self._summaries is None:
+            self._summaries = RowSummaries(self.catalogue.capacity.rows)
+        return self._summaries
 
     def stage_subscribe(self, item: Any) -> tuple[Change, dict[str, Any]]:
         """Stage a new subscription; return its change and the answer for its sender.
@@ -230,7 +239,7 @@ class Registry:
 
     def begin_move(self, copy: Copy) -> CatalogueCutover:
         """Start a cutover to a compacted copy; changes continue meanwhile."""
-        return CatalogueCutover(self.catalogue, copy)
+        return RegistryCutover(self.catalogue, copy, self.row_versions, self._summaries)
 
     def ready_move(self, move: CatalogueCutover) -> None:
         """Reserve space in the copy for staged changes, to keep `finish_move` short.
@@ -250,11 +259,12 @@ class Registry:
         LimitError, SegmentError
             There is not enough space; the old catalogue stays active.
         """
+        assert isinstance(move, RegistryCutover)
         new_row = move.finish()
         self.ready_move(move)
         self.switch_to(move.new)
         self._live.renumber(new_row, self._reader.id_bytes)
-        self.row_versions.move(new_row)
+        self.row_versions, self._summaries = move.row_versions, move.summaries
         self.by_handle, self.by_owner = HandleOrder(), OwnerRows()
 
     def switch_to(self, catalogue: CatalogueWriter) -> None:
@@ -264,8 +274,8 @@ class Registry:
         self._live.id_of = reader.id_bytes
 
     def settle(self, bucket_count: int) -> bool:
-        """Renumber a slice of the row indexes after a cutover; return False when done."""
-        return self._live.settle(bucket_count) or self.row_versions.settle_some()
+        """Renumber a slice of the id index after a cutover; return False when done."""
+        return self._live.settle(bucket_count)
 
     def _ensure_capacity(self, needed: CatalogueCounts) -> None:
         self.catalogue.ensure_capacity(needed)
@@ -395,6 +405,8 @@ class Registry:
             )
         self._live.add_many(names, first_row)
         self.row_versions.add_many(first_row, column_of(changes, "version"))
+        if self._summaries is not None:
+            self._summaries.put(slice(first_row, first_row + len(changes)), changes)
         if self._held is not None and not has_updates:  # only the changes of one set are held
             self.details.follow_new_members(changes)
         elif has_updates or any([one.metadata or one.member or not one.enabled for one in changes]):
@@ -404,6 +416,8 @@ class Registry:
         """Update ids, details and row versions for a change that added a row."""
         self.details.follow((change,))
         self.row_versions.add(row, change.version)
+        if self._summaries is not None:
+            self._summaries.put(slice(row, row + 1), (change,))
         before = -1 if change.operation == SUBSCRIBE else self._live.find(change.subscription_id)
         if before < 0:  # includes a replayed update whose original was skipped
             self._live.add(change.subscription_id, row)
@@ -473,7 +487,7 @@ class Registry:
                 pass
         self.details = details
         self.live_count = len(self._live)
-        self.row_versions.fill(row_version)
+        self.row_versions.extend(0, row_version)
 
     def start_at(self, version: int, next_handle: int) -> None:
         """Set the current version, and prevent reuse of earlier versions and handles."""

@@ -12,7 +12,7 @@ import logging
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from itertools import accumulate, islice
 from typing import Any, Protocol
 
@@ -69,14 +69,18 @@ Done = Callable[[StoreError | None], None]
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
-class Rules(Protocol):
-    """What queues with a key or a cooldown need to know; see `RuleFacts`."""
+class Identities(Protocol):
+    """How queues with a key or a cooldown recognise subscriptions; see `SubscriptionIdentities`."""
 
     def identities(self, catalogue: CatalogueReader, rows: I4) -> U8:
         """Identify the subscriptions of catalogue rows."""
 
-    def removed(self) -> RemovedTest:
-        """Return a test for removed subscriptions."""
+    def removed(self) -> Generator[None, None, RemovedTest]:
+        """Make a test for removed subscriptions, in steps."""
+
+
+class Rules(Protocol):
+    """What keyed digests need to know; see `RuleFacts`."""
 
     def keys(self, events: Sequence[bytes], attribute: str) -> U8:
         """Return the hashes of the keys of stored events."""
@@ -102,7 +106,8 @@ class DurableService:
     reply : callable, optional
         As `send`, for the replies to consumers; by default `send`.
     rules : Rules, optional
-        Needed if any queue has a key or a cooldown.
+    identities : Identities, optional
+        Both are needed if any queue has a key or a cooldown.
     now_us : callable, optional
         The clock of the publications.
 
@@ -124,9 +129,11 @@ class DurableService:
         on_kept: Callable[[int, StoreError | None], None],
         reply: Callable[[bytes, list[Buffer]], bool] | None = None,
         rules: Rules | None = None,
+        identities: Identities | None = None,
         now_us: Callable[[], int] = lambda: time.time_ns() // 1_000,
     ) -> None:
         self._store, self._on_kept, self._given_rules = store, on_kept, rules
+        self._given_identities = identities
         self.health = store.health
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.refused: Counter[str] = Counter()
@@ -145,13 +152,13 @@ class DurableService:
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
-            lambda catalogue, rows: self._rules.identities(catalogue, rows),
+            lambda catalogue, rows: self._identities.identities(catalogue, rows),
             bounds.remembered_max,
         )
         if not self.memory.restore(store.pair_entries()):
             log.warning("what queues remember of keys is damaged: things that match are news once more")
         self.sweeper = Sweeper(
-            self.memory, self._store_change, self.when_settled, lambda: self._rules.removed(), now_us
+            self.memory, self._store_change, self.when_settled, lambda: self._identities.removed(), now_us
         )
         self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
         self._when_settled: list[Done] = []  # waiting for the next checkpoint
@@ -165,6 +172,11 @@ class DurableService:
     def _rules(self) -> Rules:
         assert self._given_rules is not None
         return self._given_rules
+
+    @property
+    def _identities(self) -> Identities:
+        assert self._given_identities is not None
+        return self._given_identities
 
     @property
     def wake_fd(self) -> int:

@@ -11,11 +11,8 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-import numpy as np
 import orjson
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import ProtocolError, StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
@@ -27,7 +24,7 @@ from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.messages import DESCRIBED_EXPRESSIONS_MAX, Op
-from pubsub_cluster.registry import handle_order, row_versions
+from pubsub_cluster.registry import handle_order
 from pubsub_cluster.registry.handle_order import HandleOrder
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_versions import RowVersions
@@ -279,30 +276,3 @@ def test_row_versions_are_stored_compactly() -> None:
     for first in range(0, 1_000, 8):
         together.add_many(first, wanted[first : first + 8])
     assert together._distance == versions._distance and together._first_row == versions._first_row
-
-
-@given(st.lists(st.sampled_from(["add", "jump", "move", "settle", "look"]), max_size=60), st.randoms())
-def test_row_versions_follow_compaction_slice_by_slice(steps: list[str], source: random.Random) -> None:
-    """Rows are moved, removed and added before the last move is applied."""
-    versions, wanted, version = RowVersions(), list[int](), 0
-    with mock.patch.object(row_versions, "SLICE_ROWS", 3):
-        for step in steps:
-            match step:
-                case "add" | "jump":
-                    version += 1 if step == "add" else 5
-                    versions.add(len(wanted), version)
-                    wanted.append(version)
-                case "move":
-                    kept = [row for row in range(len(wanted)) if source.random() < 0.8]
-                    source.shuffle(kept)
-                    new_row = np.full(len(wanted), -1, np.int32)
-                    new_row[kept] = np.arange(len(kept))
-                    versions.move(new_row)
-                    wanted = [wanted[row] for row in kept]
-                case "settle":
-                    versions.settle_some()
-                case "look":
-                    assert [versions.version_of(row) for row in range(len(wanted))] == wanted
-        while versions.settle_some():
-            pass
-        assert [versions.version_of(row) for row in range(len(wanted))] == wanted

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from functools import partial
 
 import numpy as np
@@ -35,7 +35,7 @@ class Sweeper:
     when_settled : callable
         Calls its argument after the next checkpoint of the queues.
     removed : callable
-        Returns a `RemovedTest` for the present subscriptions.
+        Makes a `RemovedTest` for the present subscriptions, in steps.
     now_us : callable
     """
 
@@ -44,7 +44,7 @@ class Sweeper:
         memory: Memory,
         store: Callable[[Change, Done], None],
         when_settled: Callable[[Done], None],
-        removed: Callable[[], RemovedTest],
+        removed: Callable[[], Generator[None, None, RemovedTest]],
         now_us: Callable[[], int],
     ) -> None:
         self._memory, self._store, self._when_settled = memory, store, when_settled
@@ -73,7 +73,8 @@ class Sweeper:
             self._steps, self._is_waiting, self._paused_until_s = None, False, now_s + PAUSE_S
 
     def _sweep(self, rewrites: bool) -> Iterator[None]:
-        memory, is_removed = self._memory, self._removed()
+        is_removed = yield from self._removed()
+        memory = self._memory
         weight_before = memory.log_weight = min(memory.log_weight, 2.0**50)
         step = KEY_MAX // (1 + memory.table.size // SLICE_PAIRS) + 1
         for low in range(0, KEY_MAX + 1, step):

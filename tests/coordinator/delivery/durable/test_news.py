@@ -37,7 +37,7 @@ QUEUES = {
 
 
 class Site(Catalogue):
-    """Publishes events that say which rows they match, and stands in for `RuleFacts`."""
+    """Publishes events that say which rows they match, and stands in for the subscriptions."""
 
     def __init__(self, folder, quotas=None):
         super().__init__("default")
@@ -48,7 +48,9 @@ class Site(Catalogue):
     def restart(self):
         if self.driver is not None:
             self.driver.service.close()
-        self.driver = OutboxDriver(self.folder, self.quotas, rules=self, now_us=lambda: self.now_s * 10**6)
+        self.driver = OutboxDriver(
+            self.folder, self.quotas, rules=self, identities=self, now_us=lambda: self.now_s * 10**6
+        )
         self.memory = self.driver.service.memory
 
     def __enter__(self):
@@ -61,6 +63,7 @@ class Site(Catalogue):
         return self.columns.handle[rows] << np.uint64(32)
 
     def removed(self):
+        yield from ()
         return lambda handles: np.zeros(len(handles), bool)
 
     def current(self, tenant, block, rows):

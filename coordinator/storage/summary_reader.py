@@ -1,0 +1,69 @@
+"""Reads the `RowSummaries` of a snapshot's rows from the change log.
+
+That is done once, in slices, right after a start. A row that is needed before its turn is read at once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from itertools import compress, islice
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.files.change_groups import Change, column_of
+
+SLICE_CHANGES = 1_000
+
+
+class SummaryReader:
+    """Makes the registry keep summaries, and fills in those that it has not seen."""
+
+    def __init__(self, registry: Registry, store: ChangeLog) -> None:
+        self._registry, self._store = registry, store
+        self._unread = range(0)  # versions
+        registry.summaries()
+
+    def start(self, snapshot_version: int) -> None:
+        """Have `work` read the changes up to a version."""
+        self._unread = range(1, snapshot_version + 1)
+
+    @property
+    def busy(self) -> bool:
+        """Whether `work` has something to do."""
+        return bool(self._unread)
+
+    def work(self) -> None:
+        """Read the next slice, if there is one."""
+        if self._unread:
+            following = self._unread.stop
+            with contextlib.suppress(StoreError):  # the background check reports damage
+                changes, following = self._store.changes_from(self._unread.start, SLICE_CHANGES)
+                self._take(changes, {})
+            self._unread = range(following, self._unread.stop)
+
+    def read(self, rows: I4, skip_damaged: bool = False) -> None:
+        """Read some rows, and the live ones that are stored beside them; raises `StoreError`."""
+        if len(rows):
+            wanted = dict(
+                zip(self._registry.row_versions.versions_of(rows).tolist(), rows.tolist(), strict=True)
+            )
+            changes = self._store.changes_near(wanted, skip_damaged)
+            while some := list(islice(changes, SLICE_CHANGES)):
+                self._take(some, wanted)
+
+    def _take(self, changes: Sequence[Change], row_by_version: dict[int, int]) -> None:
+        registry, versions = self._registry, column_of(changes, "version")
+        live = registry.rows_of(column_of(changes, "subscription_id"))
+        rows = np.array(list(map(row_by_version.get, versions, live)) if row_by_version else live, np.int32)
+        is_own = rows >= 0
+        is_own[is_own] = registry.row_versions.versions_of(rows[is_own]) == np.array(versions)[is_own]
+        rows, summaries = rows[is_own], registry.summaries()
+        before = summaries.checksum[rows]
+        summaries.put(rows, list(compress(changes, is_own.tolist())))
+        # A stand-in for an unreadable change stays, or its things would be news a second time.
+        summaries.checksum[rows[before != 0]] = before[before != 0]

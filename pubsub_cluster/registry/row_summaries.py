@@ -1,0 +1,40 @@
+"""What the coordinator keeps of each row's change, so that batches and edits need not read the change log."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from zlib import crc32
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, U4
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.system.memory import untouched_zeros
+
+
+class RowSummaries:
+    """Columns for the rows of one epoch; 0 where the change has not been seen, as in a snapshot.
+
+    Attributes
+    ----------
+    checksum : uint32[rows_max]
+        Of the id and the expression. Keyed queues store it, so it must not change.
+    size_bytes : uint32[rows_max]
+        Of the expression and the metadata.
+    """
+
+    def __init__(self, rows_max: int) -> None:
+        self.checksum: U4 = untouched_zeros(rows_max, np.uint32)
+        self.size_bytes: U4 = untouched_zeros(rows_max, np.uint32)
+
+    def put(self, rows: slice | I4, changes: Sequence[Change]) -> None:
+        """Take the changes that made some rows."""
+        self.checksum[rows] = [
+            crc32(one.expression or b"", crc32(one.subscription_id.encode())) or 1 for one in changes
+        ]
+        self.size_bytes[rows] = [len(one.expression or b"") + len(one.metadata or b"") for one in changes]
+
+    def copy(self, rows: I4, source: RowSummaries, source_rows: I4) -> None:
+        """Take what is known of the same rows in an earlier epoch."""
+        self.checksum[rows] = source.checksum[source_rows]
+        self.size_bytes[rows] = source.size_bytes[source_rows]
