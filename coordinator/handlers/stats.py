@@ -131,7 +131,9 @@ def _handles_of(registry: Registry, owner: Any) -> npt.NDArray[np.uint64]:
     if number is None:
         return np.zeros(0, np.uint64)
     columns, rows = registry.catalogue.columns, registry.catalogue.counts().rows
-    mine = np.flatnonzero(columns.owner[:rows] == number)
+    registry.by_owner.follow(columns.owner[:rows])  # a step; `rows_of` scans what is not indexed yet
+    mine = registry.by_owner.rows_of(columns.owner[:rows], number, rows)
+    assert mine is not None
     handles: npt.NDArray[np.uint64] = columns.handle[mine[columns.removed_version[mine] == 0]]
     return handles
 

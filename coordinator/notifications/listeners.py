@@ -13,9 +13,8 @@ The *stream* of all owners of a tenant is registered like one more owner, under 
 
 from __future__ import annotations
 
-import weakref
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -24,6 +23,7 @@ import numpy.typing as npt
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenant_share import check_share
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.notifications.owner_cache import OwnerCache
 from pubsub_cluster.protocol.messages import ALL_OWNERS
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -33,7 +33,6 @@ NUMBERS_MIN = 1 << 16
 ABSENCE_S_MAX = 60.0
 NO_OWNER = -1
 """The number of an owner without listeners."""
-_UNKNOWN = -2
 _NUMBERS_AT_FIRST = 64
 
 
@@ -111,8 +110,7 @@ class Listeners:
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
         # Lazy map from catalogue owner index to number; valid for one epoch.
-        self._number_of_owner = np.full(0, _UNKNOWN, np.int32)
-        self._numbered_in: Callable[[], CatalogueReader | None] = lambda: None
+        self._number_of_owner = OwnerCache(self._number_by_name)
 
     def __iter__(self) -> Iterator[Listener]:
         """Iterate over a copy of the listeners."""
@@ -206,7 +204,7 @@ class Listeners:
         self._by_number[heard.number] = heard
         if is_stream(owner):
             self._streams[tenant_of(owner)] = heard
-        self._number_of_owner.fill(_UNKNOWN)
+        self._number_of_owner.clear()
         return heard
 
     def _leave(self, heard: ListenedOwner) -> None:
@@ -216,7 +214,7 @@ class Listeners:
                 del self._streams[tenant_of(heard.owner)]
             self._by_number[heard.number] = None
             self._free_numbers.append(heard.number)
-            self._number_of_owner.fill(_UNKNOWN)
+            self._number_of_owner.clear()
 
     def numbers(
         self, owner_idx: npt.NDArray[np.int32], catalogue: CatalogueReader, owner_count: int
@@ -230,18 +228,11 @@ class Listeners:
         catalogue : CatalogueReader
         owner_count : int
         """
-        known = self._number_of_owner
-        if catalogue is not self._numbered_in() or len(known) < owner_count:
-            # Over-allocate, so that each new owner does not reset the cache.
-            known = self._number_of_owner = np.full(2 * owner_count, _UNKNOWN, np.int32)
-            self._numbered_in = weakref.ref(catalogue)
-        numbers = known[owner_idx]
-        if (numbers == _UNKNOWN).any():
-            for idx in np.unique(owner_idx[numbers == _UNKNOWN]).tolist():
-                heard = self._by_owner.get(catalogue.owner_name(idx))
-                known[idx] = NO_OWNER if heard is None else heard.number
-            numbers = known[owner_idx]
-        return numbers
+        return self._number_of_owner.numbers(owner_idx, catalogue, owner_count)
+
+    def _number_by_name(self, owner: str) -> int:
+        heard = self._by_owner.get(owner)
+        return NO_OWNER if heard is None else heard.number
 
     def _free_number(self) -> int:
         number = len(self._by_number)
