@@ -96,7 +96,7 @@ class Coordinator:
             self._spawn_due(time.monotonic())  # workers start up during recovery
             is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
             parts.store.start()
-            parts.summaries.start(parts.maintenance.snapshot_version)
+            self._read_ahead()
             parts.durable.start()
             if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
                 parts.building.adopt(built, "layout folder", time.monotonic())
@@ -129,6 +129,15 @@ class Coordinator:
         finally:
             parts.close()
             log.info("stopped after %.1f s", time.monotonic() - parts.started_s, extra=event("stopped"))
+
+    def _read_ahead(self) -> None:
+        """Read now, or begin to, what a later request would have to read of the whole catalogue."""
+        parts = self.parts
+        parts.registry.count_by_tenant()
+        parts.summaries.start(parts.maintenance.snapshot_version)
+        if parts.accounts.subscription_quotas.applies_to_any:  # the first change needs all sizes
+            while parts.summaries.busy and self._serve_children():
+                parts.summaries.work()
 
     def _log_start(self) -> None:
         parts = self.parts

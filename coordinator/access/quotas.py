@@ -3,45 +3,73 @@
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, OrderedDict
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import QuotaError
-from pubsub_cluster.base.tenants import Scope, tenant_of, unqualified
+from pubsub_cluster.base.tenants import Scope, prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
+from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.protocol.access import QUOTAS
 from pubsub_cluster.registry.registry import Registry
-from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.files.change_groups import UNSUBSCRIBE, Change
+from pubsub_cluster.shm.catalogue.rows import id_ranges
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change
 
 BACKLOG_RETRY_AFTER_S = 1.0
 PERSONAL_PART_MIN = 0.2  # of a backlog quota, so that a stuck shared queue does not empty the personal ones
 KEPT_PART = 0.95  # of their room; dropping a little more spares the next publications a search
 
 
+class _Staged(NamedTuple):
+    """A subscription's last staged change, its size afterwards, and its size before the first."""
+
+    version: int
+    size_bytes: int
+    earlier_bytes: int
+
+
 @dataclass(slots=True)
 class _Ledger:
-    """The size of each of a tenant's subscriptions by handle, including staged changes."""
+    """A tenant's usage, including staged changes.
+
+    Attributes
+    ----------
+    staged : dict of int to _Staged
+        By handle, the oldest first. Some may have been applied by now.
+    """
 
     rollbacks: int  # of the registry, when this was read
-    sizes: dict[int, int] = field(default_factory=dict)
-    size_bytes: int = 0
+    count: int
+    size_bytes: int
+    staged: OrderedDict[int, _Staged] = field(default_factory=OrderedDict)
 
-    def put(self, handle: int, size_bytes: int) -> None:
-        self.size_bytes += size_bytes - self.sizes.pop(handle, 0)
-        if size_bytes:
-            self.sizes[handle] = size_bytes
+    def resize(self, before_bytes: int, after_bytes: int) -> None:
+        """Count a subscription's change of size; 0 means that it does not exist."""
+        self.count += bool(after_bytes) - bool(before_bytes)
+        self.size_bytes += after_bytes - before_bytes
+
+    def forget_applied(self, version: int) -> None:
+        while self.staged and next(iter(self.staged.values())).version <= version:
+            self.staged.popitem(last=False)
 
 
 class SubscriptionQuotas:
     """The quotas ``subscriptions`` and ``bytes``. A tenant's usage is read when it is first needed."""
 
     def __init__(self, accounts: Accounts, registry: Registry, store: ChangeLog) -> None:
-        self._accounts, self._registry, self._store = accounts, registry, store
+        self._accounts, self._registry, self._summaries = accounts, registry, SummaryReader(registry, store)
         self._ledgers: dict[str, _Ledger] = {}
+
+    @property
+    def applies_to_any(self) -> bool:
+        """Whether some tenant has one of these quotas."""
+        return any(map(self.applies_to, self._accounts.quotas))
 
     def applies_to(self, tenant: str) -> bool:
         """Return whether a tenant's changes must be passed to `charge`."""
@@ -50,26 +78,37 @@ class SubscriptionQuotas:
 
     def charge(self, tenant: str, change: Change) -> None:
         """Count a change that is about to be staged; raise `QuotaError` if it grows beyond a quota."""
-        limits, ledger = self._accounts.quotas.get(tenant, {}), self._ledger(tenant)
-        before, after = ledger.sizes.get(change.handle, 0), _size_after(change)
+        self._charge(self._ledger(tenant), change, self._accounts.quotas.get(tenant, {}))
+
+    def _charge(self, ledger: _Ledger, change: Change, limits: dict[str, int]) -> None:
+        ledger.forget_applied(self._registry.version)
+        if (staged := ledger.staged.get(change.handle)) is not None:
+            _, before, earlier = staged
+        else:
+            before = earlier = (
+                0 if change.operation == SUBSCRIBE else self._applied_size(change.subscription_id)
+            )
+        after = _size_after(change)
         if after and not before:
-            _check(limits, "subscriptions", len(ledger.sizes) + 1, "Unsubscribe some")
+            _check(limits, "subscriptions", ledger.count + 1, "Unsubscribe some")
         if after > before:
             _check(limits, "bytes", ledger.size_bytes + after - before, "Unsubscribe some")
-        ledger.put(change.handle, after)
+        ledger.resize(before, after)
+        ledger.staged[change.handle] = _Staged(change.version, after, earlier)
+        ledger.staged.move_to_end(change.handle)
 
     def refund(self, tenant: str, discarded: list[Change]) -> None:
         """Undo `charge` for changes that were the only staged ones."""
         if (ledger := self._ledgers.get(tenant)) is not None:
+            ledger.forget_applied(self._registry.version)
             for change in discarded:
-                ledger.put(change.handle, 0)
-            rows = self._registry.rows_of([change.subscription_id for change in discarded])
-            self._read_rows(ledger, [row for row in rows if row >= 0])
+                if (staged := ledger.staged.pop(change.handle, None)) is not None:
+                    ledger.resize(staged.size_bytes, staged.earlier_bytes)
 
     def usage(self, tenant: str) -> dict[str, int | None]:
         """Return what counts against the quotas; bytes are measured only for a tenant that has one."""
         size_bytes = self._ledger(tenant).size_bytes if self.applies_to(tenant) else None
-        return {"subscriptions": len(self._registry.live_rows(Scope(tenant))), "bytes": size_bytes}
+        return {"subscriptions": self._registry.live_count_of(tenant), "bytes": size_bytes}
 
     def _ledger(self, tenant: str) -> _Ledger:
         ledger = self._ledgers.get(tenant)
@@ -79,20 +118,24 @@ class SubscriptionQuotas:
 
     def _read_ledger(self, tenant: str) -> _Ledger:
         registry = self._registry
-        ledger = _Ledger(registry.rollbacks)
-        self._read_rows(ledger, registry.live_rows(Scope(tenant)).tolist())
+        rows, columns = registry.live_rows(Scope(tenant)).astype(np.int32), registry.catalogue.columns
+        names = id_ranges(columns, rows)[1].sum() + columns.owner_name_size[columns.owner[rows]].sum()
+        size_bytes = int(names) - 2 * len(prefix_of(tenant)) * len(rows) + self._text_bytes(rows)
+        ledger = _Ledger(registry.rollbacks, len(rows), size_bytes)
         for change in registry.staged_changes():
             if tenant_of(change.owner) == tenant:
-                ledger.put(change.handle, _size_after(change))
+                self._charge(ledger, change, {})
         return ledger
 
-    def _read_rows(self, ledger: _Ledger, rows: list[int]) -> None:
-        registry, reader = self._registry, CatalogueReader.of(self._registry.catalogue)
-        versions = [registry.row_versions.version_of(row) for row in rows]
-        expressions = self._store.expressions(versions)
-        for row, version in zip(rows, versions, strict=True):
-            name, _, live = registry.live(reader.subscription_id(row))
-            ledger.put(live.handle, _size(name, live.owner, expressions.get(version), live.metadata))
+    def _applied_size(self, name: str) -> int:
+        _, row, live = self._registry.live(name)
+        text_bytes = self._registry.summaries().size_bytes.item(row)
+        return _names_size(name, live.owner) + (text_bytes or self._text_bytes(np.array([row], np.int32)))
+
+    def _text_bytes(self, rows: I4) -> int:
+        sizes = self._registry.summaries().size_bytes
+        self._summaries.read(rows[sizes[rows] == 0])
+        return int(sizes[rows].sum())
 
 
 class PublishQuotas:
@@ -166,12 +209,12 @@ class PublishQuotas:
 def _size_after(change: Change) -> int:
     if change.operation == UNSUBSCRIBE:
         return 0
-    return _size(change.subscription_id, change.owner, change.expression, change.metadata)
+    text_bytes = len(change.expression or b"") + len(change.metadata or b"")
+    return _names_size(change.subscription_id, change.owner) + text_bytes
 
 
-def _size(name: str, owner: str, expression: bytes | None, metadata: bytes | None) -> int:
-    names = unqualified(name) + unqualified(owner)
-    return len(names.encode()) + len(expression or b"") + len(metadata or b"")
+def _names_size(name: str, owner: str) -> int:
+    return len((unqualified(name) + unqualified(owner)).encode())
 
 
 def _check(limits: dict[str, int], name: str, used: int, remedy: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 import operator
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
@@ -16,7 +17,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import PubSubError, StartError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
-from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, tenant_key
+from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, Scope, qualified, tenant_key, tenant_of
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.schema import Schema
@@ -36,7 +37,15 @@ from pubsub_cluster.shm.catalogue.id_index import MANY_IDS, IdIndex
 from pubsub_cluster.shm.catalogue.packed import packed_ids
 from pubsub_cluster.shm.catalogue.rows import window_of
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change, column_of, new_rows
+from pubsub_cluster.shm.files.change_groups import (
+    ADDED,
+    SUBSCRIBE,
+    UNSUBSCRIBE,
+    UPDATE,
+    Change,
+    column_of,
+    new_rows,
+)
 from pubsub_cluster.shm.files.details import Details, Members
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -86,6 +95,7 @@ class Registry:
         self.removed_in_base = 0
         self._reader = CatalogueReader.of(catalogue)
         self._tenants = RowTenants(self._reader)
+        self._named_counts: Counter[int] | None = None  # live subscriptions, by the key of a named tenant
         self.rollbacks = 0
         self.on_change: Callable[[], None] | None = None  # after `apply` and `take_schema`
         self._live = IdIndex(self._reader.id_bytes, limits.subscriptions_max)
@@ -217,6 +227,26 @@ class Registry:
         live: I8 = rows[columns.removed_version[rows] == 0]
         return live
 
+    def count_by_tenant(self) -> Counter[int]:
+        """Return the live subscriptions by the key of a named tenant; only the first call reads the rows.
+
+        It must come after any `replay`.
+        """
+        if self._named_counts is None:
+            self._named_counts, counts = Counter(), self.catalogue.counts()
+            if self._tenants.follow(counts.owners):
+                keys = self._tenants.of(
+                    np.flatnonzero(self.catalogue.columns.removed_version[: counts.rows] == 0)
+                )
+                found, sizes = np.unique(keys[keys != 0], return_counts=True)
+                self._named_counts.update(dict(zip(found.tolist(), sizes.tolist(), strict=True)))
+        return self._named_counts
+
+    def live_count_of(self, tenant: str) -> int:
+        """Return how many subscriptions a tenant has."""
+        counts, key = self.count_by_tenant(), tenant_key(tenant)
+        return counts[key] if key else self.live_count - counts.total()
+
     def take_schema(self, schema: Schema) -> None:
         """Switch to an extended schema."""
         self.schema = schema
@@ -325,6 +355,10 @@ class Registry:
             self._apply_single(changes[0], forms[0])
         else:
             self._apply(changes, forms)
+        if (counts := self._named_counts) is not None:
+            for one in changes:
+                if one.owner.startswith(MARK):
+                    counts[tenant_key(tenant_of(one.owner))] += ADDED[one.operation]
         if self.on_change is not None:
             self.on_change()
 
@@ -350,6 +384,9 @@ class Registry:
             return False
         self.catalogue.release()
         self._held = None
+        key = tenant_key(tenant_of(held.changes[0].owner))  # a set is of one tenant
+        if key and self._named_counts is not None:
+            self._named_counts[key] += len(self._live) - self.live_count
         self._show(held.changes)
         if self.on_change is not None:
             self.on_change()

@@ -5,10 +5,12 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.tenants import MARK, tenant_key, tenant_of
+from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_key, tenant_of
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 
 _UNREAD = -1
+MANY_OWNERS = 256
+LARGE_TENANT_SHARE = 32  # comparing all names with a prefix pays if one in so many has it
 
 
 class RowTenants:
@@ -37,6 +39,21 @@ class RowTenants:
         keys = self._keys.take(owners, mode="clip")
         if _UNREAD not in keys:
             return keys
-        for owner_idx in np.unique(np.maximum(owners[keys == _UNREAD], 0)).tolist():
+        unread = np.maximum(owners[keys == _UNREAD], 0)
+        while (count := len(unread)) >= MANY_OWNERS:
+            self._read_tenant_of(unread.item(count // 2), unread)
+            unread = unread[self._keys[unread] == _UNREAD]
+            if (count - len(unread)) * LARGE_TENANT_SHARE < count:
+                break
+        for owner_idx in np.unique(unread).tolist():
             self._keys[owner_idx] = tenant_key(tenant_of(self._catalogue.owner_name(owner_idx)))
         return self._keys.take(owners, mode="clip")
+
+    def _read_tenant_of(self, owner_idx: int, owners: I4) -> None:
+        """Set the keys of those `owners` that are of the same named tenant as one owner."""
+        tenant, columns = tenant_of(self._catalogue.owner_name(owner_idx)), self._catalogue.columns
+        if prefix := prefix_of(tenant).encode():
+            start, is_own = columns.owner_name_start[owners], columns.owner_name_size[owners] >= len(prefix)
+            for offset, byte in enumerate(prefix):
+                is_own &= columns.heap[offset:].take(start, mode="clip") == byte
+            self._keys[owners[is_own]] = tenant_key(tenant)
