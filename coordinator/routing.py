@@ -28,6 +28,7 @@ from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
 
 WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY)
+WITHOUT_FIGURES = frozenset((Op.RECEIVE, Op.SETTLE, Op.ACKNOWLEDGE))
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -84,7 +85,8 @@ class RequestRouter:
         if is_command(message) and not parts.commands.begin(who, identity, message, now_s):
             return None
         self.may_have_started_work = True
-        parts.ledger.settle()
+        if message.op not in WITHOUT_FIGURES:
+            parts.ledger.settle()
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):

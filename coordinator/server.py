@@ -188,8 +188,6 @@ class Coordinator:
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
-        if is_timer_due:  # which it is whenever no request is waiting
-            parts.summaries.work()
         self.carry_out(parts.building.epochs.work())
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
@@ -207,7 +205,9 @@ class Coordinator:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
-        return 0 if parts.durable.busy or parts.summaries.busy else math.ceil(1_000 * wait_s)
+        if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):  # their batches need them
+            return 0
+        return math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
 
     def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""
@@ -228,7 +228,8 @@ class Coordinator:
     def _run_timers(self, now_s: float) -> None:
         """Run periodic work."""
         parts = self.parts
-        parts.ledger.settle()
+        parts.ledger.tick(now_s)
+        parts.summaries.work()
         parts.load.tick(now_s)
         self.carry_out(parts.scheduler.tick(now_s))
         if not parts.publishing.is_in_use(now_s):

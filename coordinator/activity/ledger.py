@@ -1,7 +1,7 @@
 """Counts and samples finished batches in bulk, after their replies have been sent.
 
-`settle` runs on the coordinator's timer and before any request other than a publication, so nobody who asks
-sees a figure that lacks an answered batch.
+`settle` runs on the coordinator's timer and before any request that could show a figure, so nobody who asks
+sees one that lacks an answered batch.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from pubsub_cluster.system.histogram import LatencyHistogram
 
 HELD_SIZE_BYTES_MAX = 4 << 20
 """Payloads and results that may wait for the timer."""
+HELD_BATCHES_MAX, HELD_S_MAX = 8, 0.5
+"""The timer leaves a few batches for later, because counting one costs almost as much as several."""
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -60,6 +62,11 @@ class Ledger:
         self._finished.append((batch, answered, now_s))
         self._size_bytes += len(batch.result) + batch.group[0].size_bytes * len(batch.group)
         if self._size_bytes > HELD_SIZE_BYTES_MAX:
+            self.settle()
+
+    def tick(self, now_s: float) -> None:
+        """Settle, unless only a few recent batches are waiting."""
+        if not 0 < len(self._finished) <= HELD_BATCHES_MAX or now_s - self._finished[0][2] >= HELD_S_MAX:
             self.settle()
 
     def settle(self) -> None:

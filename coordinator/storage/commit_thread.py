@@ -53,7 +53,7 @@ class CommitThread(Generic[Work, Report]):
         self._do = do
         self._is_failing = is_failing
         self._queued_max = queued_max
-        self._queue: queue.Queue[Work | None] = queue.Queue(queued_max)
+        self._queue: queue.SimpleQueue[Work | None] = queue.SimpleQueue()
         self._reports: deque[Report] = deque()
         self._thread: threading.Thread | None = None
         self._failure: BaseException | None = None
@@ -72,15 +72,14 @@ class CommitThread(Generic[Work, Report]):
         StoreError
             The queue is full.
         """
-        try:
-            self._queue.put_nowait(work)
-        except queue.Full:
+        if self._queue.qsize() >= self._queued_max:
             raise StoreError(
                 f"too many {self._name} are waiting for the disk",
                 seen=self._queued_max,
                 limit=self._queued_max,
                 remedy="Send fewer at a time, or put the data directory on a faster disk.",
-            ) from None
+            )
+        self._queue.put(work)
 
     def poll(self) -> list[Report]:
         """Return the reports since the last call; until `close`, raise `StoreError` if the thread failed."""
@@ -101,10 +100,7 @@ class CommitThread(Generic[Work, Report]):
     def close(self) -> None:
         """Drain the queue and stop the thread; `poll` still returns the last results."""
         if self._thread is not None:
-            while self._thread.is_alive():
-                with contextlib.suppress(queue.Full):  # a thread that fails makes no more room
-                    self._queue.put(None, timeout=RETRY_S)
-                    break
+            self._queue.put(None)
             self._thread.join()
             self._thread = None
         if self.wake_fd >= 0:
@@ -129,11 +125,8 @@ class CommitThread(Generic[Work, Report]):
         if first is None:
             return [], True
         found = [first]
-        while True:
-            try:
-                item = self._queue.get_nowait()
-            except queue.Empty:
-                return found, False
-            if item is None:
+        while not self._queue.empty():
+            if (item := self._queue.get()) is None:
                 return found, True
             found.append(item)
+        return found, False

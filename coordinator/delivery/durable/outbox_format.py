@@ -94,7 +94,8 @@ def put_progress(connection: sqlite3.Connection, progress: Iterable[Progress]) -
     """Store or replace the progress of shares."""
     values = [(one.record, one.queue, zlib.compress(encode(one), 1)) for one in progress]
     rows = [(record, queue, zlib.crc32(value), value) for record, queue, value in values]
-    connection.executemany("INSERT OR REPLACE INTO progress VALUES (?, ?, ?, ?)", rows)
+    if rows:
+        connection.executemany("INSERT OR REPLACE INTO progress VALUES (?, ?, ?, ?)", rows)
 
 
 def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:

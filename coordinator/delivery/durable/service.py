@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import logging
+import math
 import secrets
 import time
 from collections import Counter
@@ -61,6 +62,9 @@ OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 BUSY_RETRY_AFTER_S = 0.02
 SETTLE_S = 0.05
+JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
+"""The intervals of checkpoints while they can share the commit of a small record, which saves a sync."""
+JOINT_SIZE_BYTES_MAX = 256 << 10
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
 LOG_S, LOGGED_QUEUES_MAX = 10.0, 5
@@ -165,6 +169,7 @@ class DurableService:
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
+        self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
@@ -193,6 +198,15 @@ class DurableService:
         """True when something can be sent at once."""
         return self.sender.busy or self.consumers.busy or self.searches.busy
 
+    def wait_s(self, now_s: float) -> float:
+        """Return the seconds until `work` has something to do."""
+        return 0.0 if self.busy else self._checkpoint_wait_s(now_s)
+
+    def _checkpoint_wait_s(self, now_s: float) -> float:
+        if self._joint_at_s is None or self._settling:
+            return math.inf
+        return max(0.0, self._joint_at_s + JOINT_S_MAX - now_s)
+
     def note_new_change_log(self) -> None:
         """Mark what waits in keyed digests, or could come to, as matched elsewhere; call it before `start`.
 
@@ -213,10 +227,12 @@ class DurableService:
         self._store.start()
 
     def work(self, now_s: float) -> None:
-        """Send what is ready."""
+        """Send what is ready, and write a checkpoint that has waited in vain for a record."""
         self.sender.work()
         self.consumers.work(now_s)
         self.searches.work(now_s)
+        if not self._checkpoint_wait_s(now_s):
+            self._settle()
 
     # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
 
@@ -345,12 +361,20 @@ class DurableService:
             self.outbox.failed(header.number)
             raise
         size_bytes = sum(header.chunk_sizes)
+        if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
+            self._settle_jointly(now_s)  # at once, before the thread can take the record alone
         if change is not None:
             self.memory.stage(header.number, change)
             size_bytes += sum(map(len, change.entry.columns))
         self._outstanding[header.number] = size_bytes
         self._outstanding_bytes += size_bytes
         return header.number
+
+    def _settle_jointly(self, now_s: float) -> None:
+        is_due = self._joint_at_s is None or now_s - self._joint_at_s >= JOINT_S_MIN
+        if is_due and not (self._settling or self._when_settled):
+            self._settle()
+            self._joint_at_s = now_s
 
     def _store_change(self, change: Change, done: Done) -> None:
         """Write a sweep's change as an empty record, so that it fails if an earlier publication does."""
@@ -473,9 +497,11 @@ class DurableService:
     def tick(self, now_s: float) -> None:
         """Run periodic work."""
         self.consumers.tick(now_s)
-        if not self._settling and now_s - self._settled_at_s >= SETTLE_S:
+        if now_s - self._settled_at_s >= SETTLE_S:
             self._settled_at_s = now_s
-            self._settle()
+            may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._when_settled
+            if not (self._settling or may_wait):
+                self._settle()
             self.sweeper.tick(now_s)
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
@@ -504,7 +530,7 @@ class DurableService:
         queues.clear()
 
     def _settle(self, is_final: bool = False) -> None:
-        settled = self.outbox.settled(is_final)
+        settled, self._joint_at_s = self.outbox.settled(is_final), None
         waiting, self._when_settled = self._when_settled, []
 
         def finish(error: StoreError | None) -> None:
