@@ -18,7 +18,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
+from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import encode_texts
@@ -152,14 +152,14 @@ def _of_integers(values: I8) -> U8:
 
 def _of_texts(offsets: I8, data: bytes, kind: np.uint64) -> U8:
     """Hash texts as the sum of their scrambled 8-byte words, each with its position."""
-    sizes = np.diff(offsets)
+    sizes = lengths_of(offsets)
     counts = (sizes + 7) >> 3
     ends = np.zeros(len(counts) + 1, np.int64)
-    np.cumsum(counts, out=ends[1:])
+    counts.cumsum(out=ends[1:])
     position = np.arange(ends[-1]) - ends[:-1].repeat(counts)
     start = offsets[:-1].repeat(counts) + 8 * position
     words = np.ndarray(len(data) + 1, "<u8", data + bytes(8), strides=(1,))[start]
     words &= _WORD_MASKS[np.minimum(offsets[1:].repeat(counts) - start, 8)]
     sums = np.zeros(len(words) + 1, np.uint64)
-    np.cumsum(mixed(mixed(words) + mixed(position.view(np.uint64) + kind)), out=sums[1:])
-    return mixed(np.diff(sums[ends]) + mixed(sizes.view(np.uint64) + kind))
+    mixed(mixed(words) + mixed(position.view(np.uint64) + kind)).cumsum(out=sums[1:])
+    return mixed(sums[ends[1:]] - sums[ends[:-1]] + mixed(sizes.view(np.uint64) + kind))

@@ -1,4 +1,7 @@
-"""Array helpers for grouping matches."""
+"""Array helpers for grouping matches.
+
+Small batches find the caches cold, so NumPy's Python wrappers such as `np.diff` cost more than their work.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +22,27 @@ def mixed(values: U8) -> U8:
 
 def run_starts(values: np.ndarray, *others: np.ndarray) -> I8:
     """Return where each run of rows starts that are equal in all the columns."""
-    is_first = np.ones(len(values), np.bool_)
+    is_first = np.empty(len(values), np.bool_)
+    is_first[:1] = True
     np.not_equal(values[1:], values[:-1], out=is_first[1:])
     for column in others:
         is_first[1:] |= column[1:] != column[:-1]
-    return np.flatnonzero(is_first)
+    return is_first.nonzero()[0]
+
+
+def with_end(starts: I8, end: int) -> I8:
+    """Return the bounds of runs, given their starts and the end of the last."""
+    bounds = np.empty(len(starts) + 1, np.int64)
+    bounds[:-1], bounds[-1] = starts, end
+    return bounds
+
+
+def lengths_of(bounds: I8) -> I8:
+    """Return the distances between consecutive bounds."""
+    return bounds[1:] - bounds[:-1]
+
+
+def is_uniform(values: np.ndarray) -> bool:
+    """Return whether all values, of which there must be some, are equal."""
+    data = values.tobytes()
+    return data == data[: values.itemsize] * len(values)

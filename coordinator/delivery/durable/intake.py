@@ -11,7 +11,13 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
+from pubsub_cluster.coordinator.delivery.durable.grouping import (
+    is_uniform,
+    lengths_of,
+    mixed,
+    run_starts,
+    with_end,
+)
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
@@ -98,7 +104,7 @@ class QueueIntake:
         """Return the matches that concern the queues which take only news."""
         tenant, rows = tenant_of(matched.publisher), matched.matches.rows
         of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
-        match, queue = np.arange(len(rows)).repeat(len(of_all)), np.tile(of_all, len(rows))
+        match, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
         if len(rows) and self._queues.filtering_count(tenant) > len(of_all):
             owner = matched.catalogue.columns.owner.take(rows)
             selected = self._filtering.expand(
@@ -117,7 +123,7 @@ class QueueIntake:
         news = news if news is not None and len(news.match) else None
         if not ((plain_count or news) and len(matches.rows)):
             return None
-        of_all = [queue for queue in queues.taking_all(tenant) if queue.is_open and not queue.filters]
+        of_all = [queue.number for queue in queues.taking_all(tenant) if queue.is_open and not queue.filters]
         owner, route = catalogue.columns.owner.take(matches.rows), None
         if plain_count > len(of_all):
             route = self._routes.of_owners(owner, catalogue, matched.owner_count)
@@ -126,33 +132,37 @@ class QueueIntake:
         else:
             chosen = np.flatnonzero(route)
         plain_size = len(chosen)
-        if news is not None:
-            chosen = np.append(chosen, news.match)
+        is_one_queue = news is not None and not plain_size and is_uniform(news.queue)
+        if news is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
+            chosen, of_all, route, news = news.match, [news.queue.item(0)], None, None
+        elif news is not None:
+            chosen = np.concatenate((chosen, news.match))
         if not len(chosen):
             return None
-        event = np.searchsorted(matches.offsets, chosen, side="right") - 1
+        event = matches.offsets[1:].searchsorted(chosen, "right")
         key = (event << 32) + owner[chosen]
         if news is None:
-            order = np.argsort(key, kind="stable")  # so that handles stay ascending
+            order = key.argsort(kind="stable")  # so that handles stay ascending
             first = run_starts(key[order])
         else:
             queue_of = np.append(np.zeros(plain_size, np.uint32), news.queue)  # 0 for the shared rows
             order = np.lexsort((queue_of, key))
             first = run_starts(key[order], queue_of[order])
         chosen, event = chosen[order], event[order[first]]
-        offsets, rows = np.append(first, len(chosen)), matches.rows[chosen]
+        offsets, rows = with_end(first, len(chosen)), matches.rows[chosen]
         check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
 
         starts = run_starts(event)
-        indices, counts = event[starts].tolist(), np.diff(starts, append=len(event))
+        indices, counts = event[starts].tolist(), lengths_of(with_end(starts, len(event)))
         texts = matched.events_json(indices)
         event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
-        row_bytes = MATCH_SIZE_BYTES * np.diff(offsets)
+        match_counts = lengths_of(offsets)
+        row_bytes = MATCH_SIZE_BYTES * match_counts
         totals = event_bytes + np.add.reduceat(row_bytes, starts)
         hashes = mixed(event.astype(np.uint64) + np.add.reduceat(mixed(matches.handles[chosen]), first))
         size_bytes, digest = int(totals.sum()), int(hashes.sum())
-        shares = [StoredShare(queue.number, len(event), size_bytes, None, digest) for queue in of_all]
-        news_offsets = np.zeros(0, np.int64)
+        shares = [StoredShare(number, len(event), size_bytes, None, digest) for number in of_all]
+        row_offsets = np.arange(len(first)) if is_one_queue else None
         if route is not None or news is not None:
             sizes = np.repeat(event_bytes, counts) + row_bytes
             route = np.zeros(len(first), np.int32) if route is None else route[chosen[first]]
@@ -161,8 +171,9 @@ class QueueIntake:
             assert route is not None
             route[row_queue > 0] = 0
             shares, row_offsets = _shares_by_queue(row_queue, of_all, sizes, hashes, size_bytes)
-            news_offsets = np.empty(len(order), np.int64)
-            news_offsets[order] = row_offsets.repeat(np.diff(offsets))
+        news_offsets = np.empty(0 if row_offsets is None else len(order), np.int64)
+        if row_offsets is not None:
+            news_offsets[order] = row_offsets.repeat(match_counts)
         if route is not None and route.any():
             shares += self._selected(route, sizes, hashes, size_bytes)
         if not shares:
@@ -297,7 +308,7 @@ class QueueIntake:
 
 
 def _shares_by_queue(
-    row_queue: U4, of_all: Sequence[Queue], sizes: I8, hashes: U8, size_bytes_max: int
+    row_queue: U4, of_all: Sequence[int], sizes: I8, hashes: U8, size_bytes_max: int
 ) -> tuple[list[StoredShare], I8]:
     """Return the shares of rows by their queue, where 0 is `of_all`; and each row's place in its share."""
     order = np.argsort(row_queue, kind="stable")
@@ -311,10 +322,10 @@ def _shares_by_queue(
         strict=True,
     ):
         own = places[start:stop].tobytes() if len(starts) > 1 else None
-        for queue in [number] if number else [queue.number for queue in of_all]:
+        for queue in [number] if number else of_all:
             shares.append(StoredShare(queue, stop - start, size_bytes, own, digest))
     offsets = np.empty(len(order), np.int64)
-    offsets[order] = np.arange(len(order)) - starts.repeat(np.diff(starts, append=len(order)))
+    offsets[order] = np.arange(len(order)) - starts.repeat(lengths_of(with_end(starts, len(order))))
     return shares, offsets
 
 
@@ -325,7 +336,7 @@ def _places(share: StoredShare) -> slice | np.ndarray:
 
 def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:
     """Yield the events and rows of each chunk, given each event's first row, row count and sizes."""
-    cuts = [*run_starts((np.cumsum(totals) - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
+    cuts = [*run_starts((totals.cumsum() - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
     bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
     for first, stop in pairwise(cuts):
         last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk

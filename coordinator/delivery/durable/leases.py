@@ -291,6 +291,9 @@ class Leases:
         sizes = _Sizes()
         while lanes and len(items) < count_max and sizes.total < LEASE_SIZE_BYTES_MAX:
             lane = lanes[0]
+            is_plain = not (is_digest or is_retry) and len(lane.pending) == 1
+            if is_plain and self._take_singles(items, count_max, sizes, now_s + lease_s):
+                continue
             count = len(lane.pending) - lane.start
             if is_digest and items and len(items) + count > count_max:
                 break
@@ -306,6 +309,36 @@ class Leases:
             self.leased_count += len(items)
             self._add_deadline(number, now_s + lease_s)
         return number, items
+
+    def _take_singles(self, items: list[Item], count_max: int, sizes: _Sizes, deadline_s: float) -> int:
+        """Do `_take`, faster, for the next lanes that each have one new notification in the same chunk.
+
+        Most lanes are like that where there are many owners. Return how many were taken.
+        """
+        lanes, before = self._ready, len(items)
+        first = lanes[0].pending[0]
+        if (share := self.deliverable(first)) is None:
+            return 0
+        (chunk, row), states, base = share.locate(first), share.own_states(), share.first
+        places, end = share.rows(), share.record.chunk_ends[chunk]
+        start = places[first - base] - row
+        if sizes.total + share.record.chunk_sizes[chunk] >= LEASE_SIZE_BYTES_MAX:
+            return 0
+        while lanes and len(items) < count_max:
+            lane = lanes[0]
+            if len(lane.pending) != 1 or lane.start or not lane.is_ready:
+                break
+            sequence = lane.pending[0]
+            if not first <= sequence <= share.last or states[at := sequence - base] or places[at] >= end:
+                break
+            lanes.popleft()
+            states[at] = lane.start = lane.leased = 1
+            lane.is_ready = False
+            items.append(Item(sequence, share, chunk, places[at] - start, 1, lane, deadline_s))
+        if (count := len(items) - before) and sizes.add(share, chunk):
+            self._outbox.changed(self.queue, share)
+        self._ready_count -= count
+        return count
 
     def _take(
         self, lane: Lane, items: list[Item], count_max: int, sizes: _Sizes, deadline_s: float, is_retry: bool

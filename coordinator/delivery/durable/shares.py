@@ -105,10 +105,14 @@ class Share:
         chunk = bisect_right(ends, place)
         return chunk, place - ends[chunk - 1] if chunk else place
 
+    def rows(self) -> Sequence[int]:
+        """Return the row of each notification in the record."""
+        return range(self.record.chunk_ends[-1]) if self.places is None else memoryview(self.places).cast("I")
+
     def run(self, sequence: int, count_max: int) -> tuple[int, Sequence[int]]:
         """Return a notification's chunk, and the rows there of it and its successors."""
         offset, ends = sequence - self.first, self.record.chunk_ends
-        places: Sequence[int] = range(ends[-1]) if self.places is None else memoryview(self.places).cast("I")
+        places = self.rows()
         chunk = bisect_right(ends, places[offset])
         stop = min(bisect_left(places, ends[chunk], offset), offset + count_max)
         start = ends[chunk - 1] if chunk else 0

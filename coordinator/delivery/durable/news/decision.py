@@ -19,7 +19,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U4, U8
-from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
+from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed, run_starts, with_end
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     NO_PAIRS,
     Found,
@@ -95,19 +95,24 @@ def decide(
     `keys` has each event's key or `NO_KEY`. ``is_waiting(queues, sequences)`` says which notifications can
     still be withdrawn.
     """
-    distinct, previous, is_last = _order_of_keys(keys)
-    key = keys[offers.event]
-    has_key = key != NO_KEY
-    if not has_key.all():  # such an offer has a key of its own, under which only a cooldown is remembered
+    key, ordered = keys[offers.event], np.sort(keys)
+    distinct = ordered[run_starts(ordered)]
+    distinct = distinct[distinct != NO_KEY]
+    is_one_each, has_key = len(distinct) == len(keys), key != NO_KEY
+    if not (is_one_each or has_key.all()):
+        # Such an offer has a key of its own, under which only a cooldown is remembered.
         key = np.where(has_key, key, mixed(pair_identities(key, offers.rule, offers.queue)))
         distinct = np.union1d(distinct, key[~has_key])
     found = table.find(distinct)
+    if is_one_each and not found.pairs.size:
+        return _of_new_things(found, policies, key, offers, now_us)
 
+    previous, is_last = _order_of_keys(keys)
     identity = pair_identities(key, offers.rule, offers.queue)
     order = _stable_order(identity)
     event, has_key = offers.event[order], has_key[order]
     heads = run_starts(identity[order])
-    lengths = np.diff(heads, append=len(order))
+    lengths = lengths_of(with_end(heads, len(order)))
     tails, pair, firsts = heads + lengths - 1, np.arange(len(heads)).repeat(lengths), order[heads]
     offered = Pairs.zeros(len(heads))._replace(
         key=key[firsts], rule=offers.rule[firsts], queue=offers.queue[firsts]
@@ -170,6 +175,17 @@ def decide(
     )
 
 
+def _of_new_things(found: Found, policies: Policies, key: U8, offers: Offers, now_us: int) -> Decision:
+    """Return what `decide` comes to if each event has a key of its own, of which nothing is remembered."""
+    size, slots = len(key), offers.slot
+    never, none = np.zeros(size, np.int64), np.zeros(size, np.bool_)
+    seen, told = policies.seen_now(slots, now_us), (policies.cooldown_us[slots] > 0) * (now_us or 1)
+    before = Pairs(key, offers.rule, offers.queue, np.zeros(size, np.uint32), never, never)
+    after = Pairs(key, offers.rule, offers.queue, seen.astype(np.uint32), told, never.copy())
+    digested = np.where(policies.is_digest[slots], np.arange(size), NO_OFFER)
+    return Decision(~none, found, _NONE, before, after, digested, none, ~none)
+
+
 def _stable_order(values: U8) -> I8:
     """Sort stably. Most values are distinct, and then NumPy's faster, unstable sort gives the same order."""
     order = values.argsort()
@@ -177,15 +193,15 @@ def _stable_order(values: U8) -> I8:
     return values.argsort(kind="stable") if (ordered[1:] == ordered[:-1]).any() else order
 
 
-def _order_of_keys(keys: U8) -> tuple[U8, I8, Mask]:
-    """Return the distinct keys, each event's previous one with its key or -1, and whether it is the last."""
+def _order_of_keys(keys: U8) -> tuple[I8, Mask]:
+    """Return each event's previous one with its key or -1, and whether it is the last."""
     keyed = np.flatnonzero(keys)
     order = keyed[_stable_order(keys[keyed])]
     ordered = keys[order]
     again = np.flatnonzero(ordered[1:] == ordered[:-1])
     previous, is_last = np.full(len(keys), -1), np.ones(len(keys), np.bool_)
     previous[order[again + 1]], is_last[order[again]] = order[again], False
-    return np.delete(ordered, again), previous, is_last
+    return previous, is_last
 
 
 def _with_known(

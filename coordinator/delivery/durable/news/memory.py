@@ -16,7 +16,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U4, U8
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.grouping import mixed
+from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.decision import (
@@ -142,7 +142,7 @@ class Memory:
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
         event_count = len(matches.offsets) - 1
         keys = self._keys(matched, tenant, slots, event_count)
-        event = np.arange(event_count).repeat(np.diff(matches.offsets))[offered.match]
+        event = np.arange(event_count).repeat(lengths_of(matches.offsets))[offered.match]
         event += policies.source[slots] * event_count
         rules = self._identities(matched.catalogue, matches.rows[offered.match])
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
@@ -152,9 +152,10 @@ class Memory:
 
     def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> U8:
         """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
-        policies, keys_of = self.policies, cache(matched.keys_of)
+        policies, keys_of = self.policies, matched.keys_of
         sources, needed = policies.sources[tenant], {0}
         if len(sources) > 1:  # one without matches or pairs has nothing to decide
+            keys_of = cache(keys_of)
             slots = np.append(offered_slots, policies.slots(np.fromiter(self.table.counts, np.uint32)))
             needed = set(
                 policies.source[slots[policies.tenant[slots] == policies.tenant_numbers[tenant]]].tolist()
@@ -172,7 +173,7 @@ class Memory:
         """
         decision, after = plan.decision, plan.decision.after
         withdrawals = []
-        if len(digested := np.flatnonzero(decision.digested != NO_OFFER)):
+        if len(digested := (decision.digested != NO_OFFER).nonzero()[0]):
             offset = offsets[decision.is_news.cumsum()[decision.digested[digested]] - 1]
             nexts = {share.queue: self._queues[share.queue].next for share in shares}
             numbers, at = np.unique(after.queue[digested], return_inverse=True)

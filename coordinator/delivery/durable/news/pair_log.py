@@ -81,7 +81,7 @@ _encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Ent
 def encode_columns(pairs: Pairs) -> list[bytes]:
     """Return `Entry.columns`."""
     return [
-        column.astype(kind, copy=False).tobytes() if column.any() else b""
+        column.astype(kind, copy=False).tobytes() if np.count_nonzero(column) else b""
         for column, kind in zip(pairs.columns(), _STORED_DTYPES, strict=True)
     ]
 

@@ -17,12 +17,13 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
-from pubsub_cluster.coordinator.delivery.durable.grouping import mixed, run_starts
+from pubsub_cluster.coordinator.delivery.durable.grouping import is_uniform, mixed, run_starts
 from pubsub_cluster.system.memory import release_memory, untouched_zeros
 
 RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
 RUN_LENGTH_MIN = 1_024
 DIRECTORY_PAIRS_MIN, BUCKET_PAIRS = 16_384, 4
+SEARCHED_KEYS_MAX = 64  # for so few, a binary search is faster than the directory
 RELEASE_PAIRS_MIN = 1 << 18  # merging this many leaves megabytes of free memory behind
 REMOVED_SHARE_MAX = 0.125
 STEP_PAIRS, STEP_FACTOR = 16_384, 8
@@ -139,9 +140,9 @@ class _Run:
     def places(self, keys: U8) -> I8:
         """Return where some keys are, which are ascending and distinct."""
         own = self.pairs.key
-        if self._starts is None:
+        if self._starts is None or 0 < len(keys) <= SEARCHED_KEYS_MAX <= self.size:
             start = own.searchsorted(keys)
-            hit = np.flatnonzero(own.take(start, mode="clip") == keys)
+            hit = (own.take(start, mode="clip") == keys).nonzero()[0]
             if not len(hit):
                 return hit
             return expand_slices(start[hit], own.searchsorted(keys[hit], "right") - start[hit])
@@ -225,7 +226,7 @@ class PairTable:
             run.queue[places[is_removed[first : first + len(places)]]] = REMOVED
             first += len(places)
         self._count(found.pairs.queue[is_removed], -1)
-        kept = np.flatnonzero(~added.is_blank())
+        kept = (~added.is_blank()).nonzero()[0]
         if len(kept):
             self._runs.append(_Run(added.take(kept[added.key[kept].argsort()])))
             self._count(self._runs[-1].pairs.queue, 1)
@@ -282,7 +283,7 @@ def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
     """Return each queue number with how often it occurs."""
     if not len(queues):
         return []
-    if (queues == queues[0]).all():
+    if is_uniform(queues):
         return [(queues.item(0), len(queues))]
     numbers, counts = np.unique(queues, return_counts=True)
     return list(zip(numbers.tolist(), counts.tolist(), strict=True))
@@ -296,10 +297,12 @@ def _found(places: list[tuple[Pairs, I8]]) -> Found:
 def _merged(runs: list[Pairs]) -> Pairs:
     order = np.concatenate([run.key for run in runs]).argsort(kind="stable")  # linear for sorted runs
     order = order[np.concatenate([run.queue for run in runs])[order] != REMOVED]
-    # A column that no queue uses is a single zero, repeated.
-    return Pairs._make(
-        np.concatenate(parts).take(order)
-        if any(map(np.any, parts))
-        else np.broadcast_to(np.zeros(1, parts[0].dtype), len(order))
-        for parts in zip(*runs, strict=True)
-    )
+    return Pairs._make(_taken(np.concatenate(parts), order) for parts in zip(*runs, strict=True))
+
+
+def _taken(column: np.ndarray, order: I8) -> np.ndarray:
+    if len(order) < RUN_LENGTH_MIN or column.any():
+        return column.take(order)
+    return np.ndarray(
+        len(order), column.dtype, bytes(8), strides=(0,)
+    )  # no queue uses it: one zero, repeated

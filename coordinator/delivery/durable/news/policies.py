@@ -56,6 +56,7 @@ class Policies:
         columns = np.array([*rows, (2**32, -1, 0, 0, -SECONDS_MAX, 0)], np.int64).T.copy()
         self._numbers, self.tenant, self.source, self.cooldown_us, self.ttl_s, is_digest = columns
         self.is_digest: Mask = is_digest.astype(np.bool_)
+        self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
         self.sources = {
             tenant: [KeySource(key, _salt(tenant, key, changes)) for key, changes in own]
             for tenant, own in indexes.items()
@@ -82,8 +83,7 @@ class Policies:
 
     def seen_now(self, slots: I8, now_us: int) -> I8:
         """Return `Pairs.seen` for events at this time."""
-        slack_s = np.minimum(self.ttl_s[slots] // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
-        seen: I8 = np.minimum(seconds_of(now_us) + slack_s, SECONDS_MAX)
+        seen: I8 = np.minimum(seconds_of(now_us) + self._slack_s[slots], SECONDS_MAX)
         return seen
 
 
