@@ -8,7 +8,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import compress, groupby
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any
 
 from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError, StoreError
@@ -185,10 +185,10 @@ class Consumers:
         leases, settled = consumed.leases, 0
         if fields.action == "ack":
             removed = 0
-            for number, sequence in held:
-                was_leased, was_open = leases.ack(number, sequence, now_s)
-                settled += was_leased
-                removed += was_open
+            for number, own in groupby(held, itemgetter(0)):
+                leased_count, open_count = leases.ack_all(number, [sequence for _, sequence in own], now_s)
+                settled += leased_count
+                removed += open_count
             consumed.acknowledged.add(removed, now_s)
         elif fields.action == "extend":
             settled = leases.extend(held, now_s + fields.lease_s)

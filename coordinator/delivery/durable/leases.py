@@ -23,6 +23,7 @@ import secrets
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 
 import msgspec
 
@@ -172,7 +173,12 @@ class Leases:
             lane = lanes.get(owner)
             if lane is None:
                 lane = lanes[owner] = Lane(owner, array("q", (sequence,)))
-                self._enter(lane, due_s, now_s, 0 if states is None else states[sequence - share.first])
+                if states is None and due_s <= now_s:  # as `_enter` would
+                    lane.is_ready = True
+                    self._ready.append(lane)
+                    self._ready_count += 1
+                else:
+                    self._enter(lane, due_s, now_s, 0 if states is None else states[sequence - share.first])
                 continue
             pending = lane.pending
             pending.append(sequence)
@@ -403,13 +409,36 @@ class Leases:
         item = self._unlease(number, sequence)
         if item is not None:
             was_open = self._outbox.settle(self.queue, item.share, sequence)
-            if item.attempt > 1:
-                self._retry_success_count += 1
-                self._is_turn_of_retries |= item.attempt < self.queue.defined.settings.attempts_max
-            self._leave(item, now_s)
+            self._succeeded(item, now_s)
             return True, was_open
         share = self.queue.shares.find(sequence) if sequence <= self.queue.kept else None
         return False, share is not None and self._outbox.settle(self.queue, share, sequence)
+
+    def ack_all(self, number: int, sequences: list[int], now_s: float) -> tuple[int, int]:
+        """Return the sums of `ack` for some notifications of a lease; fastest if they are all of it."""
+        items = self._leases.get(number, {})
+        if len(sequences) != len(items) or items.keys() != set(sequences):
+            results = [self.ack(number, sequence, now_s) for sequence in sequences]
+            return sum(one[0] for one in results), sum(one[1] for one in results)
+        del self._leases[number]
+        self.leased_count -= len(items)
+        ordered, lanes, open_count = list(map(items.__getitem__, sequences)), self._lanes, 0
+        for share, own in itertools.groupby(ordered, attrgetter("share")):
+            open_count += self._outbox.settle_all(self.queue, share, [item.sequence for item in own])
+        for item in ordered:
+            lane = item.lane
+            assert lane is not None
+            if item.attempt == lane.leased == 1 and lane.start == len(lane.pending) and not lane.returned:
+                del lanes[lane.owner]
+            else:
+                self._succeeded(item, now_s)
+        return len(items), open_count
+
+    def _succeeded(self, item: Item, now_s: float) -> None:
+        if item.attempt > 1:
+            self._retry_success_count += 1
+            self._is_turn_of_retries |= item.attempt < self.queue.defined.settings.attempts_max
+        self._leave(item, now_s)
 
     def nack(
         self,

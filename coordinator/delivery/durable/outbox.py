@@ -346,6 +346,12 @@ class Outbox:
             queue.tenant_backlog.count -= 1
         return True
 
+    def settle_all(self, queue: Queue, share: Share, sequences: Sequence[int]) -> int:
+        """Settle distinct notifications of a share; return how many were not settled already."""
+        if len(sequences) == share.open_count == share.last - share.first + 1 and not share.dead_count:
+            return self.settle_waiting(queue, share)
+        return sum([self.settle(queue, share, sequence) for sequence in sequences])
+
     def settle_waiting(self, queue: Queue, share: Share) -> int:
         """Settle all of a share's notifications but its dead letters; return how many."""
         count = share.open_count - share.dead_count
