@@ -205,8 +205,8 @@ class Coordinator:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
-        if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):  # their batches need them
-            return 0
+        if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
+            return 0  # these queues need them soon, and an empty poll runs the timers
         return math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
 
     def _serve_children(self) -> bool:

@@ -10,8 +10,10 @@ from the change log.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
+import threading
 from collections.abc import Callable
 from time import monotonic
 from typing import Any
@@ -35,6 +37,7 @@ WORK_S, TIDY_UP_S = 0.0025, 0.001  # per event-loop iteration
 FIRST_SHARE, SHARE = 1 / 3, 2 / 3  # CPU fractions; catching up must outpace a bulk load
 TIDY_UP_SHARE = 0.1  # clean-up is not urgent
 INDEX_BUCKETS = 1_024  # renumbered in one go: less than half a millisecond
+RELEASE_AFTER_S = 1.0  # by then, batches and statistics have usually let go of the old epoch
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -154,6 +157,7 @@ class CatalogueCompactor:
         self.moves += 1
         self._leftovers, self._is_settling = old.take_dictionaries(), True
         old.close()
+        _release_later(move)
         self.last = {
             "rows": self._registry.catalogue.counts().rows,
             "dropped": dropped,
@@ -177,6 +181,14 @@ class CatalogueCompactor:
         shown = error.to_dict() if isinstance(error, PubSubError) else {"condition": repr(error)}
         self._failed(wire.BuildFailed(build.generation, shown))
         return self._scheduler.withdraw()
+
+
+def _release_later(move: CatalogueCutover) -> None:
+    """Let another thread drop the old epoch, because unmapping and freeing it takes time for every page."""
+    timer = threading.Timer(RELEASE_AFTER_S, [move].clear)
+    timer.daemon = True
+    with contextlib.suppress(RuntimeError):  # at the limit on threads, it is dropped here
+        timer.start()
 
 
 def _attach(built: wire.Built) -> Copy:

@@ -37,8 +37,12 @@ from pubsub_cluster.shm.segments.segment import Owner
 from pubsub_cluster.system.fault_points import fault_point
 
 RESERVE_AHEAD_SHARE = 16
-RESERVE_AHEAD_ITEMS = 4_096
+RESERVE_AHEAD_ITEMS, RESERVE_AHEAD_ITEMS_MAX = 4_096, 65_536
 _ROW_COLUMNS = "handle", "owner", "id_start", "id_text", "clause_start", "literal_start", "literal"
+
+
+def _ahead_of(item_count: int) -> int:
+    return min(item_count // RESERVE_AHEAD_SHARE + RESERVE_AHEAD_ITEMS, RESERVE_AHEAD_ITEMS_MAX)
 
 
 class CatalogueWriter:
@@ -147,7 +151,7 @@ class CatalogueWriter:
             wanted = CatalogueCounts(*map(add, self._counts, needed))
             ahead = CatalogueCounts(
                 *(
-                    max(have, want, min(most, want + want // RESERVE_AHEAD_SHARE + RESERVE_AHEAD_ITEMS))
+                    max(have, want, min(most, want + _ahead_of(want)))
                     for want, have, most in zip(wanted, self._ensured, self.capacity, strict=True)
                 )
             )
