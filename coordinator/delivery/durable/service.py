@@ -169,6 +169,7 @@ class DurableService:
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
+        self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
         self._settling = self._shrinking = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
@@ -228,6 +229,7 @@ class DurableService:
 
     def work(self, now_s: float) -> None:
         """Send what is ready, and write a checkpoint that has waited in vain for a record."""
+        self._turn_s = now_s
         self.sender.work()
         self.consumers.work(now_s)
         self.searches.work(now_s)
@@ -362,7 +364,7 @@ class DurableService:
             raise
         size_bytes = sum(header.chunk_sizes)
         if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
-            self._settle_jointly(now_s)  # at once, before the thread can take the record alone
+            self._settle_jointly(self._turn_s)  # at once, before the thread can take the record alone
         if change is not None:
             self.memory.stage(header.number, change)
             size_bytes += sum(map(len, change.entry.columns))
@@ -496,6 +498,7 @@ class DurableService:
 
     def tick(self, now_s: float) -> None:
         """Run periodic work."""
+        self._turn_s = now_s
         self.consumers.tick(now_s)
         if now_s - self._settled_at_s >= SETTLE_S:
             self._settled_at_s = now_s
