@@ -2,6 +2,7 @@
 
 import datetime
 import random
+import select
 import sqlite3
 import time
 import uuid
@@ -160,6 +161,39 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
 
 def event(n, key, *rows):
     return {"n": n, "k": key, "rows": list(rows)}
+
+
+def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monkeypatch):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        service, put, jobs = site.driver.service, site.driver.store.put, []
+        leases = service.consumers.of(service.outbox.queues.named("default", "q")).leases
+        monkeypatch.setattr(site.driver.store, "put", lambda job: (jobs.append(type(job).__name__), put(job)))
+        for n in range(3):
+            service.tick(now_s := 1e9 + n / 10)
+            site.stage([event(n, n, 1)])
+            while service._outstanding or service._settling:
+                assert select.select([service.wake_fd], [], [], 30)[0]
+                service.poll()
+            assert leases.ack(0, n + 1, now_s) == (False, True)
+        assert jobs == ["StoredRecord", *["StoredRecord", "Settled"] * 2]
+        assert 0 < service.wait_s(now_s) < 0.2
+        service.work(now_s + 0.2)
+        assert jobs[5:] == ["Settled"]
+
+
+def test_new_things_for_many_owners_are_handled_together(tmp_path, monkeypatch):
+    for name in (
+        "news.decision._with_known",
+        "intake._shares_by_queue",
+        "leases.Leases._take",
+        "outbox.Outbox.settle",
+    ):
+        monkeypatch.setattr(f"{outbox_store.__package__}.{name}", None)
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        site.publish([event(n, n, n, n + 3) | {"text": "x" * 5_000} for n in range(3)])
+        assert site.drain("q") == [(n, row) for n in range(3) for row in (n, n + 3)]
 
 
 def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_path):
