@@ -21,7 +21,6 @@ from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
-from pubsub_cluster.coordinator.delivery.durable.news.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
@@ -41,6 +40,7 @@ from pubsub_cluster.coordinator.handlers.schema import SchemaHandler
 from pubsub_cluster.coordinator.handlers.status import matching_status
 from pubsub_cluster.coordinator.handlers.subscribe import ChangeHandler
 from pubsub_cluster.coordinator.handlers.tune import TuneHandler
+from pubsub_cluster.coordinator.identities import SubscriptionIdentities
 from pubsub_cluster.coordinator.incidents import Incidents
 from pubsub_cluster.coordinator.index_announcer import IndexAnnouncer
 from pubsub_cluster.coordinator.maintenance.backup import finish_restore

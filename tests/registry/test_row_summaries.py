@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
+from pubsub_cluster.coordinator import identities
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
-from pubsub_cluster.coordinator.delivery.durable.news import identities
 from pubsub_cluster.coordinator.storage import summary_reader
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry import cutover

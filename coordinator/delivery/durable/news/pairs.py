@@ -142,7 +142,7 @@ class _Run:
         own = self.pairs.key
         if self._starts is None or 0 < len(keys) <= SEARCHED_KEYS_MAX <= self.size:
             start = own.searchsorted(keys)
-            hit = (own.take(start, mode="clip") == keys).nonzero()[0]
+            hit: I8 = (own.take(start, mode="clip") == keys).nonzero()[0]
             if not len(hit):
                 return hit
             return expand_slices(start[hit], own.searchsorted(keys[hit], "right") - start[hit])
