@@ -110,7 +110,7 @@ class Listeners:
         self.sequences = np.zeros(_NUMBERS_AT_FIRST, np.uint64)
         self.listener_counts = np.zeros(_NUMBERS_AT_FIRST, np.int32)
         # Lazy map from catalogue owner index to number; valid for one epoch.
-        self._number_of_owner = OwnerCache(self._number_by_name)
+        self._number_of_owner = OwnerCache(self._look_up)
 
     def __iter__(self) -> Iterator[Listener]:
         """Iterate over a copy of the listeners."""
@@ -230,9 +230,9 @@ class Listeners:
         """
         return self._number_of_owner.numbers(owner_idx, catalogue, owner_count)
 
-    def _number_by_name(self, owner: str) -> int:
-        heard = self._by_owner.get(owner)
-        return NO_OWNER if heard is None else heard.number
+    def _look_up(self, catalogue: CatalogueReader, owner_idx: npt.NDArray[np.int32]) -> list[int]:
+        found = map(self._by_owner.get, map(catalogue.owner_name, owner_idx.tolist()))
+        return [NO_OWNER if heard is None else heard.number for heard in found]
 
     def _free_number(self) -> int:
         number = len(self._by_number)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.coordinator.notifications.rows import owner_names
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.memory import untouched_zeros
 
@@ -16,10 +15,10 @@ _SHIFT = 2  # so that 0, which a fresh page has, means unknown
 
 
 class OwnerCache:
-    """The results, at least -1, of `number_of` for qualified owners, by their numbers in one catalogue."""
+    """The results, at least -1, of ``look_up(catalogue, owner_idx)`` for the owners of one catalogue."""
 
-    def __init__(self, number_of: Callable[[str], int]) -> None:
-        self._number_of = number_of
+    def __init__(self, look_up: Callable[[CatalogueReader, I4], Iterable[int]]) -> None:
+        self._look_up = look_up
         self._known: I4 = np.zeros(0, np.int32)
         self.clear()
 
@@ -36,9 +35,7 @@ class OwnerCache:
         found: I4 = self._known.take(owner_idx)
         if np.count_nonzero(found) < len(found):
             unknown = np.unique(owner_idx[found == 0])
-            self._known[unknown] = [
-                self._number_of(name) + _SHIFT for name in owner_names(catalogue, unknown)
-            ]
+            self._known[unknown] = [number + _SHIFT for number in self._look_up(catalogue, unknown)]
             found = self._known.take(owner_idx)
         found -= _SHIFT
         return found

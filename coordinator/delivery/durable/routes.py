@@ -10,6 +10,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U4, expand_slices
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.notifications.owner_cache import OwnerCache
+from pubsub_cluster.coordinator.notifications.rows import owner_names
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 
@@ -21,7 +22,9 @@ class Routes:
 
     def __init__(self, queues: Queues, select: Callable[[str], tuple[Queue, ...]]) -> None:
         self._queues = queues
-        self._of_owner = OwnerCache(lambda owner: self.number_of(select(owner)))
+        self._of_owner = OwnerCache(
+            lambda catalogue, owners: map(self.number_of, map(select, owner_names(catalogue, owners)))
+        )
         self._revision = -1
         self._clear()
 
