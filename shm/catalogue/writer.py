@@ -343,7 +343,7 @@ class CatalogueWriter:
     def take_dictionaries(self) -> list[Any]:
         """Detach and return the interning dictionaries; no appends may follow."""
         taken: list[Any] = self._literals.pools()
-        self._owners, self._literals = OwnerNumbers(self.columns), PredicateNumbers()
+        self._literals = PredicateNumbers()
         return taken
 
     def moved_to(self, store: CatalogueStore) -> CatalogueWriter:
