@@ -202,7 +202,7 @@ class Components:
             frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
             self.commands.offer,
-            RuleFacts(self.resources, self.registry, self.store, texts),
+            RuleFacts(self.resources, self.registry, texts),
             SubscriptionIdentities(self.registry, self.summaries, lambda: self.resources.catalogue_reader),
             clock.peek_us,
         )
