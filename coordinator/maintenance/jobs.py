@@ -70,7 +70,8 @@ WORK_SHARE = 10
 catalogue grows by the snapshot threshold, as in a bulk load, because replay is far slower than loading."""
 
 CACHE_SHARE = 1 / 20
-"""A snapshot is also due if the layout covers this share of the live rows more than the cached one."""
+"""A snapshot is also due if the layout covers this share of the live rows more than the cached one.
+If the catalogue has grown by as many, as at the end of a bulk load, `WORK_SHARE` is waived."""
 
 FAILURE_PAUSE_S = 60.0
 CHECK_AFTER_S = 10.0
@@ -138,7 +139,9 @@ class MaintenanceService:
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
         self._needs_check = False
-        self._cached_version = 0  # of the layout that the last snapshot was asked to cache
+        self._cached_version = self._cached_rows = (
+            0  # of the layout that the last snapshot was asked to cache
+        )
 
     # ---- the start -----------------------------------------------------------------------------
 
@@ -198,7 +201,7 @@ class MaintenanceService:
         if cached is None or not cached.fits(self.registry.catalogue.capacity):
             remove_cache(data_dir)
             return None
-        self._cached_version = cached.layout.version
+        self._cached_version, self._cached_rows = cached.layout.version, cached.layout.counts.rows
         return cached
 
     @property
@@ -320,11 +323,15 @@ class MaintenanceService:
         least = self.config.snapshot_after
         enough = max(TAIL_WHILE_CHANGING * least, registry.live_count // 3)
         has_grown = registry.live_count - self.snapshot.get("subscriptions", 0) >= enough
-        if now_s < self._not_before_s or (now_s < self._rests_until_s and not has_grown):
+        if now_s < self._not_before_s:
             return False
-        if tail >= least and (now_s - self._seen[1] >= REST_S or tail >= enough):
+        has_rested = now_s >= self._rests_until_s or has_grown
+        if has_rested and tail >= least and (now_s - self._seen[1] >= REST_S or tail >= enough):
             return True
-        layout, gain = self._layout_to_cache(), max(least, CACHE_SHARE * registry.live_count)
+        gain = max(least, CACHE_SHARE * registry.live_count)
+        if not has_rested and registry.live_count - self._cached_rows < gain:
+            return False
+        layout = self._layout_to_cache()
         # While the layout is far behind, as in a bulk load, a better one follows soon.
         return layout is not None and layout.version - self._cached_version >= gain > version - layout.version
 
@@ -349,7 +356,7 @@ class MaintenanceService:
         catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
         is_cached = job.kind == "snapshot" and self._layout_to_cache() is not None
         if is_cached:
-            self._cached_version = generation.version
+            self._cached_version, self._cached_rows = generation.version, generation.base_counts[0]
         return MaintenanceTask(
             job.kind,
             str(self.resources.data_dir),

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+import numpy as np
 import orjson
 
 from pubsub_cluster.base.errors import PubSubError, StoreError
@@ -91,9 +92,12 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     with table(path) as connection:
         found = live_changes(connection, path, task.version)
         found.check()
-        until = oldest_version(Path(task.data_dir), task.lineage)
-        dead = found if until is None else live_changes(connection, path, until)
-        dropped = compact(connection, path, dead)
+        dropped = 0
+        if found.total > len(found.live):  # otherwise, as in a bulk load, the log need not be read again
+            until = oldest_version(Path(task.data_dir), task.lineage)
+            dropped = compact(
+                connection, path, found if until is None else live_changes(connection, path, until)
+            )
     data_dir, counts = Path(task.data_dir), CatalogueCounts(*task.counts)
     packed = pack_catalogue(reader.columns, counts, task.version)
     _check_same(found, packed.columns["handle"], task.store_path)
@@ -113,9 +117,8 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
 
 
 def _check_same(found: LiveChanges, handles: Any, path: Path) -> None:
-    mine = set(found.handles.tolist())
-    theirs = set(handles.tolist())
-    if mine != theirs:
+    if not np.array_equal(np.sort(found.handles), np.sort(handles).astype(np.int64)):
+        mine, theirs = set(found.handles.tolist()), set(handles.tolist())
         raise StoreError(
             "the change log and the catalogue do not hold the same subscriptions",
             seen={"only in the table": len(mine - theirs), "only in the catalogue": len(theirs - mine)},

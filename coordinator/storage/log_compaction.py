@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import sqlite3
 import time
+from array import array
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -115,11 +116,10 @@ def _rows_until(connection: sqlite3.Connection, version: int) -> Iterator[Row | 
 def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> LiveChanges:
     """Scan the log up to `version` and return its live changes."""
     damage: list[Damage] = []
-    facts: list[int] = []
+    facts = array("q")
     details = Details()
     for _, changes in groups(connection, path, version, damage):
-        for change in changes:
-            facts += (change.handle, change.version, change.operation)
+        facts.extend([fact for one in changes for fact in (one.handle, one.version, one.operation)])
         details.follow(changes)
     handle, number, operation = np.array(facts, np.int64).reshape(-1, 3).T
     order = np.lexsort((number, handle))

@@ -75,6 +75,8 @@ def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
         MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={}
     )
 
+    service._layout_to_cache = lambda: None
+
     def is_due(now_s: float, version: int, live_count: int) -> bool:
         registry.version, registry.live_count = version, live_count
         return service._snapshot_is_due(now_s)
@@ -94,6 +96,22 @@ def test_snapshots_are_spaced_unless_the_catalogue_has_grown(
     assert not is_due(38.0, 1_798, 898) and is_due(38.0, 1_799, 899), "a third of a large one is more"
     service._failed(Job(0, "snapshot"), {"condition": "no room", "code": "store_failed"}, now_s=40.0)
     assert not is_due(41.0, 9_000, 8_000), "the next one would fail too"
+
+
+def test_the_index_of_a_finished_load_is_stored_without_the_usual_wait(monkeypatch) -> None:
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    registry, config = SimpleNamespace(version=1_000, live_count=1_000), SimpleNamespace(snapshot_after=10)
+    service = with_only(
+        MaintenanceService, registry=registry, config=config, given_schema=EMPTY_SCHEMA, jobs={}
+    )
+    service._layout_to_cache = lambda: layout
+    service._done(Job(0, "snapshot", seconds=60.0), {"version": 750, "subscriptions": 750}, now_s=1.0)
+    layout = SimpleNamespace(version=500)
+    assert not service._snapshot_is_due(2.0), "a better layout follows"
+    layout = SimpleNamespace(version=1_000)
+    assert service._snapshot_is_due(3.0)
+    service._cached_rows = 1_000
+    assert not service._snapshot_is_due(4.0), "edits alone wait"
 
 
 def no_more_processes(*_: Any, **__: Any) -> None:
