@@ -1,7 +1,7 @@
 """The metadata and expression that a subscription had when it matched, for queues that include them.
 
 An update makes a new catalogue row, so a row's version names the change that has its texts. They come from
-the change log, a group of changes at a time, and are cached.
+the change log, a group of changes at a time, and are cached. The metadata of a live row is in memory.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class RuleTextCache:
         self._texts: OrderedDict[int, Texts] = OrderedDict()
         self._size_bytes = 0
 
-    def of(self, catalogue: CatalogueReader, rows: I4) -> list[Texts]:
-        """Return the metadata and the expression of each row, as JSON.
+    def of(self, catalogue: CatalogueReader, rows: I4, needs_expr: bool = True) -> list[Texts]:
+        """Return the metadata of each row and, if it is needed, its expression, as JSON.
 
         Raises
         ------
@@ -42,6 +42,13 @@ class RuleTextCache:
             raise compacted()
         versions, texts = self._registry.row_versions.versions_of(rows).tolist(), self._texts
         found = {version: texts.get(version) for version in versions}
+        if not needs_expr:
+            names, details = list(map(catalogue.subscription_id, rows.tolist())), self._registry.details
+            for name, version, row, live_row in zip(
+                names, versions, rows.tolist(), self._registry.rows_of(names), strict=True
+            ):
+                if row == live_row:
+                    found[version] = details.of(name)[0], None
         if missing := [version for version, known in found.items() if known is None]:
             for change in self._store.changes_near(missing):
                 if change.expression is not None:

@@ -16,6 +16,7 @@ from typing import Self
 import msgspec
 import numpy as np
 
+from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_of, unqualified
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
@@ -49,7 +50,7 @@ class Details:
 
     Attributes
     ----------
-    metadata : dict of str to bytes
+    metadata : SplitDict of bytes
         JSON.
     paused : set of str
     sets : dict of str to Members
@@ -59,7 +60,7 @@ class Details:
     """
 
     def __init__(self) -> None:
-        self.metadata: dict[str, bytes] = {}
+        self.metadata: SplitDict[bytes] = SplitDict()
         self.paused: set[str] = set()
         self.sets: dict[str, Members] = {}
         self.set_of: dict[str, str] = {}
@@ -71,8 +72,8 @@ class Details:
             name = change.subscription_id
             if change.metadata is not None:
                 metadata[name] = change.metadata
-            elif metadata:
-                metadata.pop(name, None)
+            elif any(metadata.parts):
+                metadata.part_of(name).pop(name, None)
             if not change.enabled:
                 paused.add(name)
             elif paused:
@@ -118,11 +119,11 @@ class Details:
         if (set_name := self.set_of.get(name)) is not None:
             key, short_name = _set_and_id(name, set_name)
             member = set_name, self.sets[key].digests[short_name]
-        return self.metadata.get(name), name not in self.paused, member
+        return self.metadata.part_of(name).get(name), name not in self.paused, member
 
     def add(self, other: Details) -> None:
         """Add a copy of the details of other subscriptions."""
-        self.metadata |= other.metadata
+        self.metadata.add_new(other.metadata)
         self.paused |= other.paused
         self._add_sets(other.sets)
 
@@ -142,14 +143,20 @@ class Details:
 
     def write(self, file: PackedWriter) -> None:
         """Add the details to a packed file."""
-        for name, value in (("metadata", self.metadata), ("paused", self.paused), ("sets", self.sets)):
+        for name, value in (
+            ("metadata", self.metadata.joined()),
+            ("paused", self.paused),
+            ("sets", self.sets),
+        ):
             file.add(name, np.frombuffer(msgspec.msgpack.encode(value), np.uint8))
 
     @classmethod
     def read(cls, file: PackedFile) -> Self:
         """Return the details in a packed file; one of version 1 has only metadata."""
         details = cls()
-        details.metadata = msgspec.msgpack.decode(file.column("metadata").data, type=dict[str, bytes])
+        details.metadata = SplitDict(
+            msgspec.msgpack.decode(file.column("metadata").data, type=dict[str, bytes])
+        )
         if "paused" in file.names():
             details.paused = msgspec.msgpack.decode(file.column("paused").data, type=set[str])
             details._add_sets(msgspec.msgpack.decode(file.column("sets").data, type=dict[str, Members]))

@@ -33,7 +33,7 @@ MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
 _INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
-RuleTexts = Callable[[CatalogueReader, I4], Sequence[tuple[bytes | None, bytes | None]]]
+RuleTexts = Callable[[CatalogueReader, I4, bool], Sequence[tuple[bytes | None, bytes | None]]]
 """Returns the metadata and the expression of catalogue rows."""
 
 
@@ -290,7 +290,10 @@ class QueueIntake:
         for share, include in including:
             for field in include:
                 wanted[_INCLUDED.index(field), _places(share)] = True
-        texts = iter(self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)]))
+        needs_expr = bool(wanted[_INCLUDED.index("expr")].any())
+        texts = iter(
+            self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)], needs_expr)
+        )
         added: list[int] = []
         for block in blocks:
             own = wanted[:, len(added) : len(added) + len(block.rows)].T.tolist()

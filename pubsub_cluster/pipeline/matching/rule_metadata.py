@@ -71,7 +71,7 @@ def _read(files: _Files) -> RuleMetadata:
     by_id: dict[str, bytes] = {}
     for one in files.generation.changes:
         with local_copy(files.place_of(one.file)) as path:
-            by_id |= map_changes(path).details.metadata
+            by_id |= map_changes(path).details.metadata.joined()
     names = pa.array(list(by_id), pa.large_string())
     handles, positions = [np.zeros(0, np.int64)], [np.zeros(0, np.int32)]
     for path in files.generation.paths if by_id else ():

@@ -63,7 +63,7 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
     draw, queues, takes = random.Random(seed), Queues(), {}
     tenant = draw.choice(["default", "acme"])
     catalogue = Catalogue(tenant)
-    router = QueueIntake(queues, lambda _, rows: [(b"%d" % row, b"0") for row in rows])
+    router = QueueIntake(queues, lambda _, rows, __: [(b"%d" % row, b"0") for row in rows])
     add(queues, "other")
     for _ in range(6):
         owners, prefix = tuple(draw.choices(NAMES, k=3)), draw.choice(["a", "ab", "é", "z", ""])
@@ -107,7 +107,9 @@ def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
     queues, personal = Queues(), {"include": ("metadata",), "on_full": "drop_oldest"}
     numbers = [add(queues, "default", owner, owners=(owner,), **personal) for owner in ("a", "a", "ab")]
     everyone = add(queues, "default")
-    router = QueueIntake(queues, lambda _, rows: [(b"1" * (10 if row % 6 else 900), None) for row in rows])
+    router = QueueIntake(
+        queues, lambda _, rows, __: [(b"1" * (10 if row % 6 else 900), None) for row in rows]
+    )
     blocks, shares, left_out, *_ = router.route(Catalogue("default").matched("default", [range(30)]))
     assert [share.queue for share in left_out] == numbers[:2]
     assert {share.queue for share in shares} == {numbers[2], everyone}

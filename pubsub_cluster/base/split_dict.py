@@ -1,0 +1,55 @@
+"""A dictionary that grows without a long pause. Python resizes its own in one step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, MutableMapping
+from itertools import chain
+from typing import TypeVar
+
+PART_ITEMS_MAX = 1 << 17  # a resize takes a few milliseconds
+V = TypeVar("V")
+
+
+class SplitDict(MutableMapping[str, V]):
+    """Keeps each key in one of a few dictionaries. A full one gets no new key, so it is never resized."""
+
+    def __init__(self, first: dict[str, V] | None = None) -> None:
+        self.parts: list[dict[str, V]] = [first or {}]
+
+    def part_of(self, key: str) -> dict[str, V]:
+        """Return the dictionary that has a key, or else one with room for it."""
+        for part in self.parts:
+            if key in part:
+                return part
+        for part in self.parts:
+            if len(part) < PART_ITEMS_MAX:
+                return part
+        self.parts.append({})
+        return self.parts[-1]
+
+    def add_new(self, other: SplitDict[V]) -> None:
+        """Add the items of another one, which has none of these keys, in one step."""
+        for part in other.parts:
+            self.parts[0] |= part
+
+    def joined(self) -> dict[str, V]:
+        """Return a copy as one dictionary."""
+        whole: dict[str, V] = {}
+        for part in self.parts:
+            whole |= part
+        return whole
+
+    def __getitem__(self, key: str) -> V:
+        return self.part_of(key)[key]
+
+    def __setitem__(self, key: str, value: V) -> None:
+        self.part_of(key)[key] = value
+
+    def __delitem__(self, key: str) -> None:
+        del self.part_of(key)[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return chain.from_iterable(self.parts)
+
+    def __len__(self) -> int:
+        return sum(map(len, self.parts))

@@ -1,0 +1,24 @@
+"""Where the texts for queues with `include` come from."""
+
+from types import SimpleNamespace
+
+import numpy as np
+
+from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
+from pubsub_cluster.shm.catalogue import CatalogueReader
+from tests.registry.test_registry import new_registry
+
+
+def test_metadata_is_read_from_the_log_only_for_rows_that_were_replaced_since_the_match():
+    registry, asked = new_registry(), []
+    items = [{"id": name, "expr": "a = 1", "metadata": None if name == "c" else {name: 1}} for name in "abcd"]
+    log = [registry.stage_subscribe(item)[0] for item in items]
+    registry.stage_update({"id": "b", "expr": "a = 1", "metadata": {"b": 2}})
+    registry.stage_unsubscribe("d")
+    registry.apply(6)
+    reader = CatalogueReader.of(registry.catalogue)
+    store = SimpleNamespace(changes_near=lambda versions: asked.extend(versions) or log)
+    cache = RuleTextCache(SimpleNamespace(catalogue_reader=reader), registry, store)
+    found = [metadata for metadata, _ in cache.of(reader, np.array([0, 1, 2, 3, 4, 0], np.int32), False)]
+    assert found == [b'{"a":1}', b'{"b":1}', None, b'{"d":1}', b'{"b":2}', b'{"a":1}']
+    assert asked == [2, 4]
