@@ -1,4 +1,5 @@
 # Build it in the root of a checkout: docker build -f deploy/Dockerfile -t pubsub-cluster .
+# With --shm-size 1g and 3 GiB of memory it fits a million saved searches: see "Sizing" in docs/operations/deploy.md.
 FROM python:3.13-slim
 
 # The kernels are compiled for any x86-64 processor with AVX2. For others, pass --build-arg CPU=generic.

@@ -1,3 +1,4 @@
+# The memory, /dev/shm and storage below fit a million saved searches: see "Sizing" in docs/operations/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:
