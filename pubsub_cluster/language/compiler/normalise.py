@@ -93,7 +93,7 @@ def normalise(
     """
     predicates = Predicates(schema, limits, expression, is_compact)
     form = predicates.normal_form(predicates.node(expression, False, 0))
-    return form if predicates.check is None or never(form) else with_check(form, predicates.check)
+    return form if predicates.check is None or form.clauses == () else with_check(form, predicates.check)
 
 
 def normalise_literals(
@@ -109,8 +109,19 @@ def normalise_literals(
 
 
 def never(form: NormalForm) -> bool:
-    """Whether no event of the schema can match: the normal form has been folded to nothing."""
-    return form.clauses == ()
+    """Whether no event of the schema can match: each clause was folded away, or excludes its own phrase."""
+    if form.clauses is None:
+        return False
+    return all(_excludes_own_phrase(form.predicates, clause) for clause in form.clauses)
+
+
+def _excludes_own_phrase(predicates: Sequence[Predicate], clause: Sequence[int]) -> bool:
+    """Return whether a clause forbids a phrase in all the attributes in which it looks for it."""
+    negated = [one for code in clause if code & 1 and (one := predicates[code >> 1]).text_operator == _WORDS]
+    if not negated:
+        return False
+    excluded = {each for one in negated for each in one.by_attribute()}
+    return any(excluded.issuperset(predicates[code >> 1].by_attribute()) for code in clause if not code & 1)
 
 
 class Predicates:

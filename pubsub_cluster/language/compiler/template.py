@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, cast
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import names_read, shape_and_constants, with_carriers
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_phrase
-from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, never, normalise_literals
+from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, normalise_literals
 from pubsub_cluster.language.compiler.split import checked_atom, necessary_condition, undecided
 from pubsub_cluster.language.expression import (
     COMPARISONS,
@@ -145,7 +145,7 @@ class Template:
             else:
                 constants.append(checked_constant(values[slot], self._limits))
         form = self._necessary_form(meanings, values)
-        if not self._has_check or never(form):
+        if not self._has_check or form.clauses == ():
             return form
         shape, names = self._shape(meanings[: self._checked_count])
         return with_carriers(form, shape, constants, names)

@@ -1,6 +1,7 @@
 """Searches compile to few clauses and shared predicates, by a template as by the general compiler."""
 
 import pickle
+from itertools import product
 from random import Random
 
 import pytest
@@ -11,7 +12,7 @@ from pubsub_cluster.base.errors import ExpressionError, LimitError
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.compiler import from_json
 from pubsub_cluster.language.compiler.denormalise import expression_of
-from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.compiler.normalise import never, normalise
 from pubsub_cluster.language.expression import And
 from pubsub_cluster.language.lint.linter import lint
 from pubsub_cluster.language.strings import reading
@@ -95,3 +96,12 @@ def test_a_dictionary_with_attribute_access_is_not_taken_for_a_condition():
         __getattr__ = dict.__getitem__
 
     assert expression_json(Dotted(attr="a", op="exists")) == b'{"attr":"a","op":"exists"}'
+
+
+def test_joined_fields_hide_no_contradiction():
+    for wanted, one, other in product(["a", "b", "ab", "bc", "abc"], repeat=3):
+        for word in ("red", "blue"):
+            rule = search("red", list(wanted)) & ~search("red", list(one)) & ~search(word, list(other))
+            is_never = normalise(rule.expression, is_compact=False).clauses == ()
+            assert never(normalise(rule.expression)) == is_never
+            assert ("never" in [finding.code for finding in lint(rule.written)]) == is_never
