@@ -17,6 +17,7 @@ from pubsub_cluster.coordinator.activity.costliest import CostliestSubscriptions
 from pubsub_cluster.coordinator.activity.ledger import Ledger
 from pubsub_cluster.coordinator.activity.load import LoadMeter
 from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
+from pubsub_cluster.coordinator.activity.turns import TurnTimer
 from pubsub_cluster.coordinator.compilation import Compilation
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
@@ -241,6 +242,7 @@ class Components:
             refusals=self.refusals,
             delivery=self.delivery,
         )
+        self.turn = TurnTimer()
         self.load = LoadMeter(lambda: resources.own_counters()["events_matched"])
         self.publishing: PublishHandler = PublishHandler(
             resources=self.resources,
@@ -314,6 +316,7 @@ class Components:
                 "change": self.change_handler.latency.to_json(),
             },
             "coordinator_load": self.load.status(),
+            "longest_turn": self.turn.status(),
             "refusals": self.refusals.status(),
             "http": None if self.gateway is None else self.gateway.status,
             "webhooks": self.webhooks.status(),
@@ -367,6 +370,7 @@ class Components:
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,
+            "long_turns": self.turn.long_count,
         }
 
     def close(self) -> None:

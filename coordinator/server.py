@@ -152,30 +152,36 @@ class Coordinator:
     def _serve_once(self) -> None:
         """Wait for something to do, and do it. Publications alone cost no look at the other components."""
         parts, router = self.parts, self._router
-        backend, frontend = parts.backend, parts.frontend
+        backend, frontend, turn = parts.backend, parts.frontend, parts.turn
         now_s = time.monotonic()
         ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
         now_s, others = time.monotonic(), len(ready)
+        turn.begin(now_s)
         if backend.socket in ready:  # before deaths, so that a finished task is rarely run again
             others -= 1
             for child, body in backend.receive():
                 self._on_child(child, body, now_s)
+                turn.did("matches" if child is not None else "index")
         # The local socket comes last, because its requests can close the TCP socket.
         for socket in frontend.sockets[::-1]:
             if socket in ready:
                 others -= 1
                 for identity, message in frontend.receive(socket):
                     router.handle(identity, message, now_s)
+                    turn.did(getattr(message, "op", "malformed"))
         parts.publishing.place_waiting(now_s)
+        turn.did("publish")
         is_timer_due = now_s >= self._timers_due_s or not ready
         if others or is_timer_due or self._has_background or router.may_have_started_work:
             self._work_in_background(ready, is_timer_due, now_s)
+        turn.end()
 
     def _work_in_background(self, ready: Collection[object], is_timer_due: bool, now_s: float) -> None:
         parts = self.parts
-        changes, durable = parts.changes, parts.durable
+        changes, durable, turn = parts.changes, parts.durable, parts.turn
         for child in parts.backend.ended(ready):
             self._on_death(child, now_s)
+            turn.did("restart")
         if is_woken := parts.store.wake_fd in ready:
             changes.hear()
         if changes.is_due(now_s, len(ready) > is_woken):  # at most one slice per turn, to bound latency
@@ -183,16 +189,21 @@ class Coordinator:
                 parts.building.catalogue_changed()
             else:
                 changes.work()
+        turn.did("changes")
         if durable.wake_fd in ready:
             durable.poll()
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
+        turn.did("queues")
         self.carry_out(parts.building.epochs.work())
+        turn.did("index")
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
+            turn.did("timers")
         parts.publishing.place_waiting(now_s)
+        turn.did("publish")
         parts.backend.watch(
             [*parts.frontend.sockets, parts.store.wake_fd, durable.wake_fd, *parts.multicast.sockets]
         )

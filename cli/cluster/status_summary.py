@@ -108,6 +108,7 @@ def _overview(status: dict[str, Any]) -> dict[str, Any]:
         "durable_receivers": f"{receivers['count']:,} ({receivers['waiting']:,} unacknowledged, "
         f"{receivers['dropped']:,} dropped)",
         **({"queues": _queues(status["delivery_queues"])} if "delivery_queues" in status else {}),
+        **({"longest_turn": _turn(status["longest_turn"])} if "longest_turn" in status else {}),
         "restarts": f"workers {count['worker_restarts']:,}, tuner {count['tuner_restarts']:,}",
         "memory": f"{private} private, {shared} shared",
     }
@@ -119,6 +120,10 @@ def _costliest(subscriptions: list[dict[str, Any]]) -> str:
         f"{shorten(printable(one['id']), ID_WIDTH_MAX)} {number(one['ns_per_event'] / 1_000)}"
         for one in shown
     )
+
+
+def _turn(turn: dict[str, Any]) -> str:
+    return f"{1_000 * turn['seconds']:,.1f} ms in the last minute ({turn['cause']})"
 
 
 def _queues(totals: dict[str, Any]) -> str:

@@ -114,6 +114,7 @@ METRICS = (
         "notifications_missed_total", "Losses that live listeners have reported", ("notifications_missed",)
     ),
     Metric("unresponsive_children_total", "Frozen or overdue processes killed", ("watchdog", "killed")),
+    Metric("long_turns_total", "Turns of the coordinator that took seconds", ("longest_turn", "long_count")),
     Metric("retained_lost_total", "Retained events lost with the retainer", ("retained", "lost")),
     Metric("storage_damaged", "1 if the last snapshot or storage check failed", ("durable", "damaged")),
     Metric("builds_failed_total", "Index builds that failed", ("tuner", "builds_failed")),
@@ -151,6 +152,7 @@ MEMORY = Metric("memory_bytes", "Private memory of a process in bytes", ())
 REFUSALS = Metric("refusals_total", "Refused requests, batches, events and changes", ("count",))
 QUEUE_DEPTH = Metric("queue_depth", "Items waiting in a queue of the coordinator", ())
 GATEWAY_RESTARTS = Metric("gateway_restarts_total", "Restarts of the HTTP gateway", ("http", "restarts"))
+LONGEST_TURN = Metric("longest_turn_seconds", "The coordinator's longest turn in a minute", ("seconds",))
 SHARED_MEMORY = Metric("shared_memory_bytes", "Bytes of all shared memory segments", ())
 
 
@@ -177,6 +179,8 @@ class StatusCollector(Collector):
         yield from _family(WRITES_FAILING, failing)
         if "self_check" in status:  # a tenant's status has no verdict
             yield from _family(HEALTH, [({}, VERDICTS.index(health(status).verdict))])
+        if turn := status.get("longest_turn"):
+            yield from _family(LONGEST_TURN, [({"cause": turn["cause"]}, turn)])
         memory = status.get("memory", {})
         yield from _family(MEMORY, [({"process": name}, size) for name, size in memory.items()])
         if "segments" in status:

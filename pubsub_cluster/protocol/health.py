@@ -23,6 +23,7 @@ INCIDENTS = {
     "write_failures": "failed writes",
     "retained_lost": "retained events lost",
     "unresponsive_children": "unresponsive processes killed",
+    "long_turns": "long turns of the coordinator, which held up all clients",
 }
 """What each key of the status's ``incidents`` counts."""
 _STORES = {"durable": "change log", "durable_receivers": "outbox"}
