@@ -10,6 +10,7 @@ from pubsub_cluster.base.errors import (
     AuthenticationError,
     BusyError,
     ForbiddenError,
+    ProtocolError,
     PubSubError,
 )
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
@@ -102,8 +103,7 @@ class RequestRouter:
                     {"results": describe(parts.registry, parts.store, header["ids"], with_text, who)}
                 )
             case Op.LIST:
-                scope, limit = who.narrowed(header.get("owner")), header.get("limit")
-                return Reply(list_page(parts.registry, parts.store, header.get("after"), scope, limit))
+                return Reply(self._list(header, who))
             case Op.SETS:
                 return Reply({"result": sets(parts.registry.sets, header.get("name"), who.scope.tenant)})
             case Op.HELLO:
@@ -150,6 +150,14 @@ class RequestRouter:
             case Op.STOP:
                 self._stop()
         return Reply({})  # also the reply to a ping
+
+    def _list(self, header: dict[str, Any], who: Principal) -> dict[str, Any]:
+        parts = self.parts
+        if type(expired := header.get("expired", False)) is not bool:
+            raise ProtocolError("`expired` must be true or false", seen=expired)
+        by_us = parts.batches.clock.certain_us() if expired else None
+        scope = who.narrowed(header.get("owner"))
+        return list_page(parts.registry, parts.store, header.get("after"), scope, header.get("limit"), by_us)
 
     def _status_for(self, who: Principal) -> dict[str, Any]:
         """Return the status without other tenants' names and events; a named tenant gets only its own."""

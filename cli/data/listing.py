@@ -30,6 +30,7 @@ LINE_KEYS = ("id", "owner", "dialect", "expr", "valid_from", "valid_until", "met
 @click.option(
     "--set", "set_name", metavar="SET", help="List only the subscriptions of this set (see `apply`)."
 )
+@click.option("--expired", is_flag=True, help="List only subscriptions whose valid_until has passed.")
 @cluster_options
 @json_option
 def list_(
@@ -38,6 +39,7 @@ def list_(
     owner: str | None,
     set_name: str | None,
     as_json: bool,
+    expired: bool = False,
 ) -> None:
     """Print subscriptions, one per line.
 
@@ -55,13 +57,15 @@ def list_(
       pubsub-cluster list late alert-17 | jq .expr
       pubsub-cluster list > all.ndjson && pubsub-cluster load all.ndjson --data ./other
     """
+    if expired and ids:
+        raise click.UsageError("--expired cannot be combined with ids.")
     is_complete = True
     with connect() as client:
         asked: Iterable[str] = ids
-        if not ids and set_name is not None:
+        if not ids and set_name is not None and not expired:
             asked = client.set_members(set_name)
         elif not ids:
-            asked = (listed.id for listed in client.subscriptions(owner=owner or None))
+            asked = (listed.id for listed in client.subscriptions(owner=owner or None, expired=expired))
         for found in described(client, asked):
             lines = []
             for name, description in found:

@@ -209,6 +209,7 @@ def _print_made(done: str, made: Subscription, as_json: bool) -> None:
               help="File with one id per line; repeatable, - is standard input.")  # fmt: skip
 @click.option("--all-of", "owner", metavar="OWNER", help="Remove all subscriptions of this owner instead.")
 @click.option("--discard", is_flag=True, help="With --all-of, also delete their notifications in queues.")
+@click.option("--expired", is_flag=True, help="Remove all expired subscriptions, or those of --all-of.")
 @cluster_options
 @json_option
 def unsubscribe(
@@ -218,6 +219,7 @@ def unsubscribe(
     owner: str | None,
     as_json: bool,
     discard: bool = False,
+    expired: bool = False,
 ) -> None:
     """Remove subscriptions by their ids.
 
@@ -229,16 +231,25 @@ def unsubscribe(
       pubsub-cluster unsubscribe high-price alert-17
       pubsub-cluster list --set shop | jq -r .id | pubsub-cluster unsubscribe --file -
       pubsub-cluster unsubscribe --all-of ann
+      pubsub-cluster unsubscribe --expired
     """
-    if owner is not None:
+    if expired and (ids or files or discard):
+        raise click.UsageError("--expired cannot be combined with ids or --discard.")
+    if owner is not None or expired:
         if ids or files:
             raise click.UsageError("--all-of cannot be combined with ids.")
         with connect() as client:
-            count = client.unsubscribe_owner(owner, discard=discard)
+            if owner is None or expired:
+                count = client.unsubscribe_expired(owner=owner)
+            else:
+                count = client.unsubscribe_owner(owner, discard=discard)
         if as_json:
             emit_json({"removed_count": count})
         else:
-            click.echo(f"Removed {counted(count, 'subscription')} of {printable(owner)}.")
+            removed = counted(count, "expired subscription" if expired else "subscription")
+            click.echo(
+                f"Removed {removed}." if owner is None else f"Removed {removed} of {printable(owner)}."
+            )
         return
     if discard:
         raise click.UsageError("--discard requires --all-of.")

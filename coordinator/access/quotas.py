@@ -24,6 +24,7 @@ from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Chang
 BACKLOG_RETRY_AFTER_S = 1.0
 PERSONAL_PART_MIN = 0.2  # of a backlog quota, so that a stuck shared queue does not empty the personal ones
 KEPT_PART = 0.95  # of their room; dropping a little more spares the next publications a search
+_MAKE_ROOM = "Unsubscribe some (expired ones count too: `pubsub-cluster unsubscribe --expired` removes them)"
 
 
 class _Staged(NamedTuple):
@@ -90,9 +91,9 @@ class SubscriptionQuotas:
             )
         after = _size_after(change)
         if after and not before:
-            _check(limits, "subscriptions", ledger.count + 1, "Unsubscribe some")
+            _check(limits, "subscriptions", ledger.count + 1, _MAKE_ROOM)
         if after > before:
-            _check(limits, "bytes", ledger.size_bytes + after - before, "Unsubscribe some")
+            _check(limits, "bytes", ledger.size_bytes + after - before, _MAKE_ROOM)
         ledger.resize(before, after)
         ledger.staged[change.handle] = _Staged(change.version, after, earlier)
         ledger.staged.move_to_end(change.handle)

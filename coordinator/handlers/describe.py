@@ -27,6 +27,7 @@ from pubsub_cluster.protocol.messages import (
 )
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.catalogue.expiry import expired_among
 from pubsub_cluster.shm.files.change_groups import GROUP_CHANGES
 
 ROWS_PER_PAGE_MAX = 1 << 16
@@ -98,7 +99,12 @@ def _refused(error: PubSubError) -> dict[str, Any]:
 
 
 def list_page(
-    registry: Registry, store: ChangeLog, after: Any, scope: Scope = DEFAULT_SCOPE, limit: Any = None
+    registry: Registry,
+    store: ChangeLog,
+    after: Any,
+    scope: Scope = DEFAULT_SCOPE,
+    limit: Any = None,
+    expired_by_us: int | None = None,
 ) -> dict[str, Any]:
     """Return a page of live subscriptions in handle order, and the next cursor.
 
@@ -106,6 +112,8 @@ def list_page(
     ----------
     after : int or None
         ``next`` of the page before; None for the first.
+    expired_by_us : int, optional
+        List only subscriptions whose validity has ended by this time.
 
     Raises
     ------
@@ -124,6 +132,10 @@ def list_page(
         raise ProtocolError("`limit` must be an integer in range", seen=limit, limit=f"1 to {LISTED_MAX}")
     version, handle = registry.version, registry.catalogue.columns.handle
     rows, following = _rows_from(registry, first, scope)
+    if expired_by_us is not None:
+        rows = expired_among(
+            registry.catalogue.columns, registry.catalogue.counts().windows, rows, expired_by_us
+        )
     reader, row_versions = CatalogueReader.of(registry.catalogue), registry.row_versions
     versions: list[int] = []
     log_rows: set[int] = set()

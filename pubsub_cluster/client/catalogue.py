@@ -237,16 +237,14 @@ class CatalogueCalls:
             results += results_of(await self._session.ask(Op.DESCRIBE, {"ids": part, **more}), len(part))
         return results
 
-    async def remove_owner(self, owner: str) -> int:
-        """Unsubscribe all of an owner's subscriptions; return their number."""
-        if owner is None:  # it would list every owner
-            raise CallerError("`owner` must be a non-empty string", seen=owner)
+    async def remove_listed(self, owner: str | None, expired: bool = False) -> int:
+        """Unsubscribe all that `pages` yields; return their number."""
         removed_count, is_complete = 0, False
         while not is_complete:
             is_complete = True
-            async with aclosing(self.pages(owner)) as pages:
+            async with aclosing(self.pages(owner, expired)) as pages:
                 async for items in pages:
-                    # With the revision, an id that has passed to another owner meanwhile is left alone.
+                    # With the revision, a rule that was renewed, or passed to another owner, is left alone.
                     named = [{"id": item["id"], "if_revision": item["revision"]} for item in items]
                     for error in await self.remove(named):
                         if error is None:
@@ -257,15 +255,17 @@ class CatalogueCalls:
                             raise error
         return removed_count
 
-    async def pages(self, owner: str | None) -> AsyncGenerator[list[dict[str, Any]], None]:
+    async def pages(
+        self, owner: str | None, expired: bool = False
+    ) -> AsyncGenerator[list[dict[str, Any]], None]:
         """Yield the items of all pages of the `list` request."""
         after: int | None = 0
         while after is not None:
-            items, after = await self.page(after, LISTED_MAX, owner)
+            items, after = await self.page(after, LISTED_MAX, owner, expired)
             yield items
 
     async def page(
-        self, after: int, limit: int, owner: str | None
+        self, after: int, limit: int, owner: str | None, expired: bool = False
     ) -> tuple[list[dict[str, Any]], int | None]:
         """Return the items of one page, and where the next begins."""
         fields: dict[str, Any] = {"after": after}
@@ -273,6 +273,8 @@ class CatalogueCalls:
             fields["limit"] = limit
         if owner is not None:
             fields["owner"] = owner
+        if expired:
+            fields["expired"] = True
         while True:
             page = (await self._session.ask(Op.LIST, fields)).header
             if page["items"] or page["next"] != after:  # else the cluster is still indexing its rows

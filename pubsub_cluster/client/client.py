@@ -180,6 +180,7 @@ class Client:
     update_many = _bulk(_blocking(Calls.update_many))
     unsubscribe = _blocking(Calls.unsubscribe)
     unsubscribe_many = _bulk(_blocking(Calls.unsubscribe_many))
+    unsubscribe_expired = _blocking(Calls.unsubscribe_expired)
     unsubscribe_owner = _blocking(Calls.unsubscribe_owner)
     describe = _blocking(Calls.describe)
     explain = _blocking(Calls.explain)

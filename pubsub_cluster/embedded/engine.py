@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Self
 
+import numpy as np
 import orjson
 
 from pubsub_cluster.api.changes import (
@@ -27,6 +28,7 @@ from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_findings
 from pubsub_cluster.api.splitting import split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import CallerError, DuplicateIdError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
@@ -61,6 +63,7 @@ from pubsub_cluster.protocol.messages import (
 )
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.catalogue.expiry import expired_among
 
 PRIVATE_ROWS_MAX = 1 << 20
 _UPDATE_FIELDS = UPDATE_ITEM_FIELDS._replace(optional=CHANGEABLE_KEYS)  # an engine has no revisions
@@ -199,6 +202,20 @@ class Engine:
                 answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(known_id, chunk)))
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
+
+    def unsubscribe_expired(self) -> int:
+        """Remove all subscriptions whose ``valid_until`` has passed; return their number."""
+        with self._locks.state:
+            ids = self._table.ids[self._rows(expired=True)].tolist()
+            for chunk in chunks_of(ids):
+                self._table.change_many(Op.UNSUBSCRIBE, chunk)
+        return len(ids)
+
+    def _rows(self, expired: bool) -> I8:
+        rows, catalogue = self._table.live_rows().astype(np.int64), self._table.registry.catalogue
+        if not expired:
+            return rows
+        return expired_among(catalogue.columns, catalogue.counts().windows, rows, self._clock.certain_us())
 
     def _change(
         self, stage: Callable[[Registry, Any], Any], item: dict[str, Any], replace: bool = False
@@ -428,11 +445,11 @@ class Engine:
             ids: list[str] = self._table.ids[self._table.live_rows()].tolist()
         return iter(ids)
 
-    def subscriptions(self) -> Iterator[Listed]:
-        """Iterate over (id, handle, expression) as of this call, oldest first."""
+    def subscriptions(self, *, expired: bool = False) -> Iterator[Listed]:
+        """Iterate over (id, handle, expression) as of this call, oldest first; all, or the `expired`."""
         table = self._table
         with self._locks.state:
-            rows = table.live_rows()
+            rows = self._rows(expired)
             ids, handles = table.ids[rows].tolist(), table.reader.columns.handle[rows].tolist()
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
 

@@ -104,7 +104,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.UPDATE: Fields(frozenset({"items"})),
     Op.UNSUBSCRIBE: Fields(frozenset({"ids"})),
     Op.DESCRIBE: Fields(frozenset({"ids"}), frozenset({"expressions"})),
-    Op.LIST: Fields(optional=frozenset({"after", "owner", "limit"})),
+    Op.LIST: Fields(optional=frozenset({"after", "owner", "limit", "expired"})),
     Op.PUBLISH: Fields(
         frozenset({"batch", "batch_id", "publisher"}),
         frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run", "unopened"}),

@@ -47,6 +47,10 @@ class Clock:
         """Return the time that a batch without `at` would get now."""
         return self.last_us if self._injected else max(self.last_us, _now_us())
 
+    def certain_us(self) -> int:
+        """Return the time by which to delete expired rules. After a wrong jump, `peek_us` stays ahead."""
+        return self.last_us if self._injected else _now_us()
+
     def ahead_us(self) -> int:
         """Return how long this clock will stand still, because the system clock has stepped back."""
         ahead_us = 0 if self._injected else self.last_us - _now_us()

@@ -518,7 +518,7 @@ class Staging:
         """Return the change that `subscribe` would stage, and the form of its expression."""
         limits, handle = self.limits, self.next_handle
         if (live := self._count_live() + self._staged_live + 1) > limits.subscriptions_max:
-            what, remedy = "live subscriptions", "Unsubscribe some."
+            what, remedy = "live subscriptions", "Unsubscribe some; expired ones count too."
             check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
         body = item.body() if type(item) is ChangeItem else item
         record = record_of(body, limits)

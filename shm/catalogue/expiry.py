@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 
@@ -17,6 +17,15 @@ def unexpired(columns: CatalogueColumns, window_count: int, rows: I4, now_us: in
     """Return those of `rows` whose validity has not ended by `now_us`, in the same order."""
     expired = columns.window_row[:window_count][columns.window_until[:window_count] <= now_us]
     return rows[~np.isin(rows, expired)] if len(expired) else rows
+
+
+def expired_among(columns: CatalogueColumns, window_count: int, rows: I8, now_us: int) -> I8:
+    """Return those of `rows` that have expired by `now_us`, in the same order, without reading others."""
+    if not window_count:
+        return rows[:0]
+    at = columns.window_row[: window_count - 1].searchsorted(rows.astype(np.int32))
+    expired: I8 = rows[(columns.window_row[at] == rows) & (columns.window_until[at] <= now_us)]
+    return expired
 
 
 def last_expiry_us(columns: CatalogueColumns, window_count: int, now_us: int) -> int:

@@ -123,6 +123,17 @@ def test_subscriptions_are_listed_and_deleted_by_owner(served, http):
     assert matching(http, n=1) == ["s0", "s2", "s4"]
 
 
+def test_expired_subscriptions_are_listed_and_deleted(http):
+    ends = {"old": "2020-01-01T00:00:00Z", "new": "2200-01-01T00:00:00Z"}
+    http.post("/v1/subscriptions", json=[{"id": id, "expr": "n = 1", "valid_until": ends[id]} for id in ends])
+    assert [one["id"] for one in http.get("/v1/subscriptions?expired=true").json()["items"]] == ["old"]
+    assert http.delete("/v1/subscriptions?expired=false").status_code == 422
+    assert http.delete("/v1/subscriptions?expired=true&discard=true").status_code == 422
+    assert http.delete("/v1/subscriptions?expired=true&owner=other").json() == {"removed": 0}
+    assert http.delete("/v1/subscriptions?expired=true").json() == {"removed": 1}
+    assert matching(http, n=1) == ["new"]
+
+
 def test_a_set_is_applied_read_and_deleted(http):
     exported = {"Name": "big", "EventPattern": '{"n": [2]}', "State": "ENABLED"}
     body = {"rules": [{"id": "a", "expr": "n = 1"}, exported], "queues": {"q": {}}}

@@ -631,7 +631,9 @@ export interface paths {
         post: operations["load_subscriptions"];
         /**
          * Delete Subscriptions
-         * @description Remove all subscriptions of an owner. After an error, some may be left: repeat the request.
+         * @description Remove all subscriptions of an owner, or the expired ones.
+         *
+         *     After an error, some may be left: repeat the request.
          */
         delete: operations["delete_subscriptions"];
         options?: never;
@@ -3832,6 +3834,8 @@ export interface operations {
             query?: {
                 /** @description `next` of the previous page. */
                 after?: number;
+                /** @description Only those whose `valid_until` has passed. */
+                expired?: boolean;
                 limit?: number;
                 /** @description Only this owner's. */
                 owner?: string | null;
@@ -3926,10 +3930,13 @@ export interface operations {
     };
     delete_subscriptions: {
         parameters: {
-            query: {
+            query?: {
                 /** @description Also delete the owner's waiting notifications. */
                 discard?: boolean;
-                owner: string;
+                /** @description Only those whose `valid_until` has passed. */
+                expired?: boolean;
+                /** @description Required without `expired`. */
+                owner?: string | null;
             };
             header?: {
                 /** @description A retry with the same key gets the first response. */

@@ -77,6 +77,13 @@ export class Subscriptions {
     return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
   }
 
+  /** Removes all expired subscriptions, or those of one `owner`, and returns their number. */
+  async deleteExpired(options: ChangeOptions & { owner?: string } = {}): Promise<number> {
+    const { owner, ...rest } = options;
+    const call = { ...rest, query: { owner, expired: true } };
+    return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
+  }
+
   /** Creates many subscriptions, from rules or a file's text. It succeeds if any is valid, so check `refused`. */
   async load(rules: readonly Rule[] | string, options: Query<"load_subscriptions"> & ChangeOptions = {}) {
     const { signal, idempotencyKey, ...query } = options;

@@ -181,6 +181,7 @@ export const scenarios: Record<string, (client: Client, options: ClientOptions) 
     );
     same(listed[0]?.etag, (await subscriptions.get("listed-a")).etag);
     same((await subscriptions.load(listed, { replace: true })).replaced, 3);
+    same(await subscriptions.deleteExpired({ owner }), 0);
     same(await subscriptions.deleteByOwner(owner), 3);
     same((await subscriptions.get("listed-other")).state, "active");
   },

@@ -268,7 +268,9 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         With `discard`, also delete the owner's waiting notifications in all queues that the caller may use,
         and what those remember of the subscriptions. Dead letters stay.
         """
-        count = await self._catalogue.remove_owner(owner)
+        if owner is None:  # it would list every owner
+            raise CallerError("`owner` must be a non-empty string", seen=owner)
+        count = await self._catalogue.remove_listed(owner)
         is_forgetting = False  # a discard in one keyed queue has all of them forget removed subscriptions
         for queue in await self.queue_list() if discard else ():
             name, remembers = queue["name"], bool(queue.get("remembered"))
@@ -280,6 +282,13 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                     await self.queue_discard(name, owner=owner)
                     is_forgetting |= remembers
         return count
+
+    async def unsubscribe_expired(self, *, owner: str | None = None) -> int:
+        """Remove all expired subscriptions, or one owner's, a page at a time; return their number.
+
+        One that is renewed meanwhile stays.
+        """
+        return await self._catalogue.remove_listed(owner, expired=True)
 
     async def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
         """Return the fields of one subscription that `describe_many` names; `expression` adds ``expr``.
@@ -327,19 +336,22 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         return await self._catalogue.describe(ids, expressions)
 
-    async def subscriptions(self, *, owner: str | None = None) -> AsyncGenerator[Listed, None]:
+    async def subscriptions(
+        self, *, owner: str | None = None, expired: bool = False
+    ) -> AsyncGenerator[Listed, None]:
         """Yield all subscriptions, or those of one owner, oldest first, fetching one page at a time.
 
         A subscription that exists throughout is yielded exactly once, with an expression it had during the
         iteration. One added or removed meanwhile may or may not appear.
+        With `expired`, only those whose ``valid_until`` has passed are yielded.
         """
-        async with aclosing(self._catalogue.pages(owner)) as pages:
+        async with aclosing(self._catalogue.pages(owner, expired)) as pages:
             async for items in pages:
                 for listed in _listed(items):
                     yield listed
 
     async def subscription_page(
-        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None
+        self, after: int = 0, limit: int = 1_000, *, owner: str | None = None, expired: bool = False
     ) -> tuple[list[Listed], int | None]:
         """Return one page of `subscriptions`, and the `after` of the next page; None after the last.
 
@@ -347,7 +359,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         if limit < 1:
             raise CallerError("`limit` must be at least 1", seen=limit)
-        items, following = await self._catalogue.page(after, limit, owner)
+        items, following = await self._catalogue.page(after, limit, owner, expired)
         return _listed(items), following
 
     # -- events ------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Annotated, Any, TypeVar
 
 from fastapi import APIRouter, Query, Request, Response
+from fastapi.exceptions import RequestValidationError
 from starlette.convertors import PathConvertor, register_url_convertor
 
 from pubsub_cluster.base.errors import (
@@ -43,6 +44,7 @@ from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, State, name_t
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 
 T = TypeVar("T")
+Expired = Annotated[bool, Query(description="Only those whose `valid_until` has passed.")]
 
 
 class _AnyText(PathConvertor):
@@ -59,9 +61,10 @@ async def list_subscriptions(
     after: Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")] = 0,
     limit: Annotated[int, Query(ge=1, le=LISTED_MAX)] = 100,
     owner: Annotated[str | None, Query(min_length=1, description="Only this owner's.")] = None,
+    expired: Expired = False,
 ) -> Response:
     """Return a page of subscriptions. One that exists throughout is on exactly one page."""
-    listed, following = await caller.client.subscription_page(after, limit, owner=owner)
+    listed, following = await caller.client.subscription_page(after, limit, owner=owner, expired=expired)
     items = []
     # The expressions are read again, so that each belongs to the revision beside it.
     for found in await caller.client.describe_many([one.id for one in listed], expressions=True):
@@ -77,11 +80,22 @@ async def list_subscriptions(
 @router.delete("", response_model=Removed)
 async def delete_subscriptions(
     caller: CurrentCaller,
-    owner: Annotated[str, Query(min_length=1)],
+    owner: Annotated[str | None, Query(min_length=1, description="Required without `expired`.")] = None,
+    expired: Expired = False,
     discard: Annotated[bool, Query(description="Also delete the owner's waiting notifications.")] = False,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
-    """Remove all subscriptions of an owner. After an error, some may be left: repeat the request."""
+    """Remove all subscriptions of an owner, or the expired ones.
+
+    After an error, some may be left: repeat the request.
+    """
+    if expired:
+        if discard:
+            raise CallerError("`expired` cannot be combined with `discard`", remedy="Leave one of them out.")
+        return json_response({"removed": await caller.client.unsubscribe_expired(owner=owner)})
+    if owner is None:
+        missing = {"type": "missing", "loc": ("query", "owner"), "msg": "Field required", "input": None}
+        raise RequestValidationError([missing])
     return json_response({"removed": await caller.client.unsubscribe_owner(owner, discard=discard)})
 
 
