@@ -18,6 +18,7 @@ from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.resize import resize
+from pubsub_cluster.coordinator.handlers.scans import Scans, Steps
 from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.handlers.stats import stats
@@ -47,6 +48,7 @@ class RequestRouter:
     def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
         self.parts, self._stop = parts, stop
         self.refuses_work = self.may_have_started_work = False
+        self.scans = Scans(self._answer)
 
     @fault_point("client.message")
     def handle(self, identity: bytes, message: Message | PublishRequest | PubSubError, now_s: float) -> None:
@@ -60,19 +62,31 @@ class RequestRouter:
             return
         try:
             reply = self._route(identity, message, now_s)
-            frames = None if reply is None else reply.frames(message.request)
-        except PubSubError as error:
-            parts.refusals.add("requests", error.code, error.condition)
-            if error.code == "bad_message":
-                parts.resources.count.add("messages_refused", 1)
-            if isinstance(error, AuthenticationError | ForbiddenError):
-                parts.access.denied(identity, message.op, error)
-            frames = Reply({}, error=error).frames(message.request)
-        except Exception as error:  # includes replies that cannot be encoded
-            log.exception("request %s failed", message.op)
-            frames = defect(f"the request `{message.op}` failed", error).frames(message.request)
-        if frames is not None:
-            (parts.commands if is_command(message) else parts.frontend).send(identity, frames)
+        except Exception as error:
+            self._answer(identity, message, error)
+        else:
+            if reply is not None:
+                self._answer(identity, message, reply)
+
+    def _answer(self, identity: bytes, message: Message | PublishRequest, outcome: Reply | Exception) -> None:
+        reply = outcome if isinstance(outcome, Reply) else self._refusal(identity, message.op, outcome)
+        try:
+            frames = reply.frames(message.request)
+        except Exception as error:  # it cannot be encoded
+            frames = self._refusal(identity, message.op, error).frames(message.request)
+        (self.parts.commands if is_command(message) else self.parts.frontend).send(identity, frames)
+
+    def _refusal(self, identity: bytes, op: str, error: Exception) -> Reply:
+        parts = self.parts
+        if not isinstance(error, PubSubError):
+            log.error("request %s failed", op, exc_info=error)
+            return defect(f"the request `{op}` failed", error)
+        parts.refusals.add("requests", error.code, error.condition)
+        if error.code == "bad_message":
+            parts.resources.count.add("messages_refused", 1)
+        if isinstance(error, AuthenticationError | ForbiddenError):
+            parts.access.denied(identity, op, error)
+        return Reply({}, error=error)
 
     def _route(self, identity: bytes, message: Message | PublishRequest, now_s: float) -> Reply | None:
         parts = self.parts
@@ -105,7 +119,9 @@ class RequestRouter:
             case Op.LIST:
                 return Reply(self._list(header, who))
             case Op.SETS:
-                return Reply({"result": sets(parts.registry.sets, header.get("name"), who.scope.tenant)})
+                steps = sets(parts.registry, header.get("name"), who.scope.tenant)
+                self.scans.start(who.scope.tenant, identity, message, steps)
+                return None
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
                 is_compiling = parts.compilation.status() is not None
@@ -128,8 +144,8 @@ class RequestRouter:
             case Op.ACCOUNT:
                 return Reply({"result": parts.accounts.answer(header)})
             case Op.STATS:
-                items = stats(parts.registry, parts.matched, parts.delivery.counters, header, who.scope)
-                return Reply({"since": parts.started_us, "items": items})
+                self.scans.start(who.scope.tenant, identity, message, self._stats(header, who))
+                return None
             case Op.TUNE:
                 return Reply(parts.tune_handler.answer(header, message.request))
             case Op.SCHEMA:
@@ -150,6 +166,11 @@ class RequestRouter:
             case Op.STOP:
                 self._stop()
         return Reply({})  # also the reply to a ping
+
+    def _stats(self, header: dict[str, Any], who: Principal) -> Steps[Reply]:
+        parts = self.parts
+        items = yield from stats(parts.registry, parts.matched, parts.delivery.counters, header, who.scope)
+        return Reply({"since": parts.started_us, "items": items})
 
     def _list(self, header: dict[str, Any], who: Principal) -> dict[str, Any]:
         parts = self.parts

@@ -198,6 +198,8 @@ class Coordinator:
         turn.did("queues")
         self.carry_out(parts.building.epochs.work())
         turn.did("index")
+        if self._router.scans.busy:
+            turn.did(self._router.scans.work())
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
@@ -209,12 +211,18 @@ class Coordinator:
         )
         self._router.may_have_started_work = False
         self._has_background = (
-            not changes.idle or durable.active or parts.building.epochs.busy or parts.summaries.busy
+            not changes.idle
+            or durable.active
+            or parts.building.epochs.busy
+            or parts.summaries.busy
+            or self._router.scans.busy
         )
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
+        if self._router.scans.busy:
+            return 0
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
         if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
             return 0  # these queues need them soon, and an empty poll runs the timers

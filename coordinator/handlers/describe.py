@@ -131,7 +131,7 @@ def list_page(
     if type(limit) is not int or not 1 <= limit <= LISTED_MAX:
         raise ProtocolError("`limit` must be an integer in range", seen=limit, limit=f"1 to {LISTED_MAX}")
     version, handle = registry.version, registry.catalogue.columns.handle
-    rows, following = _rows_from(registry, first, scope)
+    rows, following = rows_from(registry, first, scope)
     if expired_by_us is not None:
         rows = expired_among(
             registry.catalogue.columns, registry.catalogue.counts().windows, rows, expired_by_us
@@ -162,7 +162,7 @@ def list_page(
     return {"items": items, "next": following, "version": version}
 
 
-def _rows_from(registry: Registry, first: int, scope: Scope) -> tuple[I8, int | None]:
+def rows_from(registry: Registry, first: int, scope: Scope) -> tuple[I8, int | None]:
     """Return live rows of a scope in handle order from the handle `first`, and the next handle to read."""
     catalogue, no_rows = registry.catalogue, np.zeros(0, np.int64)
     handle = catalogue.columns.handle[: catalogue.counts().rows]

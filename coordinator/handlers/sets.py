@@ -4,13 +4,34 @@ from __future__ import annotations
 
 from typing import Any
 
+import orjson
+
 from pubsub_cluster.base.tenants import check_label, qualified, tenant_of, unqualified
+from pubsub_cluster.coordinator.handlers.scans import Steps
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.files.details import Members
 
+SLICED_ATTEMPTS = 2
 
-def sets(named: dict[str, Members], name: Any, tenant: str) -> dict[str, int]:
+
+def sets(registry: Registry, name: Any, tenant: str) -> Steps[Reply]:
     """Return the size of each set by name or, with a `name`, the digests of its members by id."""
-    if name is not None:
-        return named.get(qualified(tenant, check_label(name, "set")), Members()).digests
-    mine = sorted(key for key in named if tenant_of(key) == tenant)
-    return {unqualified(key): len(named[key].digests) for key in mine}
+    if name is None:
+        mine = sorted(key for key in registry.sets if tenant_of(key) == tenant)
+        return Reply({"result": {unqualified(key): len(registry.sets[key].digests) for key in mine}})
+    key, attempt = qualified(tenant, check_label(name, "set")), 0
+    while True:
+        members, attempt = registry.sets.get(key, Members()), attempt + 1
+        change_count, encoded = members.change_count, list[bytes]()
+        for part in filter(None, members.digests.parts):
+            # The reply shows one moment, so a set that keeps changing is at last read without a pause.
+            if encoded and attempt <= SLICED_ATTEMPTS:
+                yield
+                if registry.sets.get(key) is not members or members.change_count != change_count:
+                    break
+            encoded += b",", orjson.dumps(part)[1:-1]
+        else:
+            text = b"".join([b"{", *encoded[1:], b"}"])
+            yield
+            return Reply({"result": orjson.Fragment(text)})

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
-import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import ProtocolError, UnknownIdError
-from pubsub_cluster.base.tenants import Scope, qualified
+from pubsub_cluster.base.tenants import Scope, qualified, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
+from pubsub_cluster.coordinator.handlers.describe import rows_from
+from pubsub_cluster.coordinator.handlers.scans import Steps
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
@@ -21,7 +24,7 @@ MICROSECONDS = 1_000_000
 
 def stats(
     registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any], scope: Scope
-) -> list[dict[str, Any]]:
+) -> Steps[list[dict[str, Any]]]:
     """Return the counters of the named, or the top, subscriptions, owners or groups.
 
     Raises
@@ -49,27 +52,26 @@ def stats(
     if names is not None:
         names = [qualified(scope.tenant, name) for name in names]
     if kind == "subscription":
-        items = _subscriptions(registry, matched, names, top, scope)
+        if names is None:
+            names = yield from _most_matched(registry, matched, top, scope)
+        items = _subscriptions(registry, matched, names)
     else:
-        items = _owners(registry, matched, sent, sent.most(top, scope.has_owner) if names is None else names)
+        items = []
+        for name in sent.most(top, scope.has_owner) if names is None else filter(scope.has_owner, names):
+            items.append((yield from _owner(registry, matched, name)) | sent.of(name)._asdict())
     items = [item for item in items if scope.has_owner(item["owner"])]
     unqualify_results(items)
     return items
 
 
-def _subscriptions(
-    registry: Registry, matched: MatchCounters, names: list[Any] | None, top: int, scope: Scope
-) -> list[dict[str, Any]]:
-    if names is None:
-        found = _live(registry, _most_matched(registry, matched, top, scope).tolist(), top)
-    else:
-        found = []
-        for name in names:
-            try:
-                text, _, live = registry.live(name)
-            except UnknownIdError:
-                continue
-            found.append((text, live.handle, live.owner))
+def _subscriptions(registry: Registry, matched: MatchCounters, names: list[Any]) -> list[dict[str, Any]]:
+    found = []
+    for name in names:
+        try:
+            text, _, live = registry.live(name)
+        except UnknownIdError:
+            continue
+        found.append((text, live.handle, live.owner))
     counts, last_s = matched.of(np.array([handle for _, handle, _ in found], np.uint64))
     return [
         {"id": name, "handle": handle, "owner": owner, "matches": count, "last_match": _instant(last)}
@@ -77,65 +79,35 @@ def _subscriptions(
     ]
 
 
-def _most_matched(
-    registry: Registry, matched: MatchCounters, top: int, scope: Scope
-) -> npt.NDArray[np.uint64]:
-    """Return handles in a scope, those with the most matches first."""
-    if registry.is_all_in(scope):
-        return matched.most(2 * top + COUNTED_ITEMS_MAX)  # some may have been removed
-    handles = registry.catalogue.columns.handle[registry.live_rows(scope)]
-    counts = matched.of(handles)[0].astype(np.int64)
-    hit = np.flatnonzero(counts)
-    return handles[hit[np.lexsort((handles[hit], -counts[hit]))[:top]]]
+def _most_matched(registry: Registry, matched: MatchCounters, top: int, scope: Scope) -> Steps[list[str]]:
+    """Return ids in a scope: those with the most matches first, and of equal ones the oldest."""
+    best: list[tuple[int, str]] = []
+    for rows in _pages(registry, scope):
+        counts = matched.of(registry.catalogue.columns.handle[rows])[0].astype(np.int64)
+        more = np.flatnonzero(counts > (best[-1][0] if len(best) == top else 0))
+        more = more[np.argsort(-counts[more], kind="stable")[:top]]
+        ids = map(CatalogueReader.of(registry.catalogue).subscription_id, rows[more].tolist())
+        best = sorted([*best, *zip(counts[more].tolist(), ids, strict=True)], key=lambda one: -one[0])[:top]
+        yield
+    return [name for _, name in best]
 
 
-def _live(registry: Registry, handles: list[int], count: int) -> list[tuple[str, int, str]]:
-    """Return (id, handle, owner) of the first live subscriptions among some."""
-    columns = registry.catalogue.columns
-    handle_of = columns.handle[: registry.catalogue.counts().rows]
-    while not registry.by_handle.follow(handle_of):
-        pass
-    reader = CatalogueReader.of(registry.catalogue)
-    found: list[tuple[str, int, str]] = []
-    for handle in handles:
-        rows, _ = registry.by_handle.window(handle_of, handle, 1)
-        rows = rows[(handle_of[rows] == np.uint64(handle)) & (columns.removed_version[rows] == 0)]
-        if len(rows):
-            row = int(rows[-1])
-            found.append((reader.subscription_id(row), handle, reader.owner_name(int(columns.owner[row]))))
-        if len(found) == count:
-            break
-    return found
+def _owner(registry: Registry, matched: MatchCounters, name: str) -> Steps[dict[str, Any]]:
+    count = match_count = latest_s = 0
+    for rows in _pages(registry, Scope(tenant_of(name), unqualified(name))):
+        counts, last_s = matched.of(registry.catalogue.columns.handle[rows])
+        count, match_count = count + len(rows), match_count + int(counts.sum())
+        latest_s = int(last_s.max(initial=latest_s))
+        yield
+    return {"owner": name, "subscriptions": count, "matches": match_count, "last_match": _instant(latest_s)}
 
 
-def _owners(
-    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, names: list[str]
-) -> list[dict[str, Any]]:
-    items = []
-    for name in names:
-        handles = _handles_of(registry, name)
-        counts, last_s = matched.of(handles)
-        matches = {
-            "owner": name,
-            "subscriptions": len(handles),
-            "matches": int(counts.sum()),
-            "last_match": _instant(int(last_s.max(initial=0))),
-        }
-        items.append({**matches, **sent.of(name)._asdict()})
-    return items
-
-
-def _handles_of(registry: Registry, owner: Any) -> npt.NDArray[np.uint64]:
-    """Return the handles of an owner's live subscriptions."""
-    number = registry.catalogue.owner_number(owner) if isinstance(owner, str) else None
-    if number is None:
-        return np.zeros(0, np.uint64)
-    columns, rows = registry.catalogue.columns, registry.catalogue.counts().rows
-    registry.by_owner.follow(columns.owner[:rows])  # a step; `rows_of` scans what is not indexed yet
-    mine = registry.by_owner.rows_of(columns.owner[:rows], number, rows)
-    assert mine is not None
-    handles: npt.NDArray[np.uint64] = columns.handle[mine[columns.removed_version[mine] == 0]]
-    return handles
+def _pages(registry: Registry, scope: Scope) -> Iterator[I8]:
+    """Yield the live rows of a scope. A compaction may renumber them between two pages."""
+    first: int | None = 0
+    while first is not None:
+        rows, first = rows_from(registry, first, scope)
+        yield rows
 
 
 def _groups(sent: DeliveryCounters, names: list[Any] | None, top: int) -> list[dict[str, Any]]:

@@ -15,7 +15,6 @@ import numpy.typing as npt
 
 COUNTED_MAX = 1 << 25
 SECOND_MAX = (1 << 32) - 1
-LOOKED_AT = 1 << 16  # counters scanned per block
 
 
 class MatchCounters:
@@ -59,20 +58,6 @@ class MatchCounters:
         counts, last_s = np.zeros(len(handles), np.uint64), np.zeros(len(handles), np.int64)
         counts[counted], last_s[counted] = self._counts[places], self._last_s[places]
         return counts, last_s
-
-    def most(self, count: int) -> npt.NDArray[np.uint64]:
-        """Return the top `count` handles by matches."""
-        self._make_room()
-        places, least = np.zeros(0, np.int64), np.uint64(0)
-        for first in range(0, min(self._end, self._counted_max), LOOKED_AT):
-            more = np.flatnonzero(self._counts[first : first + LOOKED_AT] > least)
-            if len(more):  # seldom, after the first few
-                places = np.append(places, first + more)
-                found = self._counts[places]
-                places = places[np.lexsort((places, -found.astype(np.int64)))[:count]]
-                least = self._counts[places[-1]] if len(places) == count else least
-        lap = (self._end - 1 - places) // self._counted_max
-        return (places + lap * self._counted_max).astype(np.uint64)
 
     def _places(
         self, handles: npt.NDArray[np.uint64]

@@ -529,6 +529,7 @@ class ChangeQueue:
         if (change := request.set_change) is not None:
             outcome = {"error": request.error, "applied_count": 0 if request.error else len(change.changes)}
             self._answer(request.key, {**change.report(), **outcome, "version": self._registry.version})
+            self._registry.staging.leftovers += change.pools()
             return
         fields = {"results": request.results, "version": self._registry.version}
         if request.made and self._retained is not None and self._retained.active:

@@ -282,13 +282,19 @@ class SetChange:
         """Undo the staging of some changes; none is left when `changes` is empty."""
         staging = self._registry.staging
         if self._discarded_forms is None:
-            self._discarded_forms = staging.take(len(self.changes))[1]  # to free them in steps
+            taken, self._discarded_forms = staging.take(len(self.changes))  # to free them in steps
+            staging.leftovers.append(taken)
             staging.forget(self._registry.version)
         last = self.changes[-BATCH_RULES:]
         del self.changes[-BATCH_RULES:], self._discarded_forms[-BATCH_RULES:]
         # No client has seen the new handles, so they are free again.
         staging.next_handle -= sum(change.operation == SUBSCRIBE for change in last)
         self._scoped.quotas.refund(self._tenant, last)
+
+    def pools(self) -> list[object]:
+        """Return what may be large and is not needed after the reply."""
+        runs = [run for run in self._rehearsed or () if isinstance(run, Run)]  # of a refused set
+        return [self.changes, *([run] for run in runs)]
 
     def report(self) -> dict[str, Any]:
         """Return the fields of the reply."""

@@ -77,7 +77,7 @@ class CatalogueCompactor:
         self._failed = failed
         self._build: wire.Built | None = None
         self._move: CatalogueCutover | None = None
-        self._leftovers: list[Any] = []
+        self._leftovers = registry.staging.leftovers
         self._is_settling = False
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
         self._tidy_up_throttle = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
@@ -105,8 +105,9 @@ class CatalogueCompactor:
     @property
     def busy(self) -> bool:
         """Whether there is work that can run now."""
-        has_rest = bool(self._leftovers) or self._is_settling
-        return has_rest or (self._move is not None and not self._is_level)
+        if self._move is not None:
+            return not self._is_level
+        return bool(self._leftovers) or self._is_settling
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until the next slice is due."""
@@ -155,7 +156,8 @@ class CatalogueCompactor:
         self._moved()
         instructions = self._scheduler.release_held()
         self.moves += 1
-        self._leftovers, self._is_settling = old.take_dictionaries(), True
+        self._leftovers += old.take_dictionaries()
+        self._is_settling = True
         old.close()
         _release_later(move)
         self.last = {
@@ -166,7 +168,7 @@ class CatalogueCompactor:
         return instructions
 
     def _tidy_up(self) -> None:
-        """Free the old epoch's objects in slices, to avoid a long pause."""
+        """Free the objects of the old epoch and of large sets in slices, to avoid a long pause."""
         if self._is_settling:
             self._is_settling = self._registry.settle(INDEX_BUCKETS)
         else:

@@ -68,6 +68,10 @@ groups:
         expr: increase(pubsub_cluster_unresponsive_children_total[15m]) > 0
         labels: {severity: warning}
         annotations: {summary: "A frozen or overdue process was replaced; the log names it."}
+      - alert: PubSubClusterLongTurn
+        expr: increase(pubsub_cluster_long_turns_total[15m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "The coordinator held up all clients; longest_turn_seconds has the cause."}
       - alert: PubSubClusterProcessesRestarting
         expr: >-
           increase(pubsub_cluster_worker_restarts_total[15m]) > 2

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping
-from itertools import chain
+from collections.abc import Iterable, Iterator, MutableMapping
+from itertools import chain, islice, repeat
+from operator import contains
 from typing import TypeVar
 
 PART_ITEMS_MAX = 1 << 17  # a resize takes a few milliseconds
@@ -21,16 +22,26 @@ class SplitDict(MutableMapping[str, V]):
         for part in self.parts:
             if key in part:
                 return part
+        return self._with_room()
+
+    def _with_room(self) -> dict[str, V]:
         for part in self.parts:
             if len(part) < PART_ITEMS_MAX:
                 return part
         self.parts.append({})
         return self.parts[-1]
 
-    def add_new(self, other: SplitDict[V]) -> None:
-        """Add the items of another one, which has none of these keys, in one step."""
-        for part in other.parts:
-            self.parts[0] |= part
+    def add_new(self, items: Iterable[tuple[str, V]]) -> None:
+        """Add items whose keys it does not have; this is much faster than `update`."""
+        coming = iter(items)
+        for key, value in coming:
+            part = self._with_room()
+            part[key] = value
+            part.update(islice(coming, PART_ITEMS_MAX - len(part)))
+
+    def pairs(self) -> Iterator[tuple[str, V]]:
+        """Yield what `items` does, without looking each key up."""
+        return chain.from_iterable(part.items() for part in self.parts)
 
     def joined(self) -> dict[str, V]:
         """Return a copy as one dictionary."""
@@ -38,6 +49,9 @@ class SplitDict(MutableMapping[str, V]):
         for part in self.parts:
             whole |= part
         return whole
+
+    def __contains__(self, key: object) -> bool:
+        return any(map(contains, self.parts, repeat(key)))
 
     def __getitem__(self, key: str) -> V:
         return self.part_of(key)[key]

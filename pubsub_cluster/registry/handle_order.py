@@ -12,7 +12,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
 
-FOLLOWED_ROWS_MAX = 1 << 20  # in one go: about 5 ms
+FOLLOWED_ROWS_MAX = 1 << 18  # in one go: about a millisecond
 
 
 class HandleOrder:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import qualified, tenant_of
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
@@ -25,6 +26,7 @@ class HeldChanges:
     Parameters
     ----------
     changes : list of Change
+        Of one set.
     forms : list of Form or None
         Of each change; the list is emptied on the way.
     row_count : int
@@ -34,7 +36,7 @@ class HeldChanges:
 
     Attributes
     ----------
-    before : dict
+    before : SplitDict
         By id: the row and the details of a subscription that a step has changed.
     sets : dict of str to Members
         `Details.sets` as it was.
@@ -44,11 +46,33 @@ class HeldChanges:
         self, changes: list[Change], forms: list[Form | None], row_count: int, details: Details
     ) -> None:
         self.changes, self.row_count = changes, row_count
-        self.before: dict[str, RowAndDetails] = {}
+        self.before: SplitDict[RowAndDetails] = SplitDict()
         self.sets = details.sets.copy()
         self._details, self._done = details, 0
         self._forms = forms
         self._forms.reverse()  # taken from the end, so that they are freed step by step
+        first = changes[0]
+        member = first.member or details.of(first.subscription_id)[2]
+        # The removal of an adopted subscription names no set, but the change after it does.
+        set_name, _ = member or next(filter(None, (one.member for one in changes)))
+        key = self._key = qualified(tenant_of(first.owner), set_name)
+        self._old = self.sets.get(key, Members())
+        self._uncopied = self._old.digests.parts[::-1] if key in self.sets else []
+        self._new = Members(checksum=self._old.checksum)
+        self._new.digests.parts.clear()
+
+    def copy_some(self) -> bool:
+        """Copy a part of the set's members, for the changes to work on; return False if none was left."""
+        if not self._uncopied:
+            return False
+        self._new.digests.parts.append(self._uncopied.pop().copy())
+        if not self._uncopied:
+            self._details.sets[self._key] = self._new
+        return True
+
+    def pools(self) -> list[object]:
+        """Return what is large and not needed after the last step."""
+        return [self.changes, *self.before.parts, *self._old.digests.parts]
 
     @property
     def is_done(self) -> bool:
@@ -69,15 +93,7 @@ class HeldChanges:
 
     def remember(self, changes: Sequence[Change], rows_of: Callable[[list[str]], list[int]]) -> None:
         """Keep what some changes are about to replace; `rows_of` finds the current rows of ids."""
-        details = self._details
-        touched = {(change.owner, change.member[0]) for change in changes if change.member}
         replacing = [change for change in changes if change.operation != SUBSCRIBE]
         for change, row in zip(replacing, rows_of([one.subscription_id for one in replacing]), strict=True):
             if 0 <= row < self.row_count and change.subscription_id not in self.before:
-                _, _, member = known = details.of(change.subscription_id)
-                self.before[change.subscription_id] = row, known
-                if member:
-                    touched.add((change.owner, member[0]))
-        for key in {qualified(tenant_of(owner), name) for owner, name in touched}:
-            if (members := details.sets.get(key)) is not None and members is self.sets.get(key):
-                details.sets[key] = Members(members.digests.copy(), members.checksum)
+                self.before[change.subscription_id] = row, self._details.of(change.subscription_id)

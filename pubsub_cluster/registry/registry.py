@@ -376,6 +376,8 @@ class Registry:
             )
             self.catalogue.hold()
         held = self._held
+        if held.copy_some():
+            return False
         if not held.is_done:
             changes, forms = held.next_step()
             held.remember(changes, self.rows_of)
@@ -388,6 +390,7 @@ class Registry:
         if key and self._named_counts is not None:
             self._named_counts[key] += len(self._live) - self.live_count
         self._show(held.changes)
+        self.staging.leftovers += held.pools()
         if self.on_change is not None:
             self.on_change()
         return True

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, MutableMapping, Sequence
 from functools import partial
 from itertools import compress, count, groupby, repeat
 from operator import add, attrgetter, sub
@@ -30,6 +30,7 @@ from pubsub_cluster.base.errors import (
     UnknownIdError,
 )
 from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.normalise import never
@@ -63,6 +64,7 @@ from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNS
 _UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
+LARGE_CHANGES = 16_384  # a dictionary of more takes milliseconds to resize or to free
 QUICK_SIZE_BYTES_MAX = 4_096  # a few milliseconds of parsing
 # Many owners often have the same rule. The vocabulary does not cache rules with a check, so their forms are
 # cached here. Rules with `$seq` or `$str` are not, because a short one can expand to a huge form.
@@ -235,6 +237,8 @@ class Staging:
         Expressions so far that took more than looking their predicates up.
     guard : callable or None
         Sees each valid change just before it is staged, and may raise to refuse it.
+    leftovers : list
+        The lists and dictionaries that a large set has left, which the coordinator frees in slices.
     """
 
     def __init__(
@@ -271,7 +275,8 @@ class Staging:
         self._revision_of, self._expression_of = revision_of, expression_of
         self._ensure_capacity = ensure_capacity
         self._count_live, self._staged_live = count_live, 0  # applied; net staged
-        self._overlay: dict[str, Change] = {}  # by id: the last staged change
+        self.leftovers: list[Any] = []
+        self._overlay: MutableMapping[str, Change] = {}  # by id: the last staged change
         self._changes: list[Change] = []  # in version order
         self._forms: list[Form | None] = []  # of each change, as it is stored; None for a removal
         self._reservations: deque[tuple[int, CatalogueCounts]] = deque()  # until a version is applied
@@ -568,6 +573,8 @@ class Staging:
         self._reservations.append((self.next_version + len(changes) - 1, reserved))
         self.next_handle += sum(are_new[: len(changes)])
         self._staged_live += sum([ADDED[change.operation] for change in changes])
+        if len(self._overlay) >= LARGE_CHANGES and isinstance(self._overlay, dict):
+            self._overlay = SplitDict(self._overlay)
         self._stage_all(changes, prepared.forms[: len(changes)])
         return changes
 
@@ -732,6 +739,9 @@ class Staging:
 
     def take(self, change_count: int) -> tuple[list[Change], list[Form | None]]:
         """Return the next staged changes, which are durable, and their forms; `settle` them when applied."""
+        if change_count == len(self._changes):  # copying a large set would take long
+            taken, self._changes, self._forms = (self._changes, self._forms), [], []
+            return taken
         taken = self._changes[:change_count], self._forms[:change_count]
         del self._changes[:change_count], self._forms[:change_count]
         return taken
@@ -740,7 +750,7 @@ class Staging:
         """Drop applied changes, at least one, from the staging state."""
         overlay, reservations, version = self._overlay, self._reservations, changes[-1].version
         if version == self.next_version - 1:  # nothing else is staged
-            overlay.clear()
+            self._clear_overlay()
             reservations.clear()
             self.reserved, self._staged_live = NO_COUNTS, 0
             return
@@ -754,12 +764,17 @@ class Staging:
         taken = map(sum, zip(NO_COUNTS, *released, strict=True))
         self.reserved = CatalogueCounts(*map(sub, self.reserved, taken))
 
+    def _clear_overlay(self) -> None:
+        if type(self._overlay) is SplitDict:
+            self.leftovers += self._overlay.parts
+        self._overlay = {}
+
     def forget(self, version: int) -> None:
         """Discard all staged changes; `version` is the last applied one."""
         self._changes, self._forms = [], []
         self._reservations.clear()
         self.reserved = NO_COUNTS
         self._staged_live = 0
-        self._overlay.clear()
+        self._clear_overlay()
         self.next_version = version + 1
         # Handles are never reused, so the ones given to the forgotten changes stay unused.

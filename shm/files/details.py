@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from functools import reduce
 from itertools import repeat
 from operator import xor
@@ -22,19 +23,28 @@ from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
 
 
-class Members(msgspec.Struct):
+class _StoredMembers(msgspec.Struct):
+    digests: dict[str, int] = {}
+    checksum: int = 0
+
+
+@dataclass(slots=True)
+class Members:
     """The subscriptions of a named set.
 
     Attributes
     ----------
-    digests : dict of str to int
+    digests : SplitDict of int
         By id, without the tenant.
     checksum : int
         The exclusive or of all digests.
+    change_count : int
+        Grows with every change, so that a reader that pauses can tell.
     """
 
-    digests: dict[str, int] = {}
+    digests: SplitDict[int] = field(default_factory=SplitDict)
     checksum: int = 0
+    change_count: int = field(default=0, compare=False)
 
 
 def _set_and_id(name: str, set_name: str) -> tuple[str, str]:
@@ -52,18 +62,18 @@ class Details:
     ----------
     metadata : SplitDict of bytes
         JSON.
-    paused : set of str
+    paused : SplitDict of None
     sets : dict of str to Members
         By qualified name. A set exists while it has members.
-    set_of : dict of str to str
+    set_of : SplitDict of str
         The name of each member's set, without the tenant.
     """
 
     def __init__(self) -> None:
         self.metadata: SplitDict[bytes] = SplitDict()
-        self.paused: set[str] = set()
+        self.paused: SplitDict[None] = SplitDict()
         self.sets: dict[str, Members] = {}
-        self.set_of: dict[str, str] = {}
+        self.set_of: SplitDict[str] = SplitDict()
 
     def follow(self, changes: Iterable[Change]) -> None:
         """Apply changes of any kind, in order."""
@@ -75,10 +85,10 @@ class Details:
             elif any(metadata.parts):
                 metadata.part_of(name).pop(name, None)
             if not change.enabled:
-                paused.add(name)
-            elif paused:
-                paused.discard(name)
-            if name in set_of:
+                paused[name] = None
+            elif any(paused.parts):
+                paused.part_of(name).pop(name, None)
+            if self.sets and name in set_of:
                 self._leave(name)
             if change.member is not None:
                 self._join(name, *change.member)
@@ -91,49 +101,52 @@ class Details:
         key, short_name = _set_and_id(names[0], set_name)
         skipped = len(names[0]) - len(short_name)
         joined = self.sets.get(key) or self.sets.setdefault(key, Members())
-        joined.digests.update(zip([name[skipped:] for name in names], digests, strict=True))
+        joined.change_count += 1
+        joined.digests.add_new(zip([name[skipped:] for name in names], digests, strict=True))
         joined.checksum = reduce(xor, digests, joined.checksum)
-        self.set_of.update(zip(names, repeat(set_name)))
-        self.metadata.update(
-            {one.subscription_id: one.metadata for one in changes if one.metadata is not None}
+        self.set_of.add_new(zip(names, repeat(set_name)))
+        self.metadata.add_new(
+            (one.subscription_id, one.metadata) for one in changes if one.metadata is not None
         )
-        self.paused.update([one.subscription_id for one in changes if not one.enabled])
+        self.paused.add_new((one.subscription_id, None) for one in changes if not one.enabled)
 
     def _join(self, name: str, set_name: str, digest: int) -> None:
         key, short_name = _set_and_id(name, set_name)
         members = self.sets.get(key) or self.sets.setdefault(key, Members())
         members.digests[short_name] = digest
         members.checksum ^= digest
+        members.change_count += 1
         self.set_of[name] = sys.intern(set_name)
 
     def _leave(self, name: str) -> None:
-        key, short_name = _set_and_id(name, self.set_of.pop(name))
+        key, short_name = _set_and_id(name, self.set_of.part_of(name).pop(name))
         members = self.sets[key]
-        members.checksum ^= members.digests.pop(short_name)
-        if not members.digests:
+        members.checksum ^= members.digests.part_of(short_name).pop(short_name)
+        members.change_count += 1
+        if not any(members.digests.parts):
             del self.sets[key]
 
     def of(self, name: str) -> tuple[bytes | None, bool, tuple[str, int] | None]:
         """Return ``metadata``, ``enabled`` and ``member`` of a subscription, as in `Change`."""
         member = None
-        if (set_name := self.set_of.get(name)) is not None:
+        if self.sets and (set_name := self.set_of.part_of(name).get(name)) is not None:
             key, short_name = _set_and_id(name, set_name)
             member = set_name, self.sets[key].digests[short_name]
         return self.metadata.part_of(name).get(name), name not in self.paused, member
 
     def add(self, other: Details) -> None:
         """Add a copy of the details of other subscriptions."""
-        self.metadata.add_new(other.metadata)
-        self.paused |= other.paused
-        self._add_sets(other.sets)
+        self.metadata.add_new(other.metadata.pairs())
+        self.paused.add_new(other.paused.pairs())
+        for key, members in other.sets.items():
+            self._add_members(key, members)
 
-    def _add_sets(self, sets: dict[str, Members]) -> None:
-        for key, members in sets.items():
-            prefix, set_name = prefix_of(tenant_of(key)), unqualified(key)
-            mine = self.sets.setdefault(key, Members())
-            mine.digests |= members.digests
-            mine.checksum ^= members.checksum
-            self.set_of |= dict.fromkeys([prefix + name for name in members.digests], set_name)
+    def _add_members(self, key: str, members: Members) -> None:
+        prefix, set_name = prefix_of(tenant_of(key)), unqualified(key)
+        mine = self.sets.setdefault(key, Members())
+        mine.digests.add_new(members.digests.pairs())
+        mine.checksum ^= members.checksum
+        self.set_of.add_new(zip([prefix + name for name in members.digests], repeat(set_name)))
 
     def copy(self) -> Details:
         """Return an independent copy."""
@@ -145,8 +158,11 @@ class Details:
         """Add the details to a packed file."""
         for name, value in (
             ("metadata", self.metadata.joined()),
-            ("paused", self.paused),
-            ("sets", self.sets),
+            ("paused", list(self.paused)),
+            (
+                "sets",
+                {key: _StoredMembers(one.digests.joined(), one.checksum) for key, one in self.sets.items()},
+            ),
         ):
             file.add(name, np.frombuffer(msgspec.msgpack.encode(value), np.uint8))
 
@@ -158,6 +174,10 @@ class Details:
             msgspec.msgpack.decode(file.column("metadata").data, type=dict[str, bytes])
         )
         if "paused" in file.names():
-            details.paused = msgspec.msgpack.decode(file.column("paused").data, type=set[str])
-            details._add_sets(msgspec.msgpack.decode(file.column("sets").data, type=dict[str, Members]))
+            paused = msgspec.msgpack.decode(file.column("paused").data, type=list[str])
+            details.paused.add_new(zip(paused, repeat(None)))
+            for key, one in msgspec.msgpack.decode(
+                file.column("sets").data, type=dict[str, _StoredMembers]
+            ).items():
+                details._add_members(key, Members(SplitDict(one.digests), one.checksum))
         return details

@@ -230,7 +230,7 @@ class FragmentWriter:
         if record.metadata is not None:
             self._details.metadata[name] = record.metadata
         if not record.enabled:
-            self._details.paused.add(name)
+            self._details.paused[name] = None
             form = PAUSED
         return name, record.owner, form, valid_from, valid_until, expression, handle
 

@@ -72,7 +72,7 @@ def test_import_keeps_subscriptions_paused(tmp_path: Path) -> None:
     )
     store = open_store(config_of(tmp_path, tmp_path / "layout"), tmp_path)
     registry = recovered(store, tmp_path)
-    assert registry.details.paused == {"s5"}
+    assert set(registry.details.paused) == {"s5"}
     assert CatalogueReader.of(registry.catalogue).normal_form(registry.live("s5")[1]).clauses == ()
     store.close()
 

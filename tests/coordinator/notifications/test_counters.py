@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pubsub_cluster.coordinator.notifications import delivery_counters as module
-from pubsub_cluster.coordinator.notifications import match_counters
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 
@@ -22,33 +21,27 @@ PLACES = 8
     steps=st.lists(
         st.tuples(st.integers(0, 5), st.lists(st.integers(1, 2 * PLACES), max_size=6)), max_size=20
     ),
-    looked_at=st.sampled_from([1, 3, 1_000]),
 )
 def test_matches_are_counted_for_the_newest_subscriptions(
-    first: int, steps: list[tuple[int, list[int]]], looked_at: int
+    first: int, steps: list[tuple[int, list[int]]]
 ) -> None:
     end = [first]
     plain: Counter[int] = Counter()
     last: dict[int, int] = {}
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(match_counters, "LOOKED_AT", looked_at)
-        counters = MatchCounters(lambda: end[0], PLACES)
-        for second, (made, back) in enumerate(steps, start=1):
-            end[0] += made
-            handles = [end[0] - one for one in back if end[0] > one]
-            counters.add(np.array(handles, np.uint64), second)
-            plain.update(handles)
-            last.update(dict.fromkeys(handles, second))
-            for gone in [one for one in plain if one < end[0] - PLACES]:
-                del plain[gone], last[gone]
-        asked = np.arange(0, end[0] + 2, dtype=np.uint64)
-        asked = asked[asked < end[0]]
-        counts, last_s = counters.of(asked)
-        assert dict(enumerate(counts.tolist())) == {one: plain[one] for one in asked.tolist()}
-        assert last_s.tolist() == [last.get(one, 0) for one in asked.tolist()]
-        most = counters.most(3).tolist()
-        assert [plain[one] for one in most] == sorted(plain.values(), reverse=True)[:3]
-        assert len(set(most)) == len(most)
+    counters = MatchCounters(lambda: end[0], PLACES)
+    for second, (made, back) in enumerate(steps, start=1):
+        end[0] += made
+        handles = [end[0] - one for one in back if end[0] > one]
+        counters.add(np.array(handles, np.uint64), second)
+        plain.update(handles)
+        last.update(dict.fromkeys(handles, second))
+        for gone in [one for one in plain if one < end[0] - PLACES]:
+            del plain[gone], last[gone]
+    asked = np.arange(0, end[0] + 2, dtype=np.uint64)
+    asked = asked[asked < end[0]]
+    counts, last_s = counters.of(asked)
+    assert dict(enumerate(counts.tolist())) == {one: plain[one] for one in asked.tolist()}
+    assert last_s.tolist() == [last.get(one, 0) for one in asked.tolist()]
 
 
 @pytest.mark.parametrize(("second", "stored"), [(-(1 << 43), 0), (1 << 43, (1 << 32) - 1)])

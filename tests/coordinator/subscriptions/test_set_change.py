@@ -25,8 +25,8 @@ from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
+from pubsub_cluster.coordinator.handlers import sets as handler
 from pubsub_cluster.coordinator.handlers.describe import list_page
-from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
@@ -40,7 +40,7 @@ from pubsub_cluster.registry import held
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.catalogue.copy import copy_live_rows
-from pubsub_cluster.shm.catalogue.cutover import Copy
+from pubsub_cluster.shm.catalogue.cutover import Copy, free_some
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 
 STEP, SIZE, TURNS_MAX = 8, 60, 5_000
@@ -61,6 +61,18 @@ def second_rules() -> Rules:
         if n >= 2 * SIZE // 3
     }
     return {name: rules[name] for name in NAMES[SIZE // 3 :]}
+
+
+def finished(steps):
+    while True:
+        try:
+            next(steps)
+        except StopIteration as done:
+            return orjson.loads(orjson.dumps(done.value.fields["result"]))
+
+
+def sets(registry, name, tenant):
+    return finished(handler.sets(registry, name, tenant))
 
 
 def stored_form(registry: Registry, name: str) -> Any:
@@ -85,7 +97,7 @@ class Loop:
         self.queue.submit_set(b"set", ("set",), self.set_change(rules, dry_run))
 
     def set_change(self, rules: Rules, dry_run: bool = False) -> SetChange:
-        known = sets(self.registry.sets, "s", self.tenant)
+        known = sets(self.registry, "s", self.tenant)
         put = [
             [digest, {"id": name, **item}]
             for name, (digest, item) in rules.items()
@@ -135,7 +147,7 @@ class Loop:
         return (
             (registry.version, registry.live_count, counts.rows, described),
             registry.catalogue.columns.removed_version[: counts.rows].tolist(),
-            (dict(sets(registry.sets, "s", self.tenant)), sets(registry.sets, None, self.tenant)),
+            (dict(sets(registry, "s", self.tenant)), sets(registry, None, self.tenant)),
             len(list_page(registry, self.store, None, Scope(self.tenant))["items"]),
         )
 
@@ -144,7 +156,7 @@ class Loop:
         restarted.replay(self.store.replay)
         assert (restarted.version, restarted.sets) == (self.registry.version, self.registry.sets)
         assert restarted.live_count == self.registry.live_count
-        for name in sets(restarted.sets, "s", self.tenant):
+        for name in sets(restarted, "s", self.tenant):
             stored = qualified(self.tenant, name)
             assert restarted.live(stored)[2] == self.registry.live(stored)[2]
             assert stored_form(restarted, stored) == stored_form(self.registry, stored)
@@ -157,6 +169,8 @@ def rehearsal(request: Any, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(params=[DEFAULT_SCOPE.tenant, "shop"])
 def loop(request: Any, rehearsal: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Loop]:
+    monkeypatch.setattr("pubsub_cluster.base.split_dict.PART_ITEMS_MAX", 2 * STEP)
+    monkeypatch.setattr("pubsub_cluster.registry.staging.LARGE_CHANGES", STEP)
     monkeypatch.setattr(change_queue, "SET_SLICE_S", -1)  # one step in each turn
     for module, name in (
         (change_queue, "STEP_CHANGES_MAX"),
@@ -391,3 +405,34 @@ def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int |
     compactor.work()
     assert compactor.moves == 1
     loop.assert_log_agrees()
+
+
+def test_a_set_that_is_read_in_steps_shows_one_moment(loop: Loop) -> None:
+    versions = first_rules(), second_rules()
+    allowed = [{name: digest for name, (digest, _) in rules.items()} for rules in versions]
+    loop.apply(versions[0])
+    assert len(list(handler.sets(loop.registry, "s", loop.tenant))) >= SIZE // (2 * STEP)
+    for change_count in (1, 2):
+        reading = handler.sets(loop.registry, "s", loop.tenant)
+        for number in range(change_count):
+            next(reading)
+            loop.apply(versions[(change_count + number) % 2])
+            while leftovers := loop.registry.staging.leftovers:
+                free_some(leftovers)
+        assert finished(reading) in allowed
+    reading = handler.sets(loop.registry, "s", loop.tenant)
+    next(reading)
+    for name in (names := list(sets(loop.registry, "s", loop.tenant)))[:: len(names) - 1]:
+        loop.change(Op.UNSUBSCRIBE, name)
+    loop.run()
+    assert list(finished(reading)) == names[1:-1]
+
+
+def test_no_dictionary_has_the_size_of_a_set(loop: Loop) -> None:
+    details, staging = loop.registry.details, loop.registry.staging
+    for rules in (first_rules(), second_rules()):
+        loop.apply(rules)
+    (members,) = details.sets.values()
+    parts = [part for split in (members.digests, details.set_of, details.paused) for part in split.parts]
+    assert max(map(len, parts + [one for one in staging.leftovers if type(one) is dict])) <= 3 * STEP
+    assert max(map(len, staging.leftovers)) >= SIZE  # the changes were not freed with the reply
