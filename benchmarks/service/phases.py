@@ -6,6 +6,7 @@ import contextlib
 import gc
 import json
 import multiprocessing
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -25,7 +26,7 @@ from pubsub_cluster.benchmarks.marketplace import Event
 PAGE_RULES = 10_000
 BATCH_EVENTS, WARM_UP_EVENTS, TIMED_EVENTS = 500, 2_000, 5_000
 CHECKED_EVENTS, CHECKED_EDITS = 200, 50
-CONNECT_S, POLL_S, AFTER_SWAP_S = 0.5, 0.5, 3.0
+CONNECT_S, POLL_S, AFTER_SWAP_S, SYNC_GAP_S = 0.5, 0.5, 3.0, 0.03
 UNINDEXED_SHARE_MAX, BUILD_START_S_MAX, WAIT_S_MAX = 0.01, 15.0, 1_800.0
 SECONDS_PER_TRICKLED_EVENT = 3  # of the other phases, so that the ratio to `steady` keeps its meaning
 GAP_S_MIN, GAP_S_SPREAD = 1.05, 0.8
@@ -182,15 +183,31 @@ class Run:
             sleep_until(traffic.start_s + self._plan.seconds / 6)
             generation, watch = self._client.status()["generation"], Stopwatch()
             self._client.tune_now()
+            syncs_s: list[float] = []
             while self._client.status()["generation"] == generation:
                 if watch.wall_s() > WAIT_S_MAX:
                     raise SystemExit(f"no swap came within {WAIT_S_MAX:.0f} s of asking for a build")
-                time.sleep(POLL_S)
+                syncs_s += self._syncs(POLL_S)
             swap_s = watch.wall_s()
-            time.sleep(AFTER_SWAP_S)
-            return {"swap after [s]": swap_s}
+            syncs_s += self._syncs(AFTER_SWAP_S)
+            figures = {"swap after [s]": swap_s} | percentiles("bare sync", syncs_s)
+            if turn := self._client.status().get("longest_turn"):  # 0.2.0 has none
+                figures["longest turn [ms]"] = 1e3 * turn["seconds"]
+            return figures
         finally:
             traffic.prolonged.unlink()
+
+    def _syncs(self, seconds: float) -> list[float]:
+        """Time small durable writes outside the cluster, to tell the disk's pauses from the cluster's."""
+        times_s, whole = [], Stopwatch()
+        with open(self._plan.data_dir.with_name("probe"), "ab", buffering=0) as file:
+            while whole.wall_s() < seconds:
+                watch = Stopwatch()
+                file.write(b".")
+                os.fdatasync(file.fileno())
+                times_s.append(watch.wall_s())
+                time.sleep(SYNC_GAP_S)
+        return times_s
 
     def _check_edits(self) -> None:
         """Publish events made for the old and the new rules; random ones would hardly ever meet them."""
