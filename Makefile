@@ -23,6 +23,7 @@
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #   make queue-faults         500 kills around three queues, with poison, quotas, resets and restores
+#   make soak                 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
 # DEMO_FLAGS=--no-spark skips the demo's Spark step, and the download of Spark and Java.
@@ -31,7 +32,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
-.PHONY: peers demo test test-fast test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
+.PHONY: peers demo test test-fast test-long test-all test-integration test-latest constraints matchers slow faults durable-faults queue-faults soak lint format types docs docs-check kernels kernels-interpreted kernels-checked matcher-kernels wheel-check clean help
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -168,6 +169,9 @@ DURABLE_KILLS := 50,50
 
 queue-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/queue_faults.py
+
+soak: $(VENV)/.installed-dev
+	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
 
 PEERS_FLAGS ?= --keep
 

@@ -123,11 +123,14 @@ class Receivers:
 class Publisher(threading.Thread):
     """Publishes throughout the run and records which batches were answered."""
 
+    PAUSE_S_MAX = 0.01
+
     def __init__(self, data_dir: Path, number: int, seed: int, outcome: Outcome) -> None:
         super().__init__(daemon=True)
         self._data_dir, self._name, self._outcome = data_dir, f"publisher{number}", outcome
         self._draw = random.Random(f"{number}-{seed}")
         self.sent: dict[Key, int] = {}
+        self.waits: list[tuple[float, float]] = []
         self.answered: set[Key] = set()
         self.stopping = threading.Event()
 
@@ -139,8 +142,10 @@ class Publisher(threading.Thread):
                 number = 0
                 while not self.stopping.is_set():
                     number += 1
+                    begin_s = time.monotonic()
                     self._publish(client, f"b{number}")
-                    self.stopping.wait(0.01 * self._draw.random())
+                    self.waits.append((begin_s, time.monotonic()))
+                    self.stopping.wait(self.PAUSE_S_MAX * self._draw.random())
         except Exception as error:
             self._outcome.violations.append(f"{self._name} ended: {type(error).__name__}: {error}")
 

@@ -26,6 +26,7 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -334,20 +335,28 @@ class Run:
 
 def run(seed: int, faults: int, kinds: tuple[str, ...] = ()) -> Outcome:
     """Inject the faults of `kinds`, then random ones up to `faults` kills, and check the result."""
-    outcome, start_s = Outcome("queues", seed, tuple(WEIGHTS)), time.monotonic()
+
+    def disturb(running: Run) -> None:
+        first, weights = list(kinds), WEIGHTS | OTHER_WEIGHTS
+        while first or running.outcome.kills.total() < faults:
+            wait_for_progress(running.publishers, running.outcome)
+            running.fault(
+                first.pop(0) if first else running.draw.choices(*zip(*weights.items(), strict=True))[0]
+            )
+
+    return checked("queues", seed, disturb)
+
+
+def checked(name: str, seed: int, disturb: Callable[[Run], None]) -> Outcome:
+    """Start a run, pass it to `disturb`, and check the result."""
+    outcome, start_s = Outcome(name, seed, tuple(WEIGHTS)), time.monotonic()
     base = Path(tempfile.mkdtemp(prefix="psc-", dir="/tmp"))
     (base / "points").mkdir()
     with contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.dict(os.environ, {VARIABLE: str(base / "points")}))
         stack.enter_context(mock.patch.object(session, "SILENCE_S", SILENCE_S))
         try:
-            running, first = Run(base, stack, outcome), list(kinds)
-            weights = WEIGHTS | OTHER_WEIGHTS
-            while first or outcome.kills.total() < faults:
-                wait_for_progress(running.publishers, outcome)
-                running.fault(
-                    first.pop(0) if first else running.draw.choices(*zip(*weights.items(), strict=True))[0]
-                )
+            disturb(running := Run(base, stack, outcome))
             running.finish()
         except (AssertionError, OSError, PubSubError) as error:
             outcome.violations.append(f"the run ended early: {type(error).__name__}: {error}")

@@ -1,0 +1,25 @@
+"""A short run of `soak`, and its checks."""
+
+from collections import Counter
+
+import pytest
+import soak
+
+
+@pytest.mark.cluster
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_neither_tenant_loses_a_notification():
+    outcome, peaks = soak.run(seed=1, seconds=8, alert_count=100)
+    assert not outcome.violations
+    assert all(outcome.counts[name] for name in ("received", "storms", "refreshes", "backups"))
+    assert all(sum(peaks, Counter())[name] for name in ("memory", "/dev/shm", "disk"))
+
+
+def test_steady_growth_is_found():
+    peaks = [Counter(disk=100 * third, memory=500) for third in (1, 2, 3)]
+    assert soak.growth(peaks) == ["disk grew from 200 to 300 MiB"]
+
+
+def test_a_restart_excuses_only_its_own_time():
+    assert soak.longest_wait_s([(0, 1), (10, 40)], [(5, 25), (50, 60)]) == 15
