@@ -154,6 +154,7 @@ class Coordinator:
         parts, router = self.parts, self._router
         backend, frontend, turn = parts.backend, parts.frontend, parts.turn
         now_s = time.monotonic()
+        self._has_background |= bool(parts.publishing.lines)
         ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
         now_s, others = time.monotonic(), len(ready)
         turn.begin(now_s)
@@ -195,6 +196,7 @@ class Coordinator:
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
+        parts.publishing.lines.work()
         turn.did("queues")
         self.carry_out(parts.building.epochs.work())
         turn.did("index")
@@ -224,6 +226,7 @@ class Coordinator:
         if self._router.scans.busy:
             return 0
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
+        wait_s = min(wait_s, parts.publishing.lines.wait_s(now_s))
         if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
             return 0  # these queues need them soon, and an empty poll runs the timers
         return math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))

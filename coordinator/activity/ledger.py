@@ -18,6 +18,7 @@ from pubsub_cluster.coordinator.activity.recorder import ActivityRecorder
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.shm.buffers.counters import CounterWriter
@@ -28,6 +29,7 @@ HELD_SIZE_BYTES_MAX = 4 << 20
 """Payloads and results that may wait for the timer."""
 HELD_BATCHES_MAX, HELD_S_MAX = 8, 0.5
 """The timer leaves a few batches for later, because counting one costs almost as much as several."""
+STEP_MATCHES = 1 << 17
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -64,6 +66,14 @@ class Ledger:
         if self._size_bytes > HELD_SIZE_BYTES_MAX:
             self.settle()
 
+    def count_in_steps(self, batch: OpenBatch) -> Steps[None]:
+        """Count the matches of a storm by subscription, which would make `settle` take long."""
+        rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
+        for first in range(0, len(rows), STEP_MATCHES):
+            self.matched.add(handles.take(rows[first : first + STEP_MATCHES]), batch.now_us // 1_000_000)
+            yield None
+        batch.is_counted = True
+
     def tick(self, now_s: float) -> None:
         """Settle, unless only a few recent batches are waiting."""
         if not 0 < len(self._finished) <= HELD_BATCHES_MAX or now_s - self._finished[0][2] >= HELD_S_MAX:
@@ -97,6 +107,7 @@ class Ledger:
         self.count.add("matches", sum([batch.match_count for batch in batches]))
         for error in errors:
             self.refusals.add("events", error["code"], error["condition"])
+        batches = [batch for batch in batches if not batch.is_counted]
         alike = groupby(batches, lambda batch: (batch.catalogue, batch.now_us // 1_000_000))
         for (catalogue, second), some in alike:
             rows = b"".join(

@@ -156,16 +156,19 @@ class Dispatcher:
         batch_id: str,
         events_json: Callable[[list[int]], list[bytes]],
         locate: GroupLocator | None = None,
-    ) -> None:
-        """Send each listener its matches from one publication.
+        room_bytes: int | None = None,
+    ) -> int | None:
+        """Send each listener its matches from one publication, or from a slice of it.
 
         Each event is encoded once. Notifications beyond `NOTIFIED_SIZE_BYTES_MAX` are dropped, and the loss
-        is reported later.
+        is reported later. Returns what is left of that limit, which is the `room_bytes` of the next slice.
         """
         if not len(merged.rows):
-            return
+            return room_bytes
         tenant, listeners = tenant_of(publisher), self.listeners
         source = Source(catalogue, len(prefix_of(tenant)), events_json)
+        if room_bytes is not None:
+            source.room_bytes = room_bytes
         fields = {"publisher": unqualified(publisher), "batch_id": batch_id}
         if listeners.has_single_owners:
             notified = build_notifications(merged, listeners, catalogue, owner_count)
@@ -175,6 +178,7 @@ class Dispatcher:
                 self._notify_owners(notified, source, fields, locate, tenant == DEFAULT_TENANT)
         if (stream := listeners.stream(tenant)) is not None:
             self._notify_stream(stream, merged, source, fields)
+        return source.room_bytes
 
     def _notify_owners(
         self,

@@ -5,9 +5,10 @@ A worker writes the body of each reply (`shm.buffers.results`), so that only its
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from functools import partial
 from typing import Any
 
@@ -32,6 +33,7 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
@@ -41,6 +43,8 @@ from pubsub_cluster.shm.buffers.slab import BatchSlab
 from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.system.fault_points import fault_point
 
+LIVE_MATCHES_MAX = 1 << 17  # in one step; each step sends every listener a push of its own
+GROUP_S_MAX = 0.02  # then the other publications of a group wait for another turn
 _BODY_KINDS = {
     (Answer.NONE, False): results.NO_BODY,
     (Answer.NONE, True): results.NO_BODY,
@@ -146,66 +150,99 @@ class BatchService:
         if batch.chunk_idx is not None:
             self._slab.release(batch.chunk_idx)
 
-    def answer(self, batch: OpenBatch) -> Answered:
-        """Notify owners of a batch's result and return its replies; an exception fails only this batch."""
+    def answer(self, batch: OpenBatch, waiting: Container[str]) -> tuple[Answered, list[int]]:
+        """Notify owners of a batch's result; an exception fails only this batch.
+
+        Returns the replies, and which of them must first go through `notify_in_steps`: those of storms, and
+        those of the `waiting` tenants.
+        """
         try:
-            answered = _replies(batch)
-            delivery = self._delivery
-            if delivery.unmatched or delivery.active or self._durable.active:
-                answered = [
-                    (publication, self._notify(batch, publication, reply, span))
-                    for (publication, reply), span in zip(answered, batch.spans(), strict=True)
-                ]
-                delivery.multicast.flush()
+            answered, later = _replies(batch), []
+            if self._delivery.unmatched or self._delivery.active or self._durable.active:
+                later = self._notify_all(batch, answered, waiting)
+                self._delivery.multicast.flush()
         except Exception as error:
             log.exception("batch %s could not be answered", batch.group[0].key)
             failure = defect("the batch could not be answered", error)
-            return [(publication, failure) for publication in batch.group]
-        return answered
+            return [(publication, failure) for publication in batch.group], []
+        return answered, later
+
+    def _notify_all(self, batch: OpenBatch, answered: Answered, waiting: Container[str]) -> list[int]:
+        later, behind, end_s = [], set[str](), time.monotonic() + GROUP_S_MAX
+        for at, span in enumerate(batch.spans()):
+            publication, reply = answered[at]
+            if publication.is_repeat or publication.is_dry_run or reply.error is not None:
+                continue
+            tenant = publication.tenant
+            try:
+                if tenant in waiting or tenant in behind or (at and time.monotonic() > end_s):
+                    raise NeedsStepsError
+                answered[at] = publication, self._notify(batch, publication, reply, span)
+            except NeedsStepsError:
+                later.append(at)
+                behind.add(tenant)
+        return later
 
     def _notify(
         self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int]
     ) -> Reply:
-        """Notify owners; return the reply, or an error if durable delivery failed."""
-        if publication.is_repeat or publication.is_dry_run or reply.error is not None:
-            return reply
+        """Notify owners; return the reply, or an error if storing failed. Raises `NeedsStepsError`."""
         merged = batch.matches(*span)
-        _, publisher, batch_id = publication.key
-        json_of = partial(events_as_json, publication.form.batch, publication.buffers)
+        if len(merged.rows) > LIVE_MATCHES_MAX and self._delivery.active:
+            raise NeedsStepsError
         if self._durable.active:  # first, because a refused batch must notify nobody
-            origin = publisher, batch_id, publication.fingerprint, batch.now_us
-            keys_of = partial(_keys_of, batch, publication, span)
-            version = INT64_MAX if _has_time_columns(publication.form.batch) else batch.version
             try:
-                record = self._durable.keep(
-                    Matched(*origin, merged, batch.catalogue, batch.counts.owners, json_of, version, keys_of)
-                )
-            except PubSubError as error:
-                return Reply({}, error=error)
+                record = self._durable.keep(_matched(batch, publication, merged, span))
+            except NeedsStepsError:
+                raise
             except Exception as error:
-                log.exception("could not store notifications for batch %s from %s", batch_id, publisher)
-                return defect("notifications could not be stored", error)
+                return _not_stored(publication, error)
             reply = msgspec.structs.replace(reply, waits_for=record) if record else reply
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
-        if not self._delivery.active:
+        if self._delivery.active:
+            self._notify_live(batch, publication, merged)
+        return reply
+
+    def notify_in_steps(
+        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int]
+    ) -> Steps[Reply]:
+        """Notify the owners of a publication that `answer` has left, and return its reply."""
+        with contextlib.suppress(NeedsStepsError):  # it may only have been waiting for its turn
+            reply = self._notify(batch, publication, reply, span)
+            self._delivery.multicast.flush()
             return reply
+        merged, room_bytes = batch.matches(*span), None
         try:
-            self._delivery.notify(
+            yield from self._durable.keep_in_steps(_matched(batch, publication, merged, span))
+        except Exception as error:
+            return _not_stored(publication, error)
+        self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
+        for some in merged.slices(LIVE_MATCHES_MAX) if self._delivery.active else ():
+            room_bytes = self._notify_live(batch, publication, some, room_bytes)
+            self._delivery.multicast.flush()
+            yield None
+        return reply
+
+    def _notify_live(
+        self, batch: OpenBatch, publication: Publication, merged: Merged, room_bytes: int | None = None
+    ) -> int | None:
+        (_, publisher, batch_id), events = publication.key, (publication.form.batch, publication.buffers)
+        try:
+            return self._delivery.notify(
                 merged,
                 batch.catalogue,
                 batch.counts.owners,
                 publisher,
                 batch_id,
-                json_of,
-                lambda event_idxs: self._groups.of_events(
-                    publication.form.batch, publication.buffers, event_idxs
-                ),
+                partial(events_as_json, *events),
+                partial(self._groups.of_events, *events),
+                room_bytes,
             )
         except Exception:
             log.exception("could not send notifications for batch %s from %s", batch_id, publisher)
             self._delivery.dropped += 1
-        return reply
+            return room_bytes
 
     def _notify_unmatched(self, publication: Publication, merged: Merged, refused: list[int]) -> None:
         notifier = self._delivery.unmatched.get(publication.tenant)
@@ -218,6 +255,31 @@ class BatchService:
             notifier.notify(merged.offsets, refused, unqualified(publisher), batch_id, json_of, now_s)
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
+
+
+def _matched(batch: OpenBatch, publication: Publication, merged: Merged, span: tuple[int, int]) -> Matched:
+    _, publisher, batch_id = publication.key
+    return Matched(
+        publisher,
+        batch_id,
+        publication.fingerprint,
+        batch.now_us,
+        merged,
+        batch.catalogue,
+        batch.counts.owners,
+        partial(events_as_json, publication.form.batch, publication.buffers),
+        INT64_MAX if _has_time_columns(publication.form.batch) else batch.version,
+        partial(_keys_of, batch, publication, span),
+        publication.size_bytes,
+    )
+
+
+def _not_stored(publication: Publication, error: Exception) -> Reply:
+    if isinstance(error, PubSubError):
+        return Reply({}, error=error.detached())  # a cached traceback would keep the storm's arrays
+    _, publisher, batch_id = publication.key
+    log.error("could not store notifications for batch %s from %s", batch_id, publisher, exc_info=error)
+    return defect("notifications could not be stored", error)
 
 
 def _has_time_columns(header: Mapping[str, Any]) -> bool:

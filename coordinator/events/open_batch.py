@@ -31,6 +31,8 @@ class OpenBatch(msgspec.Struct):
         Errors of refused events, by ascending index.
     result : bytes
         The worker's result (`shm.buffers.results`), once it has arrived.
+    is_counted : bool
+        Its matches have been added to the counters of their subscriptions.
     """
 
     group: list[Publication]
@@ -44,6 +46,7 @@ class OpenBatch(msgspec.Struct):
     refused: dict[int, dict[str, Any]] = {}
     result: bytes = b""
     match_count: int = 0
+    is_counted: bool = False
 
     def spans(self) -> Iterator[tuple[int, int]]:
         """Yield the first and the stop event of each publication."""
@@ -56,8 +59,7 @@ class OpenBatch(msgspec.Struct):
         """Return the matches of some events."""
         offsets, rows = matches_of(self.result, self.event_count, len(self.group))
         low, high = offsets.item(first), offsets.item(stop)
-        rows = rows[low:high]
-        return Merged(offsets[first : stop + 1] - low, self.catalogue.columns.handle.take(rows), rows)
+        return Merged(offsets[first : stop + 1] - low, rows[low:high])
 
     def refused_between(self, first: int, stop: int) -> dict[int, dict[str, Any]]:
         """Return the errors of some events, numbered from the first of them."""

@@ -8,6 +8,7 @@ Reading order: `submit`, `place_waiting`, `done`.
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from collections.abc import Callable
@@ -26,10 +27,12 @@ from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.retained import RetainedService
+from pubsub_cluster.coordinator.events.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.protocol.messages import PublishRequest
@@ -39,6 +42,7 @@ from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 SHARED_SCAN_BYTES_MIN = 32 << 10  # below this, waiting for another shard takes longer than scanning
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
+log = logging.getLogger("pubsub_cluster.coordinator")
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -62,6 +66,7 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
+        self.lines = TenantLines(self.is_in_use)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""
@@ -69,7 +74,7 @@ class PublishHandler:
     @property
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
-        return not self.batches.open and not len(self.publish_queue) and not self._awaiting_commit
+        return not (self.batches.open or len(self.publish_queue) or self._awaiting_commit or self.lines)
 
     def queue_depths(self) -> dict[str, int]:
         """Return how many publications wait for a worker, and for the commit of durable notifications."""
@@ -98,6 +103,7 @@ class PublishHandler:
         try:
             if reply_cache.was_answered(key):  # its events were delivered and retained then
                 publication.is_repeat, publication.valid_until = True, None
+            self.lines.check_room(tenant)
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
@@ -175,18 +181,58 @@ class PublishHandler:
         """Finish a matched batch: notify, reply, then release or sample its chunk."""
         batch = self.batches.open.pop(batch_no)
         batch.result = result
-        answered = self.batches.answer(batch)
+        answered, later = self.batches.answer(batch, self.lines)
+        if later:
+            self._put_in_lines(batch_no, batch, answered, later)
+            return
         now_s = self._answer(answered)
         if batch.group[0].is_dry_run:
             self.retained.closed(batch_no)
             self.batches.release(batch)
             return
         self.report_latency(now_s - batch.group[0].received_s, now_s)
+        self._record(batch_no, batch, answered, now_s)
+        self.release_chunk(batch, now_s)
+
+    def _record(self, batch_no: int, batch: OpenBatch, answered: Answered, now_s: float) -> None:
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)
         self.ledger.add(batch, answered, now_s)
-        self.release_chunk(batch, now_s)
+
+    def _put_in_lines(self, batch_no: int, batch: OpenBatch, answered: Answered, later: list[int]) -> None:
+        """Answer a batch of which some publications are delivered in later turns."""
+        spans, left = list(batch.spans()), set[int]()
+
+        def deliver(at: int) -> Steps[None]:
+            publication, reply = answered[at]
+            try:
+                if at == later[0]:
+                    yield from self.ledger.count_in_steps(batch)
+                reply = yield from self.batches.notify_in_steps(batch, publication, reply, spans[at])
+            except Exception as error:
+                log.exception("batch %s could not be answered", publication.key)
+                reply = defect("the batch could not be answered", error)
+            answered[at] = publication, reply
+            now_s = self._answer([answered[at]])
+            left.remove(at)
+            if not left:
+                self._record(batch_no, batch, answered, now_s)
+
+        for at in later:
+            publication = batch.group[at]
+            try:
+                self.lines.check_room(publication.tenant)
+            except BusyError as error:
+                answered[at] = publication, Reply({}, error=error.detached())
+            else:
+                size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
+                self.lines.add(publication.tenant, deliver(at), size_bytes)
+                left.add(at)
+        now_s = self._answer([one for at, one in enumerate(answered) if at not in left])
+        if not left:
+            self._record(batch_no, batch, answered, now_s)
+        self.release_chunk(batch, now_s)  # other tenants need it
 
     def refused(self, batch_no: int, error: PubSubError) -> None:
         """Send the publisher an error, and save the batch if it is poison."""

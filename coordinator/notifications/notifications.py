@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -22,15 +23,24 @@ class Merged(NamedTuple):
     Attributes
     ----------
     offsets : int64[event_count + 1]
-    handles : uint64[match_count]
-        Ordered within each event, without repeats.
     rows : int32[match_count]
-        Catalogue row of each match.
+        Catalogue row of each match; within an event by ascending handle, without repeats.
     """
 
     offsets: npt.NDArray[np.int64]
-    handles: npt.NDArray[np.uint64]
     rows: npt.NDArray[np.int32]
+
+    def events_of(self, matches: I8) -> I8:
+        """Return the event of each match."""
+        return self.offsets[1:].searchsorted(matches, "right")
+
+    def slices(self, match_count: int) -> Iterator[Merged]:
+        """Yield about so many matches at a time, of whole events, which keep their indices."""
+        low = 0
+        while low < len(self.rows):
+            high = self.offsets.item(self.offsets.searchsorted(min(low + match_count, len(self.rows))))
+            yield Merged(self.offsets.clip(low, high) - low, self.rows[low:high])
+            low = high
 
 
 @dataclass(frozen=True, eq=False)
@@ -93,7 +103,8 @@ def build_notifications(
         return None
     event, number, offsets, chosen = _by_event_and_number(merged, chosen, number.take(chosen))
     sequence = _counted(number, listeners.sequences)
-    return NotificationBatch(event, number, sequence, offsets, merged.handles[chosen], merged.rows[chosen])
+    rows = merged.rows[chosen]
+    return NotificationBatch(event, number, sequence, offsets, catalogue.columns.handle.take(rows), rows)
 
 
 def build_stream(merged: Merged, catalogue: CatalogueReader, sequence: int) -> NotificationBatch:
@@ -101,7 +112,8 @@ def build_stream(merged: Merged, catalogue: CatalogueReader, sequence: int) -> N
     owner_idx = catalogue.columns.owner.take(merged.rows)
     event, number, offsets, chosen = _by_event_and_number(merged, np.arange(len(owner_idx)), owner_idx)
     sequences = np.arange(sequence, sequence + len(event), dtype=np.uint64)
-    return NotificationBatch(event, number, sequences, offsets, merged.handles[chosen], merged.rows[chosen])
+    rows = merged.rows[chosen]
+    return NotificationBatch(event, number, sequences, offsets, catalogue.columns.handle.take(rows), rows)
 
 
 def stable_order(number: I4) -> I8:

@@ -44,7 +44,7 @@ class RuleFacts:
         if len(edited):
             events = [block.events[row.event_index] for row in rows for _ in row.ids]
             with contextlib.suppress(PubSubError):  # a stale notification is better than a missing one
-                texts = self._texts.of(self._resources.catalogue_reader, places[edited])
+                texts = filter(None, self._texts.of(self._resources.catalogue_reader, places[edited]))
                 for at, (_, expression) in zip(edited.tolist(), texts, strict=True):
                     is_kept[at] = _TAGGED_INFINITY in events[at] or self._holds(expression or b"", events[at])
         if is_kept.all():

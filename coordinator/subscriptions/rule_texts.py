@@ -6,17 +6,23 @@ the change log, a group of changes at a time, and are cached. The metadata of a 
 
 from __future__ import annotations
 
+import weakref
 from collections import OrderedDict
+from collections.abc import Iterator
+from itertools import islice
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 CACHE_SIZE_BYTES_MAX = 512 << 20
 ENTRY_SIZE_BYTES = 250
+STEP_SIZE_BYTES = 512 << 10  # as the cache counts them
+READ_VERSIONS, READ_SIZE_BYTES = 8, 32 << 10  # of one read, and what opening the log counts as
 Texts = tuple[bytes | None, bytes | None]
 
 
@@ -27,9 +33,13 @@ class RuleTextCache:
         self._resources, self._registry, self._store = resources, registry, store
         self._texts: OrderedDict[int, Texts] = OrderedDict()
         self._size_bytes = 0
+        # Those of an earlier epoch stay while a batch is bound to it, so that a storm outlasts a compaction.
+        self._versions: weakref.WeakKeyDictionary[CatalogueReader, RowVersions] = weakref.WeakKeyDictionary()
 
-    def of(self, catalogue: CatalogueReader, rows: I4, needs_expr: bool = True) -> list[Texts]:
-        """Return the metadata of each row and, if it is needed, its expression, as JSON.
+    def of(self, catalogue: CatalogueReader, rows: I4, needs_expr: bool = True) -> Iterator[Texts | None]:
+        """Yield the metadata of each row and, if it is needed, its expression, as JSON.
+
+        Before that, it yields None between the steps of reading the log.
 
         Raises
         ------
@@ -38,27 +48,36 @@ class RuleTextCache:
         StoreError
             The change log cannot be read.
         """
-        if catalogue is not self._resources.catalogue_reader:
+        if is_present := catalogue is self._resources.catalogue_reader:
+            self._versions[catalogue] = self._registry.row_versions
+        elif catalogue not in self._versions:
             raise compacted()
-        versions, texts = self._registry.row_versions.versions_of(rows).tolist(), self._texts
+        versions, texts = self._versions[catalogue].versions_of(rows).tolist(), self._texts
         found = {version: texts.get(version) for version in versions}
-        if not needs_expr:
+        if is_present and not needs_expr:
             names, details = list(map(catalogue.subscription_id, rows.tolist())), self._registry.details
             for name, version, row, live_row in zip(
                 names, versions, rows.tolist(), self._registry.rows_of(names), strict=True
             ):
                 if row == live_row:
                     found[version] = details.of(name)[0], None
-        if missing := [version for version, known in found.items() if known is None]:
-            for change in self._store.changes_near(missing):
+        missing = sorted(version for version, known in found.items() if known is None)
+        unread, size_bytes = (version for version in missing if found[version] is None), 0
+        while some := list(islice(unread, READ_VERSIONS)):
+            if size_bytes >= STEP_SIZE_BYTES:
+                size_bytes = 0
+                yield None
+            size_bytes += READ_SIZE_BYTES
+            for change in self._store.changes_near(some):
+                size_bytes += _size(read := (change.metadata, change.expression))
                 if change.expression is not None:
-                    self._put(change.version, (change.metadata, change.expression))
+                    self._put(change.version, read)
                     if change.version in found:
-                        found[change.version] = change.metadata, change.expression
+                        found[change.version] = read
         known = [one for version in versions if (one := found[version]) is not None]
         if len(known) < len(versions):
             raise compacted()
-        return known
+        yield from known
 
     def _put(self, version: int, texts: Texts) -> None:
         if version not in self._texts:

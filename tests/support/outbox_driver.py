@@ -5,7 +5,7 @@ from __future__ import annotations
 import select
 import time
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -121,6 +121,12 @@ class OutboxDriver:
                 return
             assert time.monotonic() < deadline_s, self.status()
             select.select([self.service.wake_fd], [], [], 0.01)
+
+    def run(self, steps: Iterable[Callable[[], object] | None], between: Callable[[], object] = bool) -> None:
+        """Do work in steps, with a turn of the service and a call of `between` after each."""
+        for condition in steps:
+            self.until(condition or (lambda: True))
+            between()
 
     def _reply(self, immediate: dict[str, Any] | None) -> dict[str, Any]:
         if immediate is not None:

@@ -138,6 +138,7 @@ class Consumers:
         self._active: dict[Consumed, None] = {}  # with waiters or leases
         self._ready: dict[Consumed, None] = {}
         self._reading: dict[Consumed, None] = {}
+        self.paused_tenants: set[str] = set()  # their keyed digests have outdated notifications
         self._gatherings: list[_Gathering] = []
         self.removed_totals: dict[str, Counter[str]] = defaultdict(Counter)  # of deleted queues, by tenant
 
@@ -156,6 +157,12 @@ class Consumers:
         """Note that a queue may have something for its waiters."""
         if (consumed := self.of(queue)).waiters:
             self._ready[consumed] = None
+
+    def resume(self, tenant: str) -> None:
+        """Take a tenant out of `paused_tenants`."""
+        if tenant in self.paused_tenants:
+            self.paused_tenants.remove(tenant)
+            self._ready.update((one, None) for one in self._active if one.leases.queue.tenant == tenant)
 
     def remove(self, queue: Queue, error: PubSubError) -> None:
         """Forget a deleted queue, and fail its waiters."""
@@ -255,7 +262,8 @@ class Consumers:
     def _serve(self, consumed: Consumed, now_s: float) -> None:
         leases, waiters = consumed.leases, consumed.waiters
         leases.expire(now_s)
-        is_indexing = False
+        settings = leases.queue.defined.settings
+        is_indexing = leases.queue.tenant in self.paused_tenants and settings.is_digest and settings.filters
         while waiters and not is_indexing and leases.queue.defined.suspended is None:
             waiter = waiters[0]
             try:

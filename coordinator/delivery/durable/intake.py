@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -23,6 +23,7 @@ from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
+from pubsub_cluster.coordinator.steps import Steps, at_once
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -33,8 +34,12 @@ MATCH_SIZE_BYTES = 32
 # An event with more owners than this is spread over chunks, if its rows in each are that many times its size.
 SPLIT_ROWS, SPLIT_SIZE_RATIO = 1_024, 16
 _INCLUDED = ("metadata", "expr")  # in the order of `RuleTexts`
-RuleTexts = Callable[[CatalogueReader, I4, bool], Sequence[tuple[bytes | None, bytes | None]]]
-"""Returns the metadata and the expression of catalogue rows."""
+AT_ONCE_MATCHES_MAX = 1 << 15  # a publication that is more work than this is a storm
+# These take about as long as one match: a row's places in so many queues, and so many bytes of events.
+PLACES_PER_MATCH, EVENT_BYTES_PER_MATCH = 16, 64
+_INTEGER_BOUNDS, _INTEGER_SIZES = np.array([1 << 7, 1 << 8, 1 << 16]), np.array([1, 2, 3, 5])  # MessagePack
+RuleTexts = Callable[[CatalogueReader, I4, bool], Iterable[tuple[bytes | None, bytes | None] | None]]
+"""Yields the metadata and the expression of catalogue rows, and None at the end of a step of reading."""
 
 
 class Matched(NamedTuple):
@@ -54,6 +59,8 @@ class Matched(NamedTuple):
         Of the catalogue.
     keys_of : callable
         Returns a hash of each event's value of an attribute, or 0.
+    size_bytes : int
+        Of all events, as they were published.
     """
 
     publisher: str
@@ -66,6 +73,7 @@ class Matched(NamedTuple):
     events_json: Callable[[list[int]], list[bytes]]
     version: int = 0
     keys_of: Callable[[str], U8] = lambda _: np.zeros(0, np.uint64)
+    size_bytes: int = 0
 
 
 class QueueMatches(NamedTuple):
@@ -100,9 +108,60 @@ class QueueIntake:
         self._routes = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if not q.filters))
         self._filtering = Routes(queues, lambda owner: tuple(q for q in queues.taking(owner) if q.filters))
 
-    def offered(self, matched: Matched) -> QueueMatches:
-        """Return the matches that concern the queues which take only news."""
-        tenant, rows = tenant_of(matched.publisher), matched.matches.rows
+    def is_storm(self, matched: Matched) -> bool:
+        """Return whether a publication has too many matches, or queues for them, to be routed at once."""
+        rows, queue_count = matched.matches.rows, len(self._queues.of_tenant(tenant_of(matched.publisher)))
+        if len(rows) * queue_count <= AT_ONCE_MATCHES_MAX:
+            return False
+        return bool(
+            len(rows) > AT_ONCE_MATCHES_MAX
+            or self.queue_counts(matched, rows, filters=True).sum() > AT_ONCE_MATCHES_MAX
+            or self.queue_counts(matched, rows, filters=False).sum() > AT_ONCE_MATCHES_MAX * PLACES_PER_MATCH
+        )
+
+    def queue_counts(self, matched: Matched, rows: I4, filters: bool) -> I8:
+        """Return how many queues take each catalogue row: of those that take only news, or of the others."""
+        queues, tenant = self._queues, tenant_of(matched.publisher)
+        count = queues.filtering_count(tenant)
+        count, routes = (
+            (count, self._filtering) if filters else (len(queues.of_tenant(tenant)) - count, self._routes)
+        )
+        of_all = sum(queue.filters == filters for queue in queues.taking_all(tenant))
+        if count == of_all:
+            return np.full(len(rows), of_all)
+        owner = matched.catalogue.columns.owner.take(rows)
+        return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
+
+    def measure(self, matched: Matched, plain: I8, news: QueueMatches) -> tuple[int, dict[int, int]]:
+        """Return a close lower bound of the bytes of some matches' rows, without building them.
+
+        Also return the notifications of each plain queue that takes every owner.
+        """
+        matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
+        plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
+        size_bytes, skip_bytes = 0, len(prefix_of(tenant))
+        for chosen in (news.match, plain):
+            rows = matches.rows[chosen]
+            key = np.sort((matches.events_of(chosen) << 32) + catalogue.columns.owner.take(rows))
+            key = key[run_starts(key)]
+            numbers = np.append(key >> 32, catalogue.columns.handle.take(rows).view(np.int64))
+            size_bytes += int(_INTEGER_SIZES[_INTEGER_BOUNDS.searchsorted(numbers, "right")].sum())
+            size_bytes += int(catalogue.id_sizes(rows).sum()) + (1 - skip_bytes) * len(rows)
+            size_bytes += int(catalogue.columns.owner_name_size.take(key & 0xFFFFFFFF).sum())
+            size_bytes += (4 - skip_bytes) * len(key)
+        return size_bytes, dict.fromkeys(self._plain_of_all(tenant), len(key))
+
+    def _plain_of_all(self, tenant: str) -> list[int]:
+        return [one.number for one in self._queues.taking_all(tenant) if one.is_open and not one.filters]
+
+    def has_personal_texts(self, matched: Matched) -> bool:
+        """Return whether any personal queue of the publisher's tenant has `include`."""
+        queues = self._queues.of_tenant(tenant_of(matched.publisher))
+        return any(one.definition and one.definition.settings.include and one.is_personal for one in queues)
+
+    def offered(self, matched: Matched, rows: I4) -> QueueMatches:
+        """Return which of some matched rows concern the queues that take only news."""
+        tenant = tenant_of(matched.publisher)
         of_all = np.array([q.number for q in self._queues.taking_all(tenant) if q.filters], np.uint32)
         match, queue = np.arange(len(rows)).repeat(len(of_all)), of_all[None].repeat(len(rows), 0).ravel()
         if len(rows) and self._queues.filtering_count(tenant) > len(of_all):
@@ -116,31 +175,52 @@ class QueueIntake:
         return QueueMatches(match, queue)
 
     def route(self, matched: Matched, news: QueueMatches | None = None) -> Routed | None:
-        """Return what is to be stored, if anything; raises `LimitError` if it is too much."""
+        """Return what is to be stored, if anything; raises `LimitError` or `NeedsStepsError`."""
+        if not len(matched.matches.rows):
+            return None
+        everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
+        routed = at_once(self.route_some(matched, everything, news, (), text_bytes))
+        if text_bytes and (excluded := too_large(text_bytes)):
+            routed = at_once(self.route_some(matched, everything, news, excluded, {}))
+        return routed
+
+    def route_some(
+        self,
+        matched: Matched,
+        plain: I8,
+        news: QueueMatches | None,
+        excluded: Collection[str | None],
+        text_bytes: dict[str | None, int],
+    ) -> Steps[Routed | None]:
+        """Route the matches `plain` to the queues that take every match, and `news` to their own.
+
+        Personal queues with `include` are left out if their owner is `excluded`. For the others, the size of
+        their texts is added to `text_bytes`, by owner.
+        """
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         queues = self._queues
         plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
         news = news if news is not None and len(news.match) else None
         if not ((plain_count or news) and len(matches.rows)):
             return None
-        of_all = [queue.number for queue in queues.taking_all(tenant) if queue.is_open and not queue.filters]
-        owner, route = catalogue.columns.owner.take(matches.rows), None
+        of_all = self._plain_of_all(tenant)
+        chosen, route = plain if of_all else plain[:0], None
         if plain_count > len(of_all):
+            owner = catalogue.columns.owner.take(matches.rows[plain])
             route = self._routes.of_owners(owner, catalogue, matched.owner_count)
-        if of_all or route is None:
-            chosen = np.arange(len(owner) if of_all else 0)
-        else:
-            chosen = np.flatnonzero(route)
+            if not of_all:
+                chosen, route = plain[route > 0], route[route > 0]
         plain_size = len(chosen)
         is_one_queue = news is not None and not plain_size and is_uniform(news.queue)
         if news is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
             chosen, of_all, route, news = news.match, [news.queue.item(0)], None, None
         elif news is not None:
             chosen = np.concatenate((chosen, news.match))
+            route = None if route is None else np.append(route, np.zeros(len(news.match), np.int32))
         if not len(chosen):
             return None
-        event = matches.offsets[1:].searchsorted(chosen, "right")
-        key = (event << 32) + owner[chosen]
+        event, owner = matches.events_of(chosen), catalogue.columns.owner.take(matches.rows[chosen])
+        key = (event << 32) + owner
         if news is None:
             order = key.argsort(kind="stable")  # so that handles stay ascending
             first = run_starts(key[order])
@@ -150,7 +230,6 @@ class QueueIntake:
             first = run_starts(key[order], queue_of[order])
         chosen, event = chosen[order], event[order[first]]
         offsets, rows = with_end(first, len(chosen)), matches.rows[chosen]
-        check_record_size(int(catalogue.id_sizes(rows).sum()) + 2 * len(rows))  # a cheap lower bound
 
         starts = run_starts(event)
         indices, counts = event[starts].tolist(), lengths_of(with_end(starts, len(event)))
@@ -159,17 +238,17 @@ class QueueIntake:
         match_counts = lengths_of(offsets)
         row_bytes = MATCH_SIZE_BYTES * match_counts
         totals = event_bytes + np.add.reduceat(row_bytes, starts)
-        hashes = mixed(event.astype(np.uint64) + np.add.reduceat(mixed(matches.handles[chosen]), first))
+        hashes = mixed(
+            event.astype(np.uint64) + np.add.reduceat(mixed(catalogue.columns.handle.take(rows)), first)
+        )
         size_bytes, digest = int(totals.sum()), int(hashes.sum())
         shares = [StoredShare(number, len(event), size_bytes, None, digest) for number in of_all]
         row_offsets = np.arange(len(first)) if is_one_queue else None
         if route is not None or news is not None:
             sizes = np.repeat(event_bytes, counts) + row_bytes
-            route = np.zeros(len(first), np.int32) if route is None else route[chosen[first]]
+            route = None if route is None else route[order[first]]
         if news is not None:
             row_queue = queue_of[order[first]]
-            assert route is not None
-            route[row_queue > 0] = 0
             shares, row_offsets = _shares_by_queue(row_queue, of_all, sizes, hashes, size_bytes)
         news_offsets = np.empty(0 if row_offsets is None else len(order), np.int64)
         if row_offsets is not None:
@@ -180,7 +259,7 @@ class QueueIntake:
             return None
 
         skip_bytes = len(prefix_of(tenant))
-        names = owner_names(catalogue, owner[chosen[first]], skip_bytes)
+        names = owner_names(catalogue, owner[order[first]], skip_bytes)
         built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
         origin = unqualified(matched.publisher), matched.batch_id, matched.matched_at
         blocks = [
@@ -192,7 +271,7 @@ class QueueIntake:
             )
             for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
-        left_out = self._include(blocks, shares, catalogue, rows, offsets)
+        left_out = yield from self._include(blocks, shares, catalogue, rows, offsets, excluded, text_bytes)
         return Routed(blocks, shares, left_out, news_offsets[plain_size:])
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
@@ -229,52 +308,30 @@ class QueueIntake:
         catalogue: CatalogueReader,
         rows: I4,
         offsets: I8,
-    ) -> list[StoredShare]:
-        """Add metadata and expressions, only for the notifications of the queues that include them.
-
-        One owner's queue must not make a publication too large to store. If the texts are too large, the
-        personal queues with the most are removed from `shares`, and returned.
-        """
-        if not self._queues.named_count:
-            return []
-        including = [
-            (share, definition.settings.include)
-            for share in shares
-            if (definition := self._queues[share.queue].definition) and definition.settings.include
-        ]
-        if not including:
-            return []
-        added = self._add_texts(blocks, including, catalogue, rows, offsets)
-        left_out = self._too_large([share for share, _ in including], added)
+        excluded: Collection[str | None],
+        text_bytes: dict[str | None, int],
+    ) -> Steps[list[StoredShare]]:
+        """Add the texts that queues include; return the excluded shares, which are removed from `shares`."""
+        including, left_out, personal = [], {}, dict[str | None, int]()
+        for share in shares if self._queues.named_count else ():
+            queue = self._queues[share.queue]
+            if queue.definition is None or not (include := queue.definition.settings.include):
+                continue
+            if queue.is_personal and queue.sole_owner in excluded:
+                left_out[share.queue] = share
+            else:
+                including.append((share, include))
         if left_out:
-            numbers = {share.queue for share in left_out}
-            shares[:] = [share for share in shares if share.queue not in numbers]
-            for block in blocks:
-                block.metadata.clear()
-                block.expr.clear()
-            return left_out + self._include(blocks, shares, catalogue, rows, offsets)
-        check_record_size(int(added.sum()))
-        for share, _ in including:
-            share.size_bytes += int(added[_places(share)].sum())
-        return []
-
-    def _too_large(self, including: list[StoredShare], added: I8) -> list[StoredShare]:
-        """Return the shares to leave out, so that personal queues add at most `PERSONAL_TEXT_BYTES_MAX`."""
-        if added.sum() <= PERSONAL_TEXT_BYTES_MAX:
-            return []
-        by_owner: dict[str | None, list[StoredShare]] = {}
-        for share in including:
-            if (queue := self._queues[share.queue]).is_personal:
-                by_owner.setdefault(queue.sole_owner, []).append(share)
-        # The queues of one owner have the same notifications.
-        sizes = {owner: int(added[_places(own[0])].sum()) for owner, own in by_owner.items()}
-        excess, left_out = sum(sizes.values()) - PERSONAL_TEXT_BYTES_MAX, []
-        for owner in sorted(sizes, key=sizes.__getitem__, reverse=True):
-            if excess <= 0:
-                break
-            left_out += by_owner[owner]
-            excess -= sizes[owner]
-        return left_out
+            shares[:] = [share for share in shares if share.queue not in left_out]
+        if including:
+            added = yield from self._add_texts(blocks, including, catalogue, rows, offsets)
+            for share, _ in including:
+                share.size_bytes += (size_bytes := int(added[_places(share)].sum()))
+                if (queue := self._queues[share.queue]).is_personal:  # one owner's queues share their texts
+                    personal[queue.sole_owner] = max(personal.get(queue.sole_owner, 0), size_bytes)
+            for owner, size_bytes in personal.items():
+                text_bytes[owner] = text_bytes.get(owner, 0) + size_bytes
+        return list(left_out.values())
 
     def _add_texts(
         self,
@@ -283,7 +340,7 @@ class QueueIntake:
         catalogue: CatalogueReader,
         rows: I4,
         offsets: I8,
-    ) -> I8:
+    ) -> Steps[I8]:
         """Put the texts into the blocks; return the bytes that each notification has added."""
         match_counts = np.diff(offsets)
         wanted = np.zeros((len(_INCLUDED), len(match_counts)), np.bool_)  # by field and notification
@@ -291,9 +348,13 @@ class QueueIntake:
             for field in include:
                 wanted[_INCLUDED.index(field), _places(share)] = True
         needs_expr = bool(wanted[_INCLUDED.index("expr")].any())
-        texts = iter(
-            self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)], needs_expr)
-        )
+        read = []
+        for one in self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)], needs_expr):
+            if one is None:
+                yield None
+            else:
+                read.append(one)
+        texts = iter(read)
         added: list[int] = []
         for block in blocks:
             own = wanted[:, len(added) : len(added) + len(block.rows)].T.tolist()
@@ -308,6 +369,24 @@ class QueueIntake:
                             size_bytes += len(text)
                 added.append(size_bytes)
         return np.array(added, np.int64)
+
+
+def too_large(text_bytes: Mapping[str | None, int]) -> set[str | None]:
+    """Return the owners to exclude, so that personal queues add at most `PERSONAL_TEXT_BYTES_MAX`.
+
+    One owner's queue must not make a publication too large to store.
+    """
+    excess, excluded = sum(text_bytes.values()) - PERSONAL_TEXT_BYTES_MAX, set[str | None]()
+    for owner in sorted(text_bytes, key=text_bytes.__getitem__, reverse=True) if excess > 0 else ():
+        excluded.add(owner)
+        if (excess := excess - text_bytes[owner]) <= 0:
+            break
+    return excluded
+
+
+def rows_per_copy(event_bytes: int) -> int:
+    """Return for how many rows it is worth storing an event once more."""
+    return max(SPLIT_ROWS, SPLIT_SIZE_RATIO * event_bytes // MATCH_SIZE_BYTES)
 
 
 def _shares_by_queue(
@@ -343,7 +422,7 @@ def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tup
     bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
     for first, stop in pairwise(cuts):
         last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk
-        step = max(SPLIT_ROWS, SPLIT_SIZE_RATIO * int(event_bytes[last]) // MATCH_SIZE_BYTES)
+        step = rows_per_copy(int(event_bytes[last]))
         for cut in range(bounds[last] + step, end, step):
             yield slice(first, stop), slice(start, cut)
             first, start = last, cut

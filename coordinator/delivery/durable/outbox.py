@@ -209,6 +209,10 @@ class Outbox:
 
     # ---- publications --------------------------------------------------------------------------
 
+    def knows(self, publisher: str, batch_id: str, fingerprint: int) -> bool:
+        """Return whether a publication was stored before the start."""
+        return (publisher, batch_id, fingerprint) in self._known
+
     def without_known(self, header: RecordHeader) -> RecordHeader:
         """Remove the shares that were stored before a restart, if this is a retried publication."""
         known = self._known.get((header.publisher, header.batch_id, header.fingerprint))
@@ -216,9 +220,14 @@ class Outbox:
             return header
         return header._replace(shares=[one for one in header.shares if (one.queue, one.digest) not in known])
 
+    def reserve_number(self) -> int:
+        """Return the number for a record. Until that is staged, no other may be for its queues."""
+        self._next_record += 1
+        return self._next_record - 1
+
     def stage(self, header: RecordHeader, now_s: float = 0.0) -> RecordHeader:
         """Queue a publication's shares, pending commit; return the header with its numbers filled in."""
-        header = header._replace(number=self._next_record)
+        header = header._replace(number=header.number or self._next_record)
         record = self._new_record(header, now_s)
         for one in header.shares:
             queue = self.queues[one.queue]
@@ -233,6 +242,13 @@ class Outbox:
 
         `make_room` may settle what the record replaces, before a full queue drops anything.
         """
+        found = self.show(number)
+        make_room()
+        self.apply_bounds(queue for queue, _ in found)
+        return found
+
+    def show(self, number: int) -> list[tuple[Queue, int]]:
+        """Do the first half of `committed`; `apply_bounds` must follow."""
         record = self._records[number]
         record.is_committed = True
         if not record.shares:
@@ -243,15 +259,17 @@ class Outbox:
             queue.kept = share.last
             found.append((queue, share.open_count))
             self._count_committed(queue, share)
-        make_room()
-        for queue, _ in found:
+        return found
+
+    def apply_bounds(self, queues: Iterable[Queue]) -> None:
+        """Drop what is too much, now that these queues have grown."""
+        for queue in queues:
             self._keep_within_bounds(queue)
         self._keep_all_within_bounds()
-        return found
 
     def failed(self, number: int) -> None:
         """Roll back a record whose write failed, and all later ones."""
-        while self._records and next(reversed(self._records)) >= number:
+        while number in self._records:  # they are in the order of staging, which a reserved number is not
             _, record = self._records.popitem()
             self.usage.size_bytes -= sum(record.chunk_sizes)
             for queue_number, share in list(record.shares.items()):
@@ -262,7 +280,7 @@ class Outbox:
     def _new_record(self, header: RecordHeader, queued_s: float) -> Record:
         record = Record(header.number, header.chunk_ends, list(header.chunk_sizes), queued_s)
         self._records[record.number] = record
-        self._next_record = record.number + 1
+        self._next_record = max(self._next_record, record.number + 1)
         self.usage.size_bytes += sum(header.chunk_sizes)
         return record
 

@@ -3,13 +3,16 @@
 Each row has a MessagePack value (`stored`) with a checksum. A record's row also has its first chunk, so that
 a small publication takes one row. The state row has counts, so that a missing row is noticed. Progress rows
 are not counted: without one, notifications are only delivered again.
+
+A storm's chunks are written before its record. Meanwhile it has a progress row for the queue `NO_QUEUE`.
+That protects them from `delete_orphans`, and makes a start, of any release, look for them after a crash.
 """
 
 from __future__ import annotations
 
 import sqlite3
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -33,6 +36,7 @@ TABLES = {
     "pair_log": pair_log.TABLE,
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
+NO_QUEUE = 0
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
 encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
@@ -67,7 +71,10 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class StoredRecord(NamedTuple):
-    """A record as it is stored: its header, an encoded `Block` for each chunk, and its changes of pairs."""
+    """A record as it is stored: its header, an encoded `Block` for each chunk, and its changes of pairs.
+
+    If the other chunks have been written ahead, it has only the first.
+    """
 
     header: RecordHeader
     chunks: list[bytes]
@@ -100,14 +107,35 @@ def put_progress(connection: sqlite3.Connection, progress: Iterable[Progress]) -
 
 def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:
     """Store new records; return the rows added to ``chunks``."""
-    rows, others = [], []
+    rows, others = [], list[tuple[int, int, bytes]]()
     for header, (first, *rest), _ in records:
         rows.append((*_columns(header._replace(body_crc=zlib.crc32(first))), first))
-        for number, chunk in enumerate(rest, (header.number << CHUNK_BITS) + 1):
-            others.append((number, _chunk_crc(number, chunk), chunk))
+        others += _chunk_rows(header.number, 1, rest)
+        if len(header.chunk_sizes) > 1 + len(rest):
+            connection.execute("DELETE FROM progress WHERE record = ?", (header.number,))
     connection.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
     connection.executemany("INSERT INTO chunks VALUES (?, ?, ?)", others)
     return len(others)
+
+
+def insert_chunks(connection: sqlite3.Connection, record: int, first: int, chunks: Sequence[bytes]) -> None:
+    """Store chunks ahead of their record."""
+    put_progress(connection, [Progress(record, NO_QUEUE, None, None)])
+    connection.executemany("INSERT INTO chunks VALUES (?, ?, ?)", _chunk_rows(record, first, chunks))
+
+
+def delete_chunks(connection: sqlite3.Connection, record: int, first: int) -> int:
+    """Undo `insert_chunks` from a chunk on; return the rows that are deleted."""
+    if connection.execute("SELECT 1 FROM records WHERE number = ?", (record,)).fetchone():
+        return 0  # a write that was reported as failed has reached the disk
+    if first == 1:
+        connection.execute("DELETE FROM progress WHERE record = ?", (record,))
+    bounds = (record << CHUNK_BITS) + first, (record + 1) << CHUNK_BITS
+    return connection.execute("DELETE FROM chunks WHERE number >= ? AND number < ?", bounds).rowcount
+
+
+def _chunk_rows(record: int, first: int, chunks: Sequence[bytes]) -> list[tuple[int, int, bytes]]:
+    return [(at, _chunk_crc(at, one), one) for at, one in enumerate(chunks, (record << CHUNK_BITS) + first)]
 
 
 def delete_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int]) -> int:
@@ -131,10 +159,13 @@ def delete_records(connection: sqlite3.Connection, numbers: list[int], state: Ou
     ).rowcount
 
 
-def delete_orphans(connection: sqlite3.Connection, state: OutboxState) -> None:
+def delete_orphans(connection: sqlite3.Connection, state: OutboxState, spares_storms: bool = False) -> None:
     """Delete the chunks and progress of missing records, whose numbers may be used again."""
-    connection.execute("DELETE FROM progress WHERE record NOT IN (SELECT number FROM records)")
-    connection.execute(f"DELETE FROM chunks WHERE number >> {CHUNK_BITS} NOT IN (SELECT number FROM records)")
+    kept = "SELECT number FROM records"
+    if spares_storms:
+        kept += f" UNION SELECT record FROM progress WHERE queue = {NO_QUEUE}"
+    connection.execute(f"DELETE FROM progress WHERE record NOT IN ({kept})")
+    connection.execute(f"DELETE FROM chunks WHERE number >> {CHUNK_BITS} NOT IN ({kept})")
     (state.chunk_count,) = connection.execute("SELECT count(*) FROM chunks").fetchone()
 
 

@@ -77,6 +77,28 @@ class RemoveQueue(NamedTuple):
     command: Command | None = None
 
 
+class AddChunks(NamedTuple):
+    """Store chunks ahead of their record, from the index `first` on."""
+
+    record: int
+    first: int
+    chunks: Sequence[bytes]
+
+
+class AddPairs(NamedTuple):
+    """Append entries to the log of pairs, ahead of their record."""
+
+    entries: Sequence[pair_log.Entry]
+    size_bytes: int
+
+
+class RemoveChunks(NamedTuple):
+    """Delete the chunks from `first` on of a record that will not be stored."""
+
+    record: int
+    first: int
+
+
 class ReadChunks(NamedTuple):
     """Read chunks, each given by its record and its index."""
 
@@ -87,8 +109,8 @@ class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
-Addition: TypeAlias = StoredRecord | AddQueue | Definition
-Deletion: TypeAlias = RemoveQueue | Settled
+Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | AddPairs
+Deletion: TypeAlias = RemoveQueue | Settled | RemoveChunks
 Job: TypeAlias = Addition | Deletion | ReadChunks | Shrink
 
 
@@ -228,9 +250,11 @@ class OutboxStore:
                     yield header, progress.pop(number, {})
             if damaged or intact_count != self.state.record_count:
                 self._discard(connection, damaged, intact_count)
-            elif progress:  # a checkpoint in steps, on a full disk, can leave it
+            elif progress or self.health.damaged_records:
+                # An unfinished storm leaves such a row, and so can a checkpoint in steps on a full disk.
                 with connection:
                     outbox_format.delete_orphans(connection, self.state)
+                    write_state(connection, self.state)
 
     def pair_entries(self) -> Iterator[pair_log.Entry | None]:
         """Yield what `pair_log.scan` does; raises `StoreError` if the file is too damaged to be written."""
@@ -301,13 +325,15 @@ class OutboxStore:
         records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
         additions: list[Addition] = [
             *records,
-            *(job for job in jobs if isinstance(job, AddQueue | Definition)),
+            *(job for job in jobs if isinstance(job, AddQueue | Definition | AddChunks | AddPairs)),
         ]
-        deletions = [job for job in jobs if isinstance(job, RemoveQueue | Settled)]
+        deletions = [job for job in jobs if isinstance(job, Deletion)]
         add_error = delete_error = None
         if additions:
-            size_bytes = sum(sum(record.header.chunk_sizes) for record in records)
+            with_chunks = [job for job in additions if isinstance(job, StoredRecord | AddChunks)]
+            size_bytes = sum(sum(map(len, job.chunks)) for job in with_chunks)
             size_bytes += sum(sum(map(len, record.pairs.columns)) for record in records if record.pairs)
+            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, AddPairs))
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -396,7 +422,7 @@ class OutboxStore:
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
-                is_addition = isinstance(job, AddQueue | Definition)
+                is_addition = isinstance(job, Addition)
                 found.append(JobResult(job, add_error if is_addition else delete_error))
         return found
 
@@ -444,6 +470,13 @@ def _write(
                     state.last_receiver = max(state.last_receiver, queue.number)
                 case Definition():
                     outbox_format.put_definition(connection, job)
+                case AddChunks():
+                    outbox_format.insert_chunks(connection, *job)
+                    state.chunk_count += len(job.chunks)
+                case AddPairs():
+                    state.pairs = pair_log.append(connection, job.entries, state.pairs)
+                case RemoveChunks():
+                    state.chunk_count -= outbox_format.delete_chunks(connection, *job)
                 case RemoveQueue(number, tenant, dropped):
                     outbox_format.delete_rows(connection, "definitions", [number])
                     if outbox_format.delete_rows(connection, "receivers", [number]):
@@ -458,7 +491,7 @@ def _write(
                     state.chunk_count -= outbox_format.delete_rows(connection, "chunks", numbers)
                     outbox_format.delete_records(connection, finished, state)
                     if has_loss:
-                        outbox_format.delete_orphans(connection, state)
+                        outbox_format.delete_orphans(connection, state, spares_storms=True)
         command_log.append(connection, [one for job in jobs for one in _commands_of(job)])
         write_state(connection, state)
     return state

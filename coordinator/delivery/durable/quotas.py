@@ -41,6 +41,8 @@ class OutboxQuotas(NamedTuple):
         Across all queues.
     remembered_max : int
         Pairs of a key and a subscription, across all queues.
+    routing_bytes_max : int
+        Memory of the storms that are being routed.
     """
 
     receivers_max: int = 1_000
@@ -50,6 +52,7 @@ class OutboxQuotas(NamedTuple):
     all_size_bytes_max: int = 4 << 30
     queues_max: int = 100_000
     remembered_max: int = 50_000_000
+    routing_bytes_max: int = 512 << 20
 
     @classmethod
     def of(cls, config: ClusterConfig) -> OutboxQuotas:
@@ -61,6 +64,7 @@ class OutboxQuotas(NamedTuple):
             all_size_bytes_max=config.durable_all_bytes_max,
             queues_max=config.queues_max,
             remembered_max=config.remembered_max,
+            routing_bytes_max=config.routing_bytes_max,
         )
 
     def check_new(self, queues: Queues, queue: Queue) -> None:

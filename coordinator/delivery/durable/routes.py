@@ -48,6 +48,11 @@ class Routes:
             self._bounds.append(len(self._members))
         return number
 
+    def sizes(self, route: I4) -> I8:
+        """Return how many queues each route has."""
+        bounds = np.frombuffer(self._bounds, np.int64)
+        return bounds[route + 1] - bounds[route]
+
     def expand(self, route: I4) -> tuple[I8, U4]:
         """Return an index into `route` and a queue number, for each queue of each route."""
         bounds = np.frombuffer(self._bounds, np.int64)

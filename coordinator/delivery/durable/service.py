@@ -13,9 +13,10 @@ import math
 import secrets
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Sequence
-from itertools import accumulate, islice
-from typing import Any, Protocol
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import accumulate, chain, islice
+from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -34,7 +35,6 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
 )
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_DECISION
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, Plan
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
@@ -52,6 +52,11 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import Command, RecordHeader, Settled, StoredQueue
+from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
+from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
+from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
+from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer
@@ -60,6 +65,7 @@ from pubsub_cluster.system.log_setup import event
 
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
+AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
 BUSY_RETRY_AFTER_S = 0.02
 SETTLE_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
@@ -91,6 +97,13 @@ class Rules(Protocol):
 
     def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
         """Return notifications with only the subscriptions that still match."""
+
+
+class _Storm(NamedTuple):
+    """A tenant's storm, and the stored changes of its queues that take effect after it."""
+
+    budget: Budget
+    put_off: list[Callable[[], None]]
 
 
 class DurableService:
@@ -165,6 +178,8 @@ class DurableService:
             self.memory, self._store_change, self.when_settled, lambda: self._identities.removed(), now_us
         )
         self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
+        self._storms: dict[str, _Storm] = {}
+        self._when_shown: dict[int, Done] = {}  # by the record of a storm
         self._when_settled: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
@@ -255,7 +270,9 @@ class DurableService:
             done(error)
 
         try:
-            self._submit(AddQueue(StoredQueue(queue.number, owner, name, 0, 1, 0), queue.definition), finish)
+            self._submit_for(
+                queue, AddQueue(StoredQueue(queue.number, owner, name, 0, 1, 0), queue.definition), finish
+            )
         except StoreError:
             self.outbox.forget(queue)
             raise
@@ -271,11 +288,11 @@ class DurableService:
                     self.sweeper.request()
             done(error)
 
-        self._submit(definition, finish)
+        self._submit_for(queue, definition, finish)
 
     def store_definition(self, queue: Queue, done: Done) -> None:
         """Store a definition that is in effect already."""
-        self._submit(copy.copy(queue.defined), done)  # jobs are told apart by their identity
+        self._submit_for(queue, copy.copy(queue.defined), done)  # jobs are told apart by their identity
 
     def delete(self, queue: Queue, done: Done, command: Command | None = None) -> None:
         """Remove a queue and its notifications once that is stored."""
@@ -290,7 +307,7 @@ class DurableService:
                     self.sender.end(queue, identity, "forgotten")
             done(error)
 
-        self._submit(RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
+        self._submit_for(queue, RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
 
     def when_settled(self, done: Done) -> None:
         """Call `done` once the queues' present progress is stored."""
@@ -299,6 +316,17 @@ class DurableService:
     def _submit(self, job: Job, done: Done) -> None:
         self._store.put(job)
         self._when_done[id(job)] = done
+
+    def _submit_for(self, queue: Queue, job: Job, done: Done) -> None:
+        """Submit a change of a queue. All steps of a storm must see the same queues, so it waits for one."""
+
+        def finish(error: StoreError | None) -> None:
+            if (storm := self._storms.get(queue.tenant)) is None:
+                done(error)
+            else:
+                storm.put_off.append(partial(done, error))
+
+        self._submit(job, finish)
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -311,16 +339,24 @@ class DurableService:
             A refusing queue or the write queue is full.
         LimitError
             The record is too large.
+        NeedsStepsError
+            It is a storm, for `keep_in_steps`.
         """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        if self._intake.is_storm(matched):
+            raise NeedsStepsError
         plan = None
         if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
-            plan = self.memory.plan(matched, self._intake.offered(matched))
+            plan = self.memory.plan(matched, self._intake.offered(matched, matched.matches.rows))
         routed = self._intake.route(matched, plan and plan.news)
         if routed is None and (plan is None or plan.decision is NO_DECISION):
             if plan is not None:
                 self.memory.origins.pass_over(plan.origin)
             return 0
         routed = routed or Routed([], [])
+        if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
+            raise NeedsStepsError
         number = self.store_routed(*matched[:3], routed, plan)
         for share in routed.left_out:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
@@ -330,7 +366,7 @@ class DurableService:
         self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: Plan | None = None
     ) -> int:
         """Do what `keep` does once the notifications are built."""
-        nonce, blocks = 1 << 62 | secrets.randbits(62), routed.blocks or [_NO_ROWS]
+        nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
         for block in routed.blocks:
             block.nonce = nonce
         chunks = list(map(outbox_format.encode, blocks))
@@ -347,7 +383,9 @@ class DurableService:
                 self.memory.origins.pass_over(plan.origin)
             return 0
         if self.outbox.queues.named_count:
-            self._check_room(header, size_bytes, change.entry.withdrawals if change else ())
+            withdrawals = change.entry.withdrawals if change else ()
+            withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
+            self._check_room([(one.queue, one.count) for one in header.shares], size_bytes, withdrawn)
         number = self._write(header, chunks, change, now_s)
         for chunk, block in enumerate(routed.blocks):
             self._cache.put((number, chunk), block, sizes[chunk])
@@ -417,11 +455,13 @@ class DurableService:
                 retry_after_s=BUSY_RETRY_AFTER_S,
             )
 
-    def _check_room(self, header: RecordHeader, size_bytes: int, withdrawals: Sequence[Withdrawal]) -> None:
-        outbox, withdrawn = self.outbox, Counter(one.queue for one in withdrawals) if withdrawals else {}
-        for share in header.shares:
-            if (queue := outbox.queues[share.queue]).refuses:
-                count = share.count - withdrawn.get(share.queue, 0)
+    def _check_room(
+        self, counts: Iterable[tuple[int, int]], size_bytes: int, withdrawn: Mapping[int, int]
+    ) -> None:
+        outbox = self.outbox
+        for number, added in counts:
+            if (queue := outbox.queues[number]).refuses:
+                count = added - withdrawn.get(number, 0)
                 try:
                     outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
                 except BusyError:
@@ -429,6 +469,90 @@ class DurableService:
                     self.refused[queue.tenant] += 1
                     outbox.overflowing.add(queue)
                     raise
+
+    # ---- storms --------------------------------------------------------------------------------
+
+    def keep_in_steps(self, matched: Matched) -> Steps[None]:
+        """Do `keep` for a publication of any size, and wait for the commit; may raise `StoreError`.
+
+        No other publication of its tenant may be kept meanwhile.
+        """
+        if not self.outbox.queues.of_tenant(tenant := tenant_of(matched.publisher)):
+            return
+        budget = Budget(
+            self.outbox.bounds.routing_bytes_max,
+            lambda: sum(one.budget.size_bytes for one in self._storms.values()),
+        )
+        self._storms[tenant] = _Storm(budget, [])
+        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run)
+        try:
+            last = next(reversed(self._outstanding), 0)
+            yield lambda: last not in self._outstanding  # what it builds on must not be taken back
+            yield from self._keep_storm(matched, budget, writer)
+        except Exception:
+            self._end_storm(tenant)
+            yield from writer.discard()
+            raise
+        self._end_storm(tenant)
+
+    def _keep_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
+        outbox, news = self.outbox, StormNews(matched, self._intake, self.memory, budget)
+        record = StormRecord(matched, self._intake, news, budget)
+        yield from record.plan()
+        if not outbox.knows(*matched[:3]):  # or a batch that waits for room would be written with each retry
+            self._check_room((+record.counts).items(), record.size_bytes_min, {})
+        yield from record.build(writer.add)
+        yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
+        header = RecordHeader(
+            writer.number, *matched[:3], record.shares, writer.ends, writer.sizes, time.time()
+        )
+        header, now_s = outbox.without_known(header), time.monotonic()
+        yield from news.complete(header.shares, record.news_offsets)
+        if is_stored := bool(header.shares or news.entries):
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._check_room(counts, writer.size_bytes, news.withdrawn)
+            if news.entries:
+                self.consumers.paused_tenants.add(tenant_of(matched.publisher))
+                self.memory.log_weight += sum(one.pair_count + len(one.withdrawals) for one in news.entries)
+                yield from writer.add_pairs(news.entries)
+            yield from self._commit_storm(
+                StoredRecord(header, [writer.first], news.last_entry(writer.nonce)), now_s
+            )
+        else:
+            yield from writer.discard()
+        yield from news.apply(is_stored)
+        outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
+        for share in record.left_out:
+            outbox.not_stored(outbox.queues[share.queue], share.count)
+
+    def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
+        number, errors = self.outbox.stage(record.header, now_s).number, list[StoreError | None]()
+        if (entry := record.pairs) is not None:
+            self.memory.origins.complete(entry)
+            self.memory.note(entry, 0, is_earlier=False)
+        try:
+            self._store.put(record)
+            self._outstanding[number], self._when_shown[number] = 0, errors.append
+        except StoreError as error:
+            self.outbox.failed(number)
+            errors.append(error)
+        yield lambda: errors
+        if (failure := errors.pop()) is not None:
+            if entry is not None:
+                self.memory.origins.take_back(entry)
+            raise failure
+
+    def _run(self, job: Job) -> Steps[None]:
+        errors: list[StoreError | None] = []
+        self._submit(job, errors.append)
+        yield lambda: errors
+        if (error := errors.pop()) is not None:
+            raise error
+
+    def _end_storm(self, tenant: str) -> None:
+        self.consumers.resume(tenant)
+        for finish in self._storms.pop(tenant).put_off:
+            finish()
 
     # ---- the disk ------------------------------------------------------------------------------
 
@@ -460,7 +584,11 @@ class DurableService:
         self._outstanding_bytes -= self._outstanding.pop(number)
         if error is None:
             now_s = time.monotonic()
-            for queue, count in self.outbox.committed(number, lambda: self.memory.committed(number)):
+            if number in self._when_shown:
+                grown = self.outbox.show(number)
+            else:
+                grown = self.outbox.committed(number, lambda: self.memory.committed(number))
+            for queue, count in grown:
                 if queue.definition is None:
                     self.sender.wake(queue)
                     continue
@@ -475,7 +603,7 @@ class DurableService:
             self._cache.forget(number)
             if not self._outstanding:
                 self._store.resume()
-        if (done := self._when_committed.pop(number, None)) is not None:
+        if (done := self._when_committed.pop(number, None) or self._when_shown.pop(number, None)) is not None:
             done(error)
         else:
             self._on_kept(number, error)
@@ -505,7 +633,8 @@ class DurableService:
             may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._when_settled
             if not (self._settling or may_wait):
                 self._settle()
-            self.sweeper.tick(now_s)
+            if not self.consumers.paused_tenants:  # then the log is ahead of the table
+                self.sweeper.tick(now_s)
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
             self.sender.try_again()
@@ -561,6 +690,16 @@ class DurableService:
 
     def close(self) -> None:
         """Write a final checkpoint and send the deferred replies."""
+        for tenant in list(self._storms):  # unanswered, so their publishers resend them
+            self._end_storm(tenant)
         self._settle(is_final=True)
         self._store.close()
         self.poll()
+
+
+def _new_nonce() -> int:
+    return 1 << 62 | secrets.randbits(62)
+
+
+def _text_bytes(block: Block) -> int:
+    return sum(map(len, chain(block.events.values(), block.metadata.values(), block.expr.values())))

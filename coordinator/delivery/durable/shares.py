@@ -26,7 +26,7 @@ class Record:
     Attributes
     ----------
     number : int
-        Ascending.
+        Ascending within each queue.
     chunk_ends : sequence of int
         Rows up to the end of each chunk.
     chunk_sizes : list of int
@@ -132,11 +132,14 @@ class Share:
 
     def needed_chunks(self, head: int) -> set[int]:
         """Return the chunks that hold unsettled notifications."""
-        offsets = np.arange(max(0, head - self.first), self.last - self.first + 1)
-        if self.states is not None:
-            offsets = offsets[np.frombuffer(self.states, np.uint16)[offsets] != SETTLED]
-        places = offsets if self.places is None else np.frombuffer(self.places, np.uint32)[offsets]
-        return set(np.searchsorted(self.record.chunk_ends, places, side="right").tolist())
+        ends = np.array(self.record.chunk_ends, np.uint32)
+        stops = ends if self.places is None else np.frombuffer(self.places, np.uint32).searchsorted(ends)
+        starts = np.maximum(np.append(0, stops[:-1]), head - self.first)
+        chunks = np.flatnonzero(starts < stops)
+        if self.states is not None and len(chunks):
+            least = np.minimum.reduceat(np.frombuffer(self.states, np.uint16), starts[chunks])
+            chunks = chunks[least != SETTLED]
+        return set(chunks.tolist())
 
 
 class ShareLog:

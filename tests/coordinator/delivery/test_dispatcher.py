@@ -33,7 +33,7 @@ class Columns:
     owner_name_start, owner_name_size = np.arange(0, 20, 2), np.full(10, 2, np.int32)
 
     def __init__(self, owner: Any) -> None:
-        self.owner = owner
+        self.owner, self.handle = owner, 10 * np.arange(len(owner), dtype=np.uint64)
 
 
 class Rows:
@@ -62,7 +62,7 @@ def merged_of(events: list[list[int]]) -> Merged:
     """Return matches: row numbers of each event; a handle is ten times its row."""
     rows = np.array([row for event in events for row in sorted(event)], np.int32)
     offsets = np.cumsum([0, *map(len, events)]).astype(np.int64)
-    return Merged(offsets, rows.astype(np.uint64) * np.uint64(10), rows)
+    return Merged(offsets, rows)
 
 
 def reference_notifications(

@@ -25,7 +25,6 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     Found,
     Mask,
     Pairs,
-    PairTable,
     pair_identities,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.policies import Policies, seconds_of
@@ -82,7 +81,7 @@ NO_DECISION = Decision(_NONE, Found(NO_PAIRS, []), _NONE, NO_PAIRS, NO_PAIRS, _N
 
 
 def decide(
-    table: PairTable,
+    find: Callable[[U8], Found],
     policies: Policies,
     tenant: int,
     keys: U8,
@@ -92,8 +91,8 @@ def decide(
 ) -> Decision:
     """Judge the offers of one tenant's publication.
 
-    `keys` has each event's key or `NO_KEY`. ``is_waiting(queues, sequences)`` says which notifications can
-    still be withdrawn.
+    `find` returns the remembered pairs of keys, and `keys` has each event's key or `NO_KEY`.
+    ``is_waiting(queues, sequences)`` says which notifications can still be withdrawn.
     """
     key, ordered = keys[offers.event], np.sort(keys)
     distinct = ordered[run_starts(ordered)]
@@ -103,7 +102,7 @@ def decide(
         # Such an offer has a key of its own, under which only a cooldown is remembered.
         key = np.where(has_key, key, mixed(pair_identities(key, offers.rule, offers.queue)))
         distinct = np.union1d(distinct, key[~has_key])
-    found = table.find(distinct)
+    found = find(distinct)
     if is_one_each and not found.pairs.size:
         return _of_new_things(found, policies, key, offers, now_us)
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Sequence
-from functools import cache
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache, partial
 from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import F8, I4, I8, U4, U8
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueMatches
@@ -22,11 +22,11 @@ from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.decision import (
     NO_DECISION,
     NO_KEY,
-    NO_OFFER,
     Decision,
     Offers,
     decide,
 )
+from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
@@ -44,6 +44,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
 REPLAYED_PAIRS = 1 << 18  # at a time
+AT_ONCE_PAIRS_MAX = 1 << 15  # a publication whose keys have more is a storm
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
 FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered")
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
@@ -87,7 +88,7 @@ class Memory:
     def __init__(
         self, queues: Queues, leases_of: Callable[[Queue], Leases], identities: RuleIdentities, size_max: int
     ) -> None:
-        self._queues, self._leases_of, self._identities = queues, leases_of, identities
+        self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max = size_max
         self.table = PairTable()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
@@ -122,7 +123,7 @@ class Memory:
             if waiting_count >= REPLAYED_PAIRS:
                 self.table.put(joined(waiting))
                 waiting, waiting_count = [], 0
-            self._note(entry, pairs.size, is_earlier=True)
+            self.note(entry, pairs.size, is_earlier=True)
             for withdrawal in entry.withdrawals:  # the checkpoint after it may be missing
                 self._withdraw(withdrawal)
         self.table.put(joined(waiting))
@@ -131,7 +132,10 @@ class Memory:
     # ---- publications --------------------------------------------------------------------------
 
     def plan(self, matched: Matched, offered: QueueMatches) -> Plan | None:
-        """Decide which of the offered matches are news; None if no queue needs to see the publication."""
+        """Decide which of the offered matches are news; None if no queue needs to see the publication.
+
+        Raises `NeedsStepsError` if much is remembered of its keys.
+        """
         policies, tenant = self.policies, tenant_of(matched.publisher)
         if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
             return None
@@ -144,9 +148,10 @@ class Memory:
         keys = self._keys(matched, tenant, slots, event_count)
         event = np.arange(event_count).repeat(lengths_of(matches.offsets))[offered.match]
         event += policies.source[slots] * event_count
-        rules = self._identities(matched.catalogue, matches.rows[offered.match])
+        rules = self.identities(matched.catalogue, matches.rows[offered.match])
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
-        decision = decide(self.table, policies, number, keys, offers, matched.matched_at, self.is_waiting)
+        find = partial(self.table.find, count_max=AT_ONCE_PAIRS_MAX)
+        decision = decide(find, policies, number, keys, offers, matched.matched_at, self.is_waiting)
         news = QueueMatches(offered.match[decision.is_news], offered.queue[decision.is_news])
         return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
 
@@ -163,7 +168,7 @@ class Memory:
         keys = np.zeros((len(sources), event_count), np.uint64)
         for at in needed:
             if (attribute := sources[at].attribute) is not None:
-                keys[at] = _salted(keys_of(attribute), sources[at])
+                keys[at] = salted(keys_of(attribute), sources[at])
         return keys.ravel()
 
     def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
@@ -173,25 +178,31 @@ class Memory:
         """
         decision, after = plan.decision, plan.decision.after
         withdrawals = []
-        if len(digested := (decision.digested != NO_OFFER).nonzero()[0]):
-            offset = offsets[decision.is_news.cumsum()[decision.digested[digested]] - 1]
-            nexts = {share.queue: self._queues[share.queue].next for share in shares}
-            numbers, at = np.unique(after.queue[digested], return_inverse=True)
-            first = np.array([nexts.get(number, 0) for number in numbers.tolist()])[at]
-            after.sequence[digested] = np.where(first > 0, first + offset, 0)
-        if decision.was_waiting.any():
-            withdrawals = self._withdrawals(decision, shares, now_s)
-        is_kept = self._within_limit(decision)
-        figures = [
-            ("suppressed", plan.offered[~decision.is_news]),
-            ("without_key", plan.without_key),
-            ("not_remembered", after.queue[~is_kept]),
-        ]
+        if (digested := digest_changes(decision)) is not None:
+            successors = self.successors(shares, now_s)
+            successors.add(after, digested, offsets)
+            withdrawals = list(successors.take_withdrawals())
+            successors.finish()
+        is_kept = self.within_limit(decision, {})
+        figures = self.figures_of(decision, plan.offered, plan.without_key, is_kept)
         before = decision.before
         if not is_kept.all():
             before, after = before.take(is_kept), after.take(is_kept)
         entry = Entry(encode_columns(after), [plan.origin], withdrawals)
         return Change(entry, decision.found, decision.is_replaced, before, after, figures)
+
+    def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
+        """Return what links the digested pairs to these shares."""
+        return Successors(self._queues, shares, now_s)
+
+    @staticmethod
+    def figures_of(decision: Decision, offered: U4, without_key: U4, is_kept: Mask) -> list[tuple[str, U4]]:
+        """Return figures, each with a queue number for every time that it counts."""
+        return [
+            ("suppressed", offered[~decision.is_news]),
+            ("without_key", without_key),
+            ("not_remembered", decision.after.queue[~is_kept]),
+        ]
 
     def needs_record(self, plan: Plan) -> bool:
         """Return whether a publication without notifications must wait for a commit.
@@ -204,14 +215,18 @@ class Memory:
         """Apply a change that is being written with a record."""
         self.table.replace(change.found, change.is_replaced, change.after)
         self._staged[record] = change._replace(found=Found(change.before, []))  # do not pin merged runs
-        self._note(change.entry, change.after.size, is_earlier=False)
+        self.note(change.entry, change.after.size, is_earlier=False)
 
     def committed(self, record: int) -> None:
         """Withdraw what a durable change takes out of digests."""
         if (change := self._staged.pop(record, None)) is None:
             return
         self.count(change)
-        for one in change.entry.withdrawals:
+        self.withdraw(change.entry.withdrawals)
+
+    def withdraw(self, withdrawals: Iterable[Withdrawal]) -> None:
+        """Take notifications out of digests."""
+        for one in withdrawals:
             if self._withdraw(one):
                 self.add_figure("withdrawn", one.queue, 1)
             elif one.is_update and (queue := self._queues.get(one.queue)) is not None:
@@ -237,20 +252,25 @@ class Memory:
             self.figures[number][name] += count
             self.totals[queue.tenant][name] += count
 
-    def _note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
+    def note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
+        """Take an entry of the log that was read at the start, or is being written."""
         self.log_weight += ENTRY_WEIGHT + pair_count + len(entry.withdrawals)
         self.log_weight += 0 if entry.ends_rewrite else len(entry.passed)
         self.origins.note(entry, is_earlier)
 
-    def _within_limit(self, decision: Decision) -> Mask:
-        """Return which of the changed pairs may be stored. Those that are known already always may."""
+    def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
+        """Return which of the changed pairs may be stored. Those that are known already always may.
+
+        `added` counts, by queue, the new pairs of a storm that are not in the table yet.
+        """
         table, queues = self.table, decision.after.queue
         is_kept = np.ones(len(queues), np.bool_)
-        if table.size + len(queues) <= OPEN_SHARE * self._size_max:
+        size = table.size + sum(added.values())
+        if size + len(queues) <= OPEN_SHARE * self._size_max:
             return is_kept
-        is_new, size = decision.before.is_blank() & ~decision.after.is_blank(), table.size
+        is_new = decision.before.is_blank() & ~decision.after.is_blank()
         for number, count in counts_by_queue(queues[is_new]):
-            own_room = self._size_max // len(self.policies) - table.counts[number]
+            own_room = self._size_max // len(self.policies) - table.counts[number] - added.get(number, 0)
             room = min(self._size_max - size, max(int(OPEN_SHARE * self._size_max) - size, own_room), count)
             is_kept[np.flatnonzero(is_new & (queues == number))[max(room, 0) :]] = False
             size += max(room, 0)
@@ -263,7 +283,7 @@ class Memory:
         policies = self.policies
         slot = policies.slots(np.array([queue.number], np.uint32))[0]
         source = policies.sources[queue.tenant][policies.source[slot]]
-        found = self.table.find(np.unique(_salted(keys, source)))
+        found = self.table.find(np.unique(salted(keys, source)))
         wanted = {(queue.number, one, handle % 2**32) for one, handle in zip(sequences, handles, strict=True)}
         columns = found.pairs.queue, found.pairs.sequence, found.pairs.rule >> np.uint64(32)
         known = zip(*(column.tolist() for column in columns), strict=True)
@@ -280,32 +300,6 @@ class Memory:
             is_waiting[own] = list(map(self._leases_of(queue).can_withdraw, sequences[own].tolist()))
         return is_waiting
 
-    def _withdrawals(
-        self, decision: Decision, shares: Sequence[StoredShare], now_s: float
-    ) -> list[Withdrawal]:
-        """Return the withdrawals, and let each successor count as held for as long as its predecessor."""
-        after, chosen = decision.after, np.flatnonzero(decision.was_waiting)
-        has_news = (after.sequence > 0) & decision.has_started
-        with_news = set(zip(after.queue[has_news].tolist(), after.sequence[has_news].tolist(), strict=True))
-        successors: dict[tuple[int, int], int] = {}
-        columns = after.queue[chosen], decision.before.sequence[chosen], after.sequence[chosen]
-        for number, sequence, successor in zip(*(column.tolist() for column in columns), strict=True):
-            successors[number, sequence] = successor or successors.get((number, sequence), 0)
-        share_of = {share.queue: share for share in shares}
-        held_s: dict[int, F8] = {}
-        for (number, sequence), successor in successors.items():
-            if successor:
-                queue = self._queues[number]
-                if number not in held_s:
-                    held_s[number] = np.zeros(share_of[number].count)
-                held_s[number][successor - queue.next] = now_s - self._leases_of(queue).since_s(sequence)
-        for number, seconds in held_s.items():
-            share_of[number].held_s = seconds.astype("<f8").tobytes()
-        return [
-            Withdrawal(number, sequence, successor, successor > 0 and (number, successor) not in with_news)
-            for (number, sequence), successor in successors.items()
-        ]
-
     def _withdraw(self, withdrawal: Withdrawal) -> bool:
         if (queue := self._queues.get(withdrawal.queue)) is None:
             return False
@@ -314,5 +308,6 @@ class Memory:
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
 
 
-def _salted(keys: U8, source: KeySource) -> U8:
+def salted(keys: U8, source: KeySource) -> U8:
+    """Return `Pairs.key` for the hashes of events' keys."""
     return np.where(keys == NO_KEY, keys, mixed(keys ^ np.uint64(source.salt)))

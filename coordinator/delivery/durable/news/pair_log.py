@@ -2,6 +2,9 @@
 
 The table ``pair_log`` is replayed at a start. To keep it short, a *rewrite* logs all pairs again, a slice at
 a time between other changes, and then deletes the rows from before its first slice.
+
+A storm writes its entries *ahead*, in transactions of their own. They count only from the entry that
+`completes` them, which is stored with the notifications. No rewrite may go on in between.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import numpy as np
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import DTYPES, Pairs
 
 TABLE = "CREATE TABLE pair_log (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL)"
+_NAMING_COLUMNS = Pairs._fields.index("seen")
 _STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES]
 
 
@@ -34,6 +38,17 @@ class Withdrawal(msgspec.Struct, array_like=True, gc=False):
     sequence: int
     successor: int
     is_update: bool
+
+
+class Ahead(msgspec.Struct, array_like=True):
+    """The part of an entry that waits for the end of a storm, which a random number identifies.
+
+    Without it the entry's pairs are blank, so a release that does not know it repeats, but misses nothing.
+    """
+
+    storm: int
+    columns: list[bytes]
+    withdrawals: list[Withdrawal]
 
 
 class Entry(msgspec.Struct, array_like=True):
@@ -55,12 +70,24 @@ class Entry(msgspec.Struct, array_like=True):
     begins_rewrite: bool = False
     ends_rewrite: bool = False
     passed: list[int] = []
+    ahead: Ahead | None = None
+    completes: int = 0
+
+    def ahead_of(self, storm: int) -> Entry:
+        """Return the form in which its pairs and withdrawals are written ahead."""
+        names, states = self.columns[:_NAMING_COLUMNS], self.columns[_NAMING_COLUMNS:]
+        return Entry(names + [b""] * len(states), ahead=Ahead(storm, states, self.withdrawals))
+
+    @property
+    def pair_count(self) -> int:
+        """The number of its pairs."""
+        return max(
+            len(data) // kind.itemsize for data, kind in zip(self.columns, _STORED_DTYPES, strict=True)
+        )
 
     def pairs(self) -> Pairs:
         """Return the pairs that it adds, changes or, if they are blank, removes."""
-        size = max(
-            len(data) // kind.itemsize for data, kind in zip(self.columns, _STORED_DTYPES, strict=True)
-        )
+        size = self.pair_count
         return Pairs._make(
             np.frombuffer(data, kind) if data else np.zeros(size, kind)
             for data, kind in zip(self.columns, _STORED_DTYPES, strict=True)
@@ -103,7 +130,20 @@ def append(connection: sqlite3.Connection, entries: Iterable[Entry], before: Log
 
 
 def scan(connection: sqlite3.Connection, stored: LogRange) -> Iterator[Entry | None]:
-    """Yield the entries in order, and None in the place of any that are damaged or missing."""
+    """Yield the entries that count, in order, and None in the place of any that are damaged or missing."""
+    waiting: dict[int, list[Entry]] = {}
+    for entry in _scan_rows(connection, stored):
+        if entry is None:
+            yield None
+        elif (ahead := entry.ahead) is not None:
+            columns = entry.columns[:_NAMING_COLUMNS] + ahead.columns
+            waiting.setdefault(ahead.storm, []).append(Entry(columns, withdrawals=ahead.withdrawals))
+        else:
+            yield from waiting.pop(entry.completes, ())
+            yield entry
+
+
+def _scan_rows(connection: sqlite3.Connection, stored: LogRange) -> Iterator[Entry | None]:
     expected = stored.first
     if stored.last < expected:
         return

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -18,11 +18,13 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
 from pubsub_cluster.coordinator.delivery.durable.grouping import is_uniform, mixed, run_starts
+from pubsub_cluster.coordinator.steps import NeedsStepsError
 from pubsub_cluster.system.memory import release_memory, untouched_zeros
 
 RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
 RUN_LENGTH_MIN = 1_024
 DIRECTORY_PAIRS_MIN, BUCKET_PAIRS = 16_384, 4
+CROWDED_PAIRS = 4 * BUCKET_PAIRS
 SEARCHED_KEYS_MAX = 64  # for so few, a binary search is faster than the directory
 RELEASE_PAIRS_MIN = 1 << 18  # merging this many leaves megabytes of free memory behind
 REMOVED_SHARE_MAX = 0.125
@@ -30,6 +32,7 @@ STEP_PAIRS, STEP_FACTOR = 16_384, 8
 """One change merges so many pairs, or so many times those that it added if that is more."""
 REMOVED = 0  # no queue has this number
 Mask = npt.NDArray[np.bool_]
+RuleTest = Callable[[U8], Mask]
 DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64)
 
 
@@ -137,18 +140,23 @@ class _Run:
         counts = np.bincount((keys >> self._shift).view(np.int64) - buckets.start, minlength=len(buckets))
         self._starts[buckets.start + 1 : buckets.stop + 1] = first + counts.cumsum()
 
-    def places(self, keys: U8) -> I8:
-        """Return where some keys are, which are ascending and distinct."""
+    def places(self, keys: U8, count_max: float) -> I8:
+        """Return where some keys are, which are ascending and distinct; see `PairTable.find`."""
         own = self.pairs.key
         if self._starts is None or 0 < len(keys) <= SEARCHED_KEYS_MAX <= self.size:
             start = own.searchsorted(keys)
             hit: I8 = (own.take(start, mode="clip") == keys).nonzero()[0]
             if not len(hit):
                 return hit
-            return expand_slices(start[hit], own.searchsorted(keys[hit], "right") - start[hit])
+            return _expanded(start[hit], own.searchsorted(keys[hit], "right") - start[hit], count_max)
         bucket = (keys >> self._shift).view(np.int64)
         start = self._starts.take(bucket).astype(np.int64)
         counts = np.maximum(self._starts.take(bucket + 1) - start, 0)  # a merge may not have got there yet
+        if counts.sum() > CROWDED_PAIRS * len(
+            keys
+        ):  # some key has many pairs, and it may not be one of these
+            start = own.searchsorted(keys)
+            return _expanded(start, own.searchsorted(keys, "right") - start, count_max)
         near = expand_slices(start, counts)
         found: I8 = near[own.take(near) == keys.repeat(counts)]
         return found
@@ -205,9 +213,24 @@ class PairTable:
         self.size = 0
         self.counts: Counter[int] = Counter()
 
-    def find(self, keys: U8) -> Found:
-        """Return the pairs of some keys, which are ascending and distinct."""
-        return _found([(run.pairs, at) for run in self._runs if len(at := run.places(keys))])
+    def find(self, keys: U8, is_wanted: RuleTest | None = None, count_max: float = math.inf) -> Found:
+        """Return the pairs of some keys, which are ascending and distinct; or only those of some rules.
+
+        Raises `NeedsStepsError` if there are more than about `count_max`.
+        """
+        places = [(run.pairs, at) for run in self._runs if len(at := run.places(keys, count_max))]
+        if sum([len(at) for _, at in places]) > count_max:
+            raise NeedsStepsError
+        if is_wanted is not None:
+            places = [(run, at[is_wanted(run.rule[at])]) for run, at in places]
+        return _found(places)
+
+    def row_counts(self, keys: U8) -> I8:
+        """Return the number of each key's pairs, including some that have been removed."""
+        counts = np.zeros(len(keys), np.int64)
+        for run in self._runs:
+            counts += run.pairs.key.searchsorted(keys, "right") - run.pairs.key.searchsorted(keys)
+        return counts
 
     def between(self, low: int, high: int) -> Found:
         """Return the pairs whose keys are from `low` to `high`, inclusive."""
@@ -232,11 +255,14 @@ class PairTable:
             self._count(self._runs[-1].pairs.queue, 1)
         self._merge(max(STEP_PAIRS, STEP_FACTOR * len(kept)))
 
-    def put(self, pairs: Pairs) -> None:
-        """Add or replace pairs, and remove those that are blank. Of repeated pairs, the last counts."""
+    def put(self, pairs: Pairs, is_wanted: RuleTest | None = None) -> None:
+        """Add or replace pairs, and remove those that are blank. Of repeated pairs, the last counts.
+
+        A test that all their rules pass saves looking at the other pairs of their keys.
+        """
         identities, last = np.unique(pairs.identities()[::-1], return_index=True)
         keys = np.sort(pairs.key)
-        found = self.find(keys[run_starts(keys)])
+        found = self.find(keys[run_starts(keys)], is_wanted)
         known = found.pairs.identities()
         is_replaced = identities.take(identities.searchsorted(known), mode="clip") == known
         self.replace(found, is_replaced, pairs.take(pairs.size - 1 - last))
@@ -287,6 +313,12 @@ def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
         return [(queues.item(0), len(queues))]
     numbers, counts = np.unique(queues, return_counts=True)
     return list(zip(numbers.tolist(), counts.tolist(), strict=True))
+
+
+def _expanded(start: I8, counts: I8, count_max: float) -> I8:
+    if counts.sum() > count_max:
+        raise NeedsStepsError
+    return expand_slices(start, counts)
 
 
 def _found(places: list[tuple[Pairs, I8]]) -> Found:

@@ -43,7 +43,7 @@ class Catalogue:
 
     def matched(self, tenant, events):
         rows = np.array([row for event in events for row in event], np.int32)
-        merged = Merged(np.cumsum([0, *map(len, events)]), self.columns.handle[rows], rows)
+        merged = Merged(np.cumsum([0, *map(len, events)]), rows)
         publisher = qualified(tenant, "p")
         return Matched(publisher, "b", 0, 5, merged, self, len(NAMES), lambda at: [b"%d" % one for one in at])
 

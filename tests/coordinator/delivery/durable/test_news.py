@@ -71,14 +71,16 @@ class Site(Catalogue):
         return list(rows)
 
     def stage(self, events, batch_id=None):
+        return self.driver.service.keep(self.publication(events, batch_id))
+
+    def publication(self, events, batch_id=None):
         header, buffers, _ = payload_from_dicts(events)
-        matched = self.matched("default", [event["rows"] for event in events])._replace(
+        return self.matched("default", [event["rows"] for event in events])._replace(
             batch_id=batch_id or uuid.uuid4().hex,
             matched_at=self.now_s * 10**6,
             events_json=partial(events_as_json, header, buffers),
             keys_of=partial(event_keys, header, buffers, ()),
         )
-        return self.driver.service.keep(matched)
 
     def wait(self):
         self.driver.until(lambda: not self.driver.service._outstanding)

@@ -1,0 +1,89 @@
+"""Links the notifications that enter keyed digests to their pairs, and to those that they replace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_OFFER, Decision
+from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Withdrawal
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
+from pubsub_cluster.coordinator.delivery.durable.queues import Queues
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
+
+
+class Digested(NamedTuple):
+    """What a `Decision` means to digests. The masks are over its changed pairs.
+
+    Attributes
+    ----------
+    news_idx : int32
+        For each pair that `enters` a digest, its index among the publication's news.
+    earlier : int64
+        For each pair that `was_waiting`, the sequence of that notification.
+    """
+
+    enters: Mask
+    news_idx: I4
+    was_waiting: Mask
+    earlier: I8
+    has_started: Mask
+
+
+def digest_changes(decision: Decision, first_news_idx: int = 0) -> Digested | None:
+    """Return what a decision means to digests, if anything."""
+    enters, was_waiting = decision.digested != NO_OFFER, decision.was_waiting
+    if not (enters.any() or was_waiting.any()):
+        return None
+    news_idx = decision.is_news.cumsum(dtype=np.int32)[decision.digested[enters]] + (first_news_idx - 1)
+    return Digested(
+        enters, news_idx, was_waiting, decision.before.sequence[was_waiting], decision.has_started
+    )
+
+
+class Successors:
+    """Numbers the digested pairs of a publication whose shares are the next to be staged in their queues."""
+
+    def __init__(self, queues: Queues, shares: Sequence[StoredShare], now_s: float) -> None:
+        self._queues, self._now_s = queues, now_s
+        self._shares = {share.queue: share for share in shares}
+        self._successors: dict[tuple[int, int], int] = {}  # by queue and sequence
+        self._with_news: list[tuple[np.ndarray, I8]] = []  # queues and sequences
+        self._held_s: dict[int, F8] = {}
+
+    def add(self, after: Pairs, digested: Digested, offsets: I4 | I8) -> None:
+        """Fill in `Pairs.sequence`, given the place of each of the news in its queue's share."""
+        if len(digested.news_idx):
+            numbers, at = np.unique(after.queue[digested.enters], return_inverse=True)
+            first = np.array([self._queues[one].next * (one in self._shares) for one in numbers.tolist()])[at]
+            after.sequence[digested.enters] = np.where(first > 0, first + offsets[digested.news_idx], 0)
+        has_news = (after.sequence > 0) & digested.has_started
+        self._with_news.append((after.queue[has_news], after.sequence[has_news]))
+        columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
+        for number, sequence, successor in zip(*(column.tolist() for column in columns), strict=True):
+            self._successors[number, sequence] = successor or self._successors.get((number, sequence), 0)
+
+    def take_withdrawals(self) -> Iterator[Withdrawal]:
+        """Yield the withdrawals since the last call. All pairs of their keys must have been added."""
+        successors, parts, self._successors, self._with_news = self._successors, self._with_news, {}, []
+        with_news: set[tuple[int, int]] = set()
+        for queues, sequences in parts if successors else ():
+            with_news.update(zip(queues.tolist(), sequences.tolist(), strict=True))
+        for (number, sequence), successor in successors.items():
+            queue = self._queues[number]
+            # During a storm, it may have been consumed since the decision.
+            if successor and (share := queue.shares.find(sequence)) is not None:
+                if number not in self._held_s:
+                    self._held_s[number] = np.zeros(self._shares[number].count, "<f8")
+                self._held_s[number][successor - queue.next] = self._now_s - share.since_s(sequence)
+            yield Withdrawal(
+                number, sequence, successor, successor > 0 and (number, successor) not in with_news
+            )
+
+    def finish(self) -> None:
+        """Let each successor count as held for as long as its predecessor."""
+        for number, seconds in self._held_s.items():
+            self._shares[number].held_s = seconds.tobytes()

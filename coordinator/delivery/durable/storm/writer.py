@@ -1,0 +1,80 @@
+"""Writes a storm's chunks and pairs ahead of its header, so that no transaction keeps others waiting.
+
+They mean nothing until the header is committed. If it never is, `discard` or the next start deletes the
+chunks, and the next rewrite of their log the pairs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
+from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddPairs, Job, RemoveChunks
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.blocks import Block
+
+WRITE_SIZE_BYTES = 512 << 10
+WITHDRAWAL_SIZE_BYTES = 16
+
+
+class StormWriter:
+    """Writes for the record `number`. `run` carries out a job of the store, and raises its error.
+
+    Attributes
+    ----------
+    first : bytes
+        Chunk 0, which is stored with the header.
+    ends, sizes : list of int
+        For the header.
+    """
+
+    def __init__(self, number: int, nonce: int, run: Callable[[Job], Steps[None]]) -> None:
+        self.number, self.nonce, self._run = number, nonce, run
+        self.first, self.size_bytes = b"", 0
+        self.ends: list[int] = []
+        self.sizes: list[int] = []
+        self._waiting: list[bytes] = []
+        self._written_bytes = 0
+        self._starts: list[int] = []  # the first chunk of each write
+
+    def add(self, block: Block) -> Steps[None]:
+        """Append a chunk; raises `LimitError` or `StoreError`."""
+        block.nonce = self.nonce
+        chunk = outbox_format.encode(block)
+        self.size_bytes += len(chunk)
+        check_record_size(self.size_bytes)
+        if self.ends:
+            self._waiting.append(chunk)
+        else:
+            self.first = chunk
+        self.ends.append(len(block.rows) + (self.ends[-1] if self.ends else 0))
+        self.sizes.append(len(chunk))
+        if self.size_bytes - self._written_bytes >= WRITE_SIZE_BYTES:
+            yield from self.flush()
+
+    def flush(self) -> Steps[None]:
+        """Write all chunks but the first."""
+        chunks, self._waiting, self._written_bytes = self._waiting, [], self.size_bytes
+        if chunks:
+            self._starts.append(len(self.sizes) - len(chunks))
+            yield from self._run(AddChunks(self.number, self._starts[-1], chunks))
+
+    def add_pairs(self, entries: Sequence[Entry]) -> Steps[None]:
+        """Write entries, which count once another `completes` this record's `nonce`."""
+        some, size_bytes = [], 0
+        for entry in entries:
+            some.append(entry.ahead_of(self.nonce))
+            size_bytes += sum(map(len, entry.columns)) + WITHDRAWAL_SIZE_BYTES * len(entry.withdrawals)
+            if size_bytes >= WRITE_SIZE_BYTES or entry is entries[-1]:
+                yield from self._run(AddPairs(some, size_bytes))
+                some, size_bytes = [], 0
+
+    def discard(self) -> Steps[None]:
+        """Delete what has been written; after a failure, the next start does."""
+        with contextlib.suppress(StoreError):
+            while self._starts:
+                yield from self._run(RemoveChunks(self.number, self._starts.pop()))

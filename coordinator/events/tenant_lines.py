@@ -1,0 +1,91 @@
+"""Runs the deliveries that take more than one turn of the poll loop.
+
+Each tenant has a *line*, which is served in order, because a publication's notifications are numbered after
+those of the one before. The lines take turns, so a tenant waits only for its own storms.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.coordinator.steps import Condition, Steps
+from pubsub_cluster.coordinator.throttle import Throttle
+
+WORK_S = 0.0025  # per turn; a step that has begun is finished
+SHARE = 0.8  # of the loop's time, while others publish
+WAITING_SIZE_BYTES_MAX = 32 << 20  # behind the first of a line
+ENTRY_SIZE_BYTES = 4 << 10
+RETRY_AFTER_S = 0.05
+
+
+@dataclass(slots=True)
+class _Line:
+    entries: deque[tuple[Steps[None], int]] = field(default_factory=deque)
+    size_bytes: int = 0
+    waits_for: Condition | None = None
+
+
+class TenantLines:
+    """The lines that are not empty. `is_in_use` says whether other publications are being served."""
+
+    def __init__(self, is_in_use: Callable[[float], bool]) -> None:
+        self._lines: dict[str, _Line] = {}  # the next to be served first
+        self._throttle = Throttle(SHARE, SHARE, is_in_use)
+
+    def __bool__(self) -> bool:
+        return bool(self._lines)
+
+    def __contains__(self, tenant: object) -> bool:
+        """Return whether a tenant's next publication has to wait."""
+        return tenant in self._lines
+
+    def check_room(self, tenant: str) -> None:
+        """Raise `BusyError` if a tenant's line is full."""
+        line = self._lines.get(tenant)
+        if line is not None and (size_bytes := line.size_bytes - line.entries[0][1]) > WAITING_SIZE_BYTES_MAX:
+            raise BusyError(
+                "too many bytes of matched batches are waiting to be delivered",
+                seen=size_bytes,
+                limit=WAITING_SIZE_BYTES_MAX,
+                remedy="Retry after `retry_after_s`.",
+                retry_after_s=RETRY_AFTER_S,
+            )
+
+    def add(self, tenant: str, steps: Steps[None], size_bytes: int) -> None:
+        """Append work, which must not raise, and which holds so much memory while it waits."""
+        line = self._lines.setdefault(tenant, _Line())
+        line.entries.append((steps, size_bytes + ENTRY_SIZE_BYTES))
+        line.size_bytes += size_bytes + ENTRY_SIZE_BYTES
+
+    def wait_s(self, now_s: float) -> float:
+        """Return the seconds until the next slice is due."""
+        return math.inf if self._next() is None else self._throttle.rest_s(now_s)
+
+    def work(self) -> None:
+        """Run one slice, if it is due."""
+        if not self._lines or self.wait_s(begin_s := time.monotonic()):
+            return
+        self._throttle.begin()
+        while (tenant := self._next()) is not None:
+            line = self._lines[tenant] = self._lines.pop(tenant)
+            try:
+                line.waits_for = next(line.entries[0][0])
+            except StopIteration:
+                line.size_bytes -= line.entries.popleft()[1]
+                line.waits_for = None
+                if not line.entries:
+                    del self._lines[tenant]
+            if time.monotonic() - begin_s >= WORK_S:
+                break
+        self._throttle.end()
+
+    def _next(self) -> str | None:
+        for tenant, line in self._lines.items():
+            if line.waits_for is None or line.waits_for():
+                return tenant
+        return None

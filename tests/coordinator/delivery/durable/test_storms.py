@@ -1,0 +1,268 @@
+"""A publication that is kept in steps has the effect of one kept at once, or none, whatever comes between."""
+
+import contextlib
+import itertools
+import random
+import shutil
+import sqlite3
+from collections import Counter
+from functools import partial
+
+import pytest
+
+from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
+from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.delivery.durable import intake, outbox_store
+from pubsub_cluster.coordinator.delivery.durable.news import memory, pairs, sweep
+from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.stored import Settled
+from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
+from pubsub_cluster.coordinator.steps import NeedsStepsError
+from pubsub_cluster.protocol.queues import QueueSettings, Receive
+from tests.coordinator.delivery.durable.test_intake import Catalogue
+from tests.coordinator.delivery.durable.test_news import QUEUES, Site, event
+
+STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    for module, name, value in [
+        (buckets, "STEP_MATCHES", 12),
+        (news, "STEP_WITHDRAWALS", 3),
+        (writer, "WRITE_SIZE_BYTES", 600),
+        (intake, "SPLIT_ROWS", 2),
+        (intake, "SPLIT_SIZE_RATIO", 0),
+        (pairs, "DIRECTORY_PAIRS_MIN", 8),
+        (sweep, "LOG_WEIGHT_MIN", 100),
+    ]:
+        monkeypatch.setattr(module, name, value)
+
+
+def site_with(folder, names, quotas=None):
+    folder.mkdir(exist_ok=True)
+    site = Site(folder, quotas)
+    for name in names:
+        site.driver.create_queue(name, **QUEUES[name])
+    return site
+
+
+def steps_of(site, events, batch_id=None):
+    return site.driver.service.keep_in_steps(site.publication(events, batch_id))
+
+
+def by_owner(site, name):
+    """Drain a queue; return each owner's notifications in order."""
+    found = {}
+    site.wait()
+    while items := site.driver.lease(name, max=1_000):
+        for one in items:
+            found.setdefault(one.owner, []).append((one.event["n"], tuple(one.ids)))
+        site.driver.settle(name, "ack", items)
+    return found
+
+
+def leftovers(site):
+    with contextlib.closing(sqlite3.connect(site.driver.store.path)) as connection:
+        return connection.execute(
+            "SELECT record FROM progress UNION SELECT number >> 20 FROM chunks "
+            "EXCEPT SELECT number FROM records"
+        ).fetchall()
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("seed", range(10))
+def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
+    draw, numbers, write = random.Random(seed), itertools.count(), outbox_store._write
+    names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
+    failing_kind = [()]
+
+    def failing(connection, jobs, state):
+        if any(isinstance(job, failing_kind[0]) for job in jobs):
+            raise sqlite3.OperationalError("disk I/O error")
+        return write(connection, jobs, state)
+
+    monkeypatch.setattr(outbox_store, "_write", failing)
+    with site_with(tmp_path / "a", names) as site, site_with(tmp_path / "b", names) as reference:
+        for turn in range(12):
+            site.now_s = reference.now_s = site.now_s + draw.choice([0, 1, 7])
+            events = [
+                event(
+                    n,
+                    draw.choice([None, 0, 0, 1, 2]),
+                    *sorted(draw.sample(range(30), draw.choice([0, 3, 27]))),
+                )
+                | {"j": n % 4}
+                for n in itertools.islice(numbers, draw.choice([1, 6]))
+            ]
+            kinds = outbox_store.StoredRecord, outbox_store.AddChunks, outbox_store.AddPairs
+            failing_kind[0] = draw.choice([*kinds, *[()] * 9])
+            try:
+                site.driver.run(steps_of(site, events))
+            except StoreError:
+                events = []
+            failing_kind[0] = ()
+            if events:
+                reference.publish(events)
+            site.wait()
+            assert not leftovers(site)
+            assert site.memory.totals["default"] == reference.memory.totals["default"]
+            if draw.random() < 0.3:
+                site.restart()
+                reference.restart()
+            for name in names:
+                if draw.random() < 0.25 or turn == 11:
+                    assert by_owner(site, name) == by_owner(reference, name), (turn, name)
+
+
+@pytest.mark.heavy
+def test_after_a_crash_all_or_nothing_is_stored_and_a_resent_batch_counts_once(tmp_path, monkeypatch):
+    names, write, images = ["plain", "keyed", "digest"], outbox_store._write, []
+    earlier = [event(100 + key, key, 0, 20) for key in range(5)]
+
+    def copying(connection, jobs, state):
+        state = write(connection, jobs, state)
+        images.append(shutil.copytree(tmp_path / "a", tmp_path / str(len(images))))
+        return state
+
+    with site_with(tmp_path / "a", names) as site:
+        site.publish(earlier)
+        backlogs = [[queue.waiting_count for queue in site.driver.service.outbox.queues]]
+        with monkeypatch.context() as patch:
+            patch.setattr(outbox_store, "_write", copying)
+            site.driver.run(steps_of(site, STORM, "storm"))
+        backlogs.append([queue.waiting_count for queue in site.driver.service.outbox.queues])
+        expected = [by_owner(site, name) for name in names]
+    outcomes = Counter()
+    for image in images:
+        with Site(image) as site:
+            outcomes[
+                backlogs.index([queue.waiting_count for queue in site.driver.service.outbox.queues])
+            ] += 1
+            assert not leftovers(site) and not site.driver.store.health.damaged_records
+            site.driver.run(steps_of(site, STORM, "storm"))
+            assert [by_owner(site, name) for name in names] == expected and not leftovers(site)
+    assert outcomes[0] > 3 and outcomes[1]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_other_work_goes_on_between_the_steps(tmp_path, seed):
+    draw, names, others, done = random.Random(seed), ["plain", "keyed", "both"], [], []
+    with site_with(tmp_path / "a", names) as site, site_with(tmp_path / "b", names) as reference:
+        service = site.driver.service
+
+        def create(tenant):
+            return service.create(
+                "", "new", lambda n: Definition(n, tenant, "t", QueueSettings()), done.append
+            )
+
+        neighbour = create("acme")
+        site.driver.until(lambda: neighbour.is_open)
+        changes = [
+            lambda: service.delete(service.outbox.queues.named("default", "both"), done.append),
+            lambda: create("default"),
+        ]
+
+        def between():
+            if changes and draw.random() < 0.05:
+                changes.pop()()
+            if draw.random() < 0.1:
+                service.outbox.settle_again(Settled([], [], [], [], has_loss=True))  # looks for orphans
+                others.append(service.keep(Catalogue("acme").matched("acme", [[0]])))
+                site.driver.until(lambda: neighbour.waiting_count == len(others))
+
+        site.driver.run(steps_of(site, STORM), between)
+        site.driver.until(lambda: len(done) == 3)
+        reference.publish(STORM)
+        site.restart()
+        assert site.driver.service.outbox.queues.named("acme", "new").waiting_count == len(others) > 0
+        assert not by_owner(site, "new")
+        assert all(by_owner(site, name) == by_owner(reference, name) for name in names[:2])
+
+
+@pytest.mark.parametrize("steps_left", range(1, 100, 9))
+def test_a_digest_that_is_taken_during_a_storm_has_each_thing_once(tmp_path, steps_left):
+    with site_with(tmp_path, ["digest"]) as site:
+        rounds = [[event(10 * turn + key, key, *range(8)) for key in range(6)] for turn in range(3)]
+        site.publish(rounds[0])
+        count, found = itertools.count(), []
+        site.driver.run(steps_of(site, rounds[1]), count.__next__)
+        steps = steps_of(site, rounds[2])
+        site.driver.run(itertools.islice(steps, max(next(count) - steps_left, 0)))
+        queue = site.driver.service.outbox.queues.named("default", "digest")
+        site.driver.service.consumers.receive(
+            queue, b"c", "r", Receive(max=1_000, lease_s=1e6), site.driver._now_s
+        )
+        site.driver.run(steps)
+        site.driver.until(lambda: site.driver._leases)
+        if items := items_of(site.driver._leases.pop()):
+            found = [(one.event["n"], handle - 1) for one in items for handle in one.handles]
+            site.driver.settle("digest", "ack", items)
+        things = sorted((n % 10, row) for n, row in found + site.drain("digest"))
+        assert things == list(itertools.product(range(6), range(8)))
+
+
+@pytest.mark.parametrize("key_count", [1, 1_000])
+@pytest.mark.parametrize("name", ["plain", "some", "keyed", "cooled", "digest"])
+def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, name, key_count):
+    monkeypatch.setattr(buckets, "STEP_MATCHES", 300)
+    monkeypatch.setattr(writer, "WRITE_SIZE_BYTES", 20_000)
+    work, decide, build_rows = [0], news.decide, intake.build_rows
+
+    def counted(size, result):
+        work[-1] += size
+        return result
+
+    monkeypatch.setattr(news, "decide", lambda *given: counted(len(given[4].rule), decide(*given)))
+    monkeypatch.setattr(intake, "build_rows", lambda *given: counted(len(given[3]), build_rows(*given)))
+    with site_with(tmp_path, [name]) as site:
+        events = [event(n, n % key_count, *range(30)) for n in range(100)]
+        site.driver.run(steps_of(site, events), lambda: work.append(0))
+    assert 0 < max(work) <= 3 * buckets.STEP_MATCHES < sum(work)
+
+
+def test_many_queues_or_many_remembered_pairs_make_a_storm_of_few_matches(tmp_path, monkeypatch):
+    monkeypatch.setattr(intake, "AT_ONCE_MATCHES_MAX", 20)
+    monkeypatch.setattr(memory, "AT_ONCE_PAIRS_MAX", 20)
+    with site_with(tmp_path, ["keyed", "digest"]) as site:
+        for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
+            with pytest.raises(NeedsStepsError):
+                site.stage(events)
+            site.driver.run(steps_of(site, events))
+            assert site.memory.table.size == size
+
+
+@pytest.mark.parametrize("limit", ["RECORD_SIZE_BYTES_MAX", "routing_bytes_max", "backlog_max"])
+def test_what_cannot_fit_is_refused_before_any_row_is_built(tmp_path, monkeypatch, limit):
+    quotas = OutboxQuotas(routing_bytes_max=2_000) if limit == "routing_bytes_max" else None
+    with site_with(tmp_path, ["keyed"], quotas) as site:
+        site.driver.create_queue("plain", backlog_max=5 if limit == "backlog_max" else 1_000)
+        site.publish([event(99, 0, 20)])
+        monkeypatch.setattr(intake, "build_rows", None)
+        if limit.isupper():
+            monkeypatch.setattr(intake, limit, 1_000)
+        with pytest.raises(BusyError if limit == "backlog_max" else LimitError) as caught:
+            site.driver.run(steps_of(site, STORM))
+        assert caught.value.fields["limit_name"] == limit and site.memory.table.size == 1
+        assert site.drain("plain") == site.drain("keyed") == [(99, 20)]
+
+
+def test_large_texts_cost_only_their_owners_queue(tmp_path, monkeypatch):
+    monkeypatch.setattr(intake, "PERSONAL_TEXT_BYTES_MAX", 5_000)
+    with Site(tmp_path) as site:
+        service = site.driver.service
+        service._intake._rule_texts = lambda _, rows, __: [
+            None,
+            *((b"1" * (9 if row % 6 else 900), None) for row in rows),
+        ]
+        queues = []
+        for owner in ("a", "b"):
+            settings = QueueSettings(owners=(owner,), include=("metadata",), on_full="drop_oldest")
+            define = partial(
+                Definition, tenant="default", token="t", settings=settings, sole_owner=owner, is_bound=True
+            )
+            queues.append(service.create("", owner, define, bool))
+        site.driver.until(lambda: queues[-1].is_open)
+        site.driver.run(steps_of(site, STORM))
+        assert [(queue.waiting_count, queue.dropped) for queue in queues] == [(0, 10), (10, 0)]
