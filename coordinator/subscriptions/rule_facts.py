@@ -23,6 +23,7 @@ from pubsub_cluster.registry.registry import Registry
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
 TESTS_KEPT = 64
+STEP_TESTS = 16
 
 
 class RuleFacts:
@@ -34,13 +35,20 @@ class RuleFacts:
         self._tests: dict[bytes, Callable[[Any], bool]] = {}  # of edited subscriptions, by expression
 
     def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
-        """Return stored notifications without the subscriptions that are gone, or edited and not matching."""
+        """Return stored notifications without the subscriptions that are gone, or edited and not matching.
+
+        Testing is slow, so after an edit it may return only the first few; call it again for the others.
+        """
         registry = self._registry
         places = np.array(registry.rows_of([qualified(tenant, one) for row in rows for one in row.ids]))
         handles = np.array([handle for row in rows for handle in row.handles], np.uint64)
         is_kept = (places >= 0) & (registry.catalogue.columns.handle[places] == handles)
         live = np.flatnonzero(is_kept)
         edited = live[registry.row_versions.versions_of(places[live]) > block.version]
+        if len(edited) > STEP_TESTS:
+            ends = np.cumsum([len(row.ids) for row in rows])
+            rows = rows[: ends.searchsorted(edited[STEP_TESTS - 1], "right") + 1]
+            edited = edited[edited < ends[len(rows) - 1]]
         if len(edited):
             events = [block.events[row.event_index] for row in rows for _ in row.ids]
             with contextlib.suppress(PubSubError):  # a stale notification is better than a missing one

@@ -24,6 +24,7 @@ from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
 
 INDEXED_PER_TURN = 20_000
+RETEST_S = 0.0025  # per turn, for checking a keyed digest against the present subscriptions
 INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
 WAITERS_MAX = 10_000  # per queue
 CONSUMER_S = 60.0
@@ -111,6 +112,7 @@ class _Gathering:
     blocks: list[Block] = field(default_factory=list)
     items: list[Item] = field(default_factory=list)
     fields: dict[str, Any] = field(default_factory=dict)  # further ones for the reply
+    lease_left_s: float | None = None  # while the lease is stopped for a long retest
 
 
 class Consumers:
@@ -123,7 +125,8 @@ class Consumers:
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
     current : callable
-        ``current(queue, block, rows, sequences)``: a keyed digest's rows, without stale subscriptions.
+        ``current(queue, block, rows, sequences)``: the first of a keyed digest's rows, or all of them,
+        without stale subscriptions.
     """
 
     def __init__(
@@ -140,12 +143,13 @@ class Consumers:
         self._reading: dict[Consumed, None] = {}
         self.paused_tenants: set[str] = set()  # their keyed digests have outdated notifications
         self._gatherings: list[_Gathering] = []
+        self._retesting: deque[_Gathering] = deque()  # they go on in later turns
         self.removed_totals: dict[str, Counter[str]] = defaultdict(Counter)  # of deleted queues, by tenant
 
     @property
     def busy(self) -> bool:
         """True when there is work to do at once."""
-        return bool(self._ready)
+        return bool(self._ready or self._retesting)
 
     def of(self, queue: Queue) -> Consumed:
         """Return a named queue's state, creating it if needed."""
@@ -168,6 +172,10 @@ class Consumers:
         """Forget a deleted queue, and fail its waiters."""
         if (consumed := self._consumed.pop(queue, None)) is not None:
             self.fail_waiters(consumed, error)
+            for gatherings in (self._gatherings, self._retesting):
+                for gathering in [one for one in gatherings if one.consumed is consumed]:
+                    gatherings.remove(gathering)
+                    self._abandon(gathering, error)
             self._active.pop(consumed, None)
             self.removed_totals[queue.tenant].update(consumed.totals())
 
@@ -233,6 +241,8 @@ class Consumers:
 
     def work(self, now_s: float) -> None:
         """Serve the queues that are ready."""
+        if self._retesting:
+            self._continue(self._retesting.popleft(), {})
         ready, self._ready = self._ready, {}
         for consumed in ready:
             self._serve(consumed, now_s)
@@ -322,7 +332,8 @@ class Consumers:
 
     def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
         missing, leases = gathering.missing, gathering.consumed.leases
-        settings = leases.queue.defined.settings
+        settings, end_s = leases.queue.defined.settings, time.monotonic() + RETEST_S
+        is_keyed_digest = settings.is_digest and settings.key is not None
         while missing:
             record, chunk, items = missing[0]
             key, rows = (record.number, chunk), [item.row for item in items]
@@ -342,26 +353,30 @@ class Consumers:
                 self._release(gathering, items)
                 continue
             block, found_rows = selected
-            if gathering.lease is not None and settings.is_digest and settings.key is not None:
-                found_rows, items = self._without_stale(gathering.lease, leases, block, found_rows, items)
+            if gathering.lease is not None and is_keyed_digest:
+                found_rows = self._current(leases.queue, block, found_rows, [one.sequence for one in items])
+                if untested := items[len(found_rows) :]:
+                    missing.appendleft((record, chunk, untested))
+                found_rows, items = _without_stale(
+                    gathering.lease, leases, found_rows, items[: len(found_rows)]
+                )
             if items:
                 gathering.blocks.append(block.with_rows(found_rows, settings.include))
                 gathering.items += items
+            if gathering.lease is not None and is_keyed_digest and missing and time.monotonic() >= end_s:
+                if gathering.lease_left_s is None:
+                    gathering.lease_left_s = (
+                        leases.move_deadline(gathering.lease, math.inf) - time.monotonic()
+                    )
+                self._retesting.append(gathering)
+                return
+        if gathering.lease is not None and gathering.lease_left_s is not None:
+            leases.move_deadline(gathering.lease, time.monotonic() + gathering.lease_left_s)
         if self._answer(gathering, more=not gathering.items):
             gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0
         else:
             gathering.consumed.seen_s.pop(gathering.identity, None)
             self._release(gathering, gathering.items)
-
-    def _without_stale(
-        self, lease: int, leases: Leases, block: Block, rows: list[Row], items: list[Item]
-    ) -> tuple[list[Row], list[Item]]:
-        """Settle the leased notifications that have no subscription left, and return the others."""
-        rows = self._current(leases.queue, block, rows, [item.sequence for item in items])
-        for row, item in zip(rows, items, strict=True):
-            if not row.ids:
-                leases.ack(lease, item.sequence, time.monotonic())
-        return [row for row in rows if row.ids], list(compress(items, [row.ids for row in rows]))
 
     def _answer(self, gathering: _Gathering, more: bool) -> bool:
         items, definition = gathering.items, gathering.consumed.leases.queue.defined
@@ -380,7 +395,7 @@ class Consumers:
         reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
         return self._offer(gathering.identity, reply.frames(gathering.request))
 
-    def _abandon(self, gathering: _Gathering, error: StoreError) -> None:
+    def _abandon(self, gathering: _Gathering, error: PubSubError) -> None:
         self._release(gathering, gathering.items + [item for *_, run in gathering.missing for item in run])
         self._offer(gathering.identity, Reply({}, error=error).frames(gathering.request))
 
@@ -402,6 +417,16 @@ class Consumers:
             return self._send(identity, frames)
         except ConnectionError:
             return False
+
+
+def _without_stale(
+    lease: int, leases: Leases, rows: list[Row], items: list[Item]
+) -> tuple[list[Row], list[Item]]:
+    """Settle the leased notifications that have no subscription left, and return the others."""
+    for row, item in zip(rows, items, strict=True):
+        if not row.ids:
+            leases.ack(lease, item.sequence, time.monotonic())
+    return [row for row in rows if row.ids], list(compress(items, [row.ids for row in rows]))
 
 
 def _for_webhook_sender(leases: Leases) -> dict[str, Any]:

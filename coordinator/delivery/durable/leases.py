@@ -501,6 +501,13 @@ class Leases:
             self._add_deadline(number, deadline_s)
         return len(numbers)
 
+    def move_deadline(self, number: int, deadline_s: float) -> float:
+        """Move the deadline of a whole lease, and return the one that it had."""
+        items = self._leases.get(number, {})
+        before_s = min((item.deadline_s for item in items.values()), default=0.0)
+        self.extend([(number, sequence) for sequence in items], deadline_s)
+        return before_s
+
     def _unlease(self, number: int, sequence: int) -> Item | None:
         items = self._leases.get(number)
         item = None if items is None else items.pop(sequence, None)

@@ -96,7 +96,7 @@ class Rules(Protocol):
         """Return the hashes of the keys of stored events."""
 
     def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
-        """Return notifications with only the subscriptions that still match."""
+        """Return the first notifications, or all, with only the subscriptions that still match."""
 
 
 class _Storm(NamedTuple):
@@ -430,7 +430,7 @@ class DurableService:
         current = self._rules.current(queue.tenant, block, rows)
         left_out = [
             (block.events[row.event_index], sequence, handle)
-            for row, now, sequence in zip(rows, current, sequences, strict=True)
+            for row, now, sequence in zip(rows, current, sequences, strict=False)
             if len(now.handles) < len(row.handles)
             for handle in set(row.handles).difference(now.handles)
         ]
