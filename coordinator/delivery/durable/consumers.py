@@ -30,6 +30,7 @@ WAITERS_MAX = 10_000  # per queue
 CONSUMER_S = 60.0
 RATE_S = 10.0  # the time constant of rates
 REJECTED = "the consumer rejected it"
+_ids = attrgetter("ids")
 
 
 @dataclass(slots=True)
@@ -272,8 +273,7 @@ class Consumers:
     def _serve(self, consumed: Consumed, now_s: float) -> None:
         leases, waiters = consumed.leases, consumed.waiters
         leases.expire(now_s)
-        settings = leases.queue.defined.settings
-        is_indexing = leases.queue.tenant in self.paused_tenants and settings.is_digest and settings.filters
+        is_indexing = leases.queue.tenant in self.paused_tenants and leases.queue.is_keyed_digest
         while waiters and not is_indexing and leases.queue.defined.suspended is None:
             waiter = waiters[0]
             try:
@@ -333,7 +333,7 @@ class Consumers:
     def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
         missing, leases = gathering.missing, gathering.consumed.leases
         settings, end_s = leases.queue.defined.settings, time.monotonic() + RETEST_S
-        is_keyed_digest = settings.is_digest and settings.key is not None
+        is_keyed_digest = leases.queue.is_keyed_digest
         while missing:
             record, chunk, items = missing[0]
             key, rows = (record.number, chunk), [item.row for item in items]
@@ -353,7 +353,9 @@ class Consumers:
                 self._release(gathering, items)
                 continue
             block, found_rows = selected
-            if gathering.lease is not None and is_keyed_digest:
+            if not all(map(_ids, found_rows)):  # blanks: settled meanwhile, or before damage to the progress
+                found_rows, items = _without_stale(gathering.lease or 0, leases, found_rows, items)
+            if gathering.lease is not None and is_keyed_digest and items:
                 found_rows = self._current(leases.queue, block, found_rows, [one.sequence for one in items])
                 if untested := items[len(found_rows) :]:
                     missing.appendleft((record, chunk, untested))
@@ -422,7 +424,7 @@ class Consumers:
 def _without_stale(
     lease: int, leases: Leases, rows: list[Row], items: list[Item]
 ) -> tuple[list[Row], list[Item]]:
-    """Settle the leased notifications that have no subscription left, and return the others."""
+    """Settle the notifications that have no subscription left, and return the others."""
     for row, item in zip(rows, items, strict=True):
         if not row.ids:
             leases.ack(lease, item.sequence, time.monotonic())

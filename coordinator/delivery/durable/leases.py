@@ -113,6 +113,9 @@ class Leases:
         self._deadlines: list[tuple[float, int]] = []
         self._numbers = itertools.count(secrets.randbits(40))  # not those of an earlier run
         self._oldest = 0  # all below are settled or dead
+        # A heap of the shares below `_timed` that have replaced something. A time may be too early by now.
+        self._successors: list[tuple[float, int]] = []
+        self._timed = 0
         self.indexed = queue.head
         self.leased_count = self.failed_count = 0
 
@@ -630,6 +633,7 @@ class Leases:
             if sequence < self.indexed:
                 self._replayed.append(sequence)
             self._oldest = min(self._oldest, sequence)
+            self._successors, self._timed = [], 0
             count += 1
         return count
 
@@ -650,14 +654,37 @@ class Leases:
                 yield found, sequence
 
     def oldest_s(self) -> float | None:
-        """Return when the oldest notification was queued that is neither settled nor dead."""
+        """Return when the oldest notification was queued that is neither settled nor dead.
+
+        One that has replaced another counts from that one, as its digest does.
+        """
         for share in self.queue.shares.since(self._oldest):
             if share.first > self.queue.kept:
                 break
             self._oldest = share.first
             if share.open_count > share.dead_count:
-                return share.record.queued_s
+                return min(share.record.queued_s, self._oldest_successor_s())
         return None
+
+    def _oldest_successor_s(self) -> float:
+        queue, heap = self.queue, self._successors
+        if len(heap) > 2 * len(queue.shares):
+            heap[:] = sorted(one for one in heap if queue.shares.find(one[1]))
+        for new in queue.shares.since(self._timed) if queue.is_keyed_digest else ():
+            if new.first > queue.kept:
+                break
+            self._timed = new.last + 1
+            if new.held_s is not None:
+                heapq.heappush(heap, (new.earliest_s(queue.head), new.last))
+        while heap:
+            known_s, last = heap[0]
+            if (share := queue.shares.find(last)) is None:
+                heapq.heappop(heap)
+            elif (since_s := share.earliest_s(queue.head)) > known_s:
+                heapq.heapreplace(heap, (since_s, last))
+            else:
+                return since_s
+        return math.inf
 
 
 class _Sizes:

@@ -31,6 +31,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     Settled,
     StoredQueue,
     StoredShare,
+    Thinned,
 )
 
 KNOWN_SHARES_MAX = 200_000
@@ -79,6 +80,7 @@ class Outbox:
         self._commands: list[Command] = []
         self._has_loss = False
         self._failed: Settled | None = None
+        self._sparse: OrderedDict[Record, int] = OrderedDict()  # each with the next chunk to look at
         self.died_count = 0  # notifications whose failure has made them dead letters since the start
 
     # ---- the start -----------------------------------------------------------------------------
@@ -489,6 +491,7 @@ class Outbox:
         """Finish a record without open shares, or have the next checkpoint look for its unneeded chunks."""
         if not record.shares:
             del self._records[record.number]
+            self._sparse.pop(record, None)
             self._finished.append(record.number)
             self.usage.size_bytes -= sum(record.chunk_sizes)
         elif record.trim_at:
@@ -543,20 +546,52 @@ class Outbox:
         if open_count > record.trim_at:
             return []
         record.trim_at = open_count // 2
+        if any(self.queues[number].is_keyed_digest for number in record.shares):
+            self._sparse[record] = 0
         needed = {0}  # it is stored with the header
-        for number, share in record.shares.items():
+        for number, share in record.shares.items() if len(record.chunk_ends) > 1 else ():
             needed |= share.needed_chunks(self.queues[number].head)
         unneeded = [at for at, size in enumerate(record.chunk_sizes) if size and at not in needed]
-        freed_bytes = sum(record.chunk_sizes[at] for at in unneeded)
+        self.resize(record.number, dict.fromkeys(unneeded, 0))
+        return [(record.number, at) for at in unneeded]
+
+    def sparse_chunks(self) -> Iterator[Thinned | None]:
+        """Go on through the trimmed records of keyed digests; yield None for a chunk that is mostly needed.
+
+        Call it right after `settled`, and thin the chunks only once that checkpoint is stored.
+        """
+        while self._sparse:
+            record, start = next(iter(self._sparse.items()))
+            ends, queues = record.chunk_ends, self.queues
+            chunk = next((at for at in range(start, len(ends)) if record.chunk_sizes[at]), None)
+            if chunk is None:
+                del self._sparse[record]
+                continue
+            self._sparse[record] = chunk + 1
+            rows = {
+                row
+                for at, share in record.shares.items()
+                for row in share.needed_rows(queues[at].head, chunk)
+            }
+            is_sparse = 2 * len(rows) <= ends[chunk] - (ends[chunk - 1] if chunk else 0)
+            yield (
+                Thinned(record.number, chunk, record.chunk_sizes[chunk], sorted(rows)) if is_sparse else None
+            )
+
+    def resize(self, number: int, sizes: Mapping[int, int]) -> None:
+        """Count the new sizes of some chunks of a record, unless they have been deleted."""
+        if (record := self._records.get(number)) is None:
+            return
+        sizes = {at: size for at, size in sizes.items() if record.chunk_sizes[at]}
+        freed_bytes = sum(record.chunk_sizes[at] - size for at, size in sizes.items())
         self.usage.size_bytes -= freed_bytes
         if record.refusing_count:
-            refusing = next(queue for number in record.shares if (queue := self.queues[number]).refuses)
+            refusing = next(queue for one in record.shares if (queue := self.queues[one]).refuses)
             self.usage.add_pinned(refusing.tenant_backlog, -freed_bytes)
-        for at in unneeded:
-            record.chunk_sizes[at] = 0
+        for at, size in sizes.items():
+            record.chunk_sizes[at] = size
         size_bytes = sum(record.chunk_sizes)
-        for number, share in record.shares.items():
-            if (queue := self.queues[number]).definition is not None and share.size_bytes > size_bytes:
+        for one, share in record.shares.items():
+            if (queue := self.queues[one]).definition is not None and share.size_bytes > size_bytes:
                 self.usage.add_bytes(queue, size_bytes - share.size_bytes)
                 share.size_bytes = size_bytes
-        return [(record.number, at) for at in unneeded]

@@ -134,6 +134,24 @@ def delete_chunks(connection: sqlite3.Connection, record: int, first: int) -> in
     return connection.execute("DELETE FROM chunks WHERE number >= ? AND number < ?", bounds).rowcount
 
 
+def replace_chunks(connection: sqlite3.Connection, record: int, chunks: dict[int, bytes]) -> bool:
+    """Replace chunks that exist, by index; return False if the record's header is damaged or missing."""
+    row = connection.execute(f"SELECT {_COLUMNS} FROM records WHERE number = ?", (record,)).fetchone()
+    if row is None or (header := _checked(_HEADERS, *row)) is None:
+        return False
+    for chunk, body in chunks.items():
+        header.chunk_sizes[chunk] = len(body)
+        if chunk:
+            connection.executemany("REPLACE INTO chunks VALUES (?, ?, ?)", _chunk_rows(record, chunk, [body]))
+        else:
+            header = header._replace(body_crc=zlib.crc32(body))
+    connection.execute(
+        "UPDATE records SET checksum = ?, value = ?, body = coalesce(?, body) WHERE number = ?",
+        (*_columns(header)[1:], chunks.get(0), record),
+    )
+    return True
+
+
 def _chunk_rows(record: int, first: int, chunks: Sequence[bytes]) -> list[tuple[int, int, bytes]]:
     return [(at, _chunk_crc(at, one), one) for at, one in enumerate(chunks, (record << CHUNK_BITS) + first)]
 

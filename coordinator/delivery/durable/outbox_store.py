@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration
+from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration, thinning
 from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
@@ -34,6 +34,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     RecordHeader,
     Settled,
     StoredQueue,
+    Thinned,
 )
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
@@ -105,13 +106,19 @@ class ReadChunks(NamedTuple):
     keys: Sequence[tuple[int, int]]
 
 
+class ThinChunks(NamedTuple):
+    """Take settled rows out of chunks; best effort."""
+
+    chunks: Sequence[Thinned]
+
+
 class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
 Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | AddPairs
 Deletion: TypeAlias = RemoveQueue | Settled | RemoveChunks
-Job: TypeAlias = Addition | Deletion | ReadChunks | Shrink
+Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | Shrink
 
 
 class JobResult(NamedTuple):
@@ -120,7 +127,7 @@ class JobResult(NamedTuple):
     Attributes
     ----------
     found : dict or None
-        Chunks that were read; None for one that is damaged or missing.
+        Chunks that were read or thinned; None for one that is damaged or missing.
     """
 
     job: Job
@@ -419,12 +426,24 @@ class OutboxStore:
         for job in jobs:
             if isinstance(job, ReadChunks):
                 found.append(self._read(job))
+            elif isinstance(job, ThinChunks):
+                found.append(self._thin(job))
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
                 is_addition = isinstance(job, Addition)
                 found.append(JobResult(job, add_error if is_addition else delete_error))
         return found
+
+    @fault_point("outbox.write")
+    def _thin(self, job: ThinChunks) -> JobResult:
+        """Losing this transaction loses nothing, so it does not count as a commit."""
+        try:
+            with self._file.explained("written"), self._own_connection() as connection:
+                found = thinning.thin(connection, job.chunks)
+        except StoreError as error:
+            return JobResult(job, error)
+        return JobResult(job, None, found)
 
     def _read(self, job: ReadChunks) -> JobResult:
         try:

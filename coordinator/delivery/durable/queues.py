@@ -181,6 +181,11 @@ class Queue:
         return self.definition is not None and self.definition.settings.filters
 
     @property
+    def is_keyed_digest(self) -> bool:
+        """Whether a thing's later event replaces its waiting notification."""
+        return self.filters and self.defined.settings.is_digest and self.defined.settings.key is not None
+
+    @property
     def sole_owner(self) -> str | None:
         """The only owner that it has ever taken, qualified."""
         if self.definition is None:

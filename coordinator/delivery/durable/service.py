@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable import outbox_format, thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
 from pubsub_cluster.coordinator.delivery.durable.intake import (
@@ -46,12 +46,19 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
     ReadChunks,
     RemoveQueue,
     Shrink,
+    ThinChunks,
 )
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
-from pubsub_cluster.coordinator.delivery.durable.stored import Command, RecordHeader, Settled, StoredQueue
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Command,
+    RecordHeader,
+    Settled,
+    StoredQueue,
+    Thinned,
+)
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
@@ -186,7 +193,7 @@ class DurableService:
         self._outstanding_bytes = 0
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
-        self._settling = self._shrinking = False
+        self._settling = self._shrinking = self._thinning = False
         self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
     @property
@@ -569,6 +576,8 @@ class DurableService:
                     self._when_done.pop(id(settled))(done.error)
                 case ReadChunks() as job:
                     self._on_read(job, done)
+                case ThinChunks():
+                    self._on_thinned(done)
                 case Shrink():
                     self._shrinking = False
                 case job:
@@ -664,8 +673,13 @@ class DurableService:
     def _settle(self, is_final: bool = False) -> None:
         settled, self._joint_at_s = self.outbox.settled(is_final), None
         waiting, self._when_settled = self._when_settled, []
+        sparse = [] if is_final or self._thinning else self._next_sparse()
 
         def finish(error: StoreError | None) -> None:
+            if sparse and error is None:
+                with contextlib.suppress(StoreError):
+                    self._store.put(ThinChunks(sparse))
+                    self._thinning = True
             for done in waiting:
                 done(error)
 
@@ -680,6 +694,19 @@ class DurableService:
         except StoreError as error:
             self.outbox.settle_again(settled)
             finish(error)
+
+    def _next_sparse(self) -> list[Thinned]:
+        found, size_bytes = [], 0
+        for one in filter(None, islice(self.outbox.sparse_chunks(), thinning.STEP_CHUNKS)):
+            found.append(one)
+            if (size_bytes := size_bytes + one.size_bytes) >= thinning.STEP_SIZE_BYTES:
+                break
+        return found
+
+    def _on_thinned(self, done: JobResult) -> None:
+        self._thinning = False
+        for (record, chunk), body in (done.found or {}).items():
+            self.outbox.resize(record, {chunk: len(body or b"")})
 
     def _shrink(self) -> None:
         """Release free pages while no write is pending."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import struct
 from array import array
 from bisect import bisect_left, bisect_right
@@ -51,7 +52,7 @@ class Record:
     refusing_count: int = 0
 
     def __post_init__(self) -> None:
-        self.trim_at = self.chunk_ends[-1] // 4 if len(self.chunk_ends) > 1 else 0
+        self.trim_at = self.chunk_ends[-1] // 4
 
 
 @dataclass(slots=True, eq=False)
@@ -91,6 +92,18 @@ class Share:
         held_s: float = struct.unpack_from("<d", self.held_s, 8 * (sequence - self.first))[0]
         return self.record.queued_s - held_s
 
+    def earliest_s(self, head: int) -> float:
+        """Return the least `since_s` of the waiting notifications from `head` on; infinite for none."""
+        if self.open_count == self.dead_count:
+            return math.inf
+        if self.held_s is None:
+            return self.record.queued_s
+        start = max(0, head - self.first)
+        held_s = np.frombuffer(self.held_s, "<f8")[start:]
+        if self.states is not None:
+            held_s = held_s[np.frombuffer(self.states, np.uint16)[start:] < DEAD]
+        return self.record.queued_s - float(held_s.max(initial=0.0))
+
     def own_states(self) -> array[int]:
         """Return `states`, creating it if needed."""
         if self.states is None:
@@ -129,6 +142,13 @@ class Share:
         states = np.frombuffer(self.own_states(), np.uint16)
         states[states < DEAD] = SETTLED
         self.open_count = self.dead_count
+
+    def needed_rows(self, head: int, chunk: int) -> list[int]:
+        """Return the rows in a chunk of the unsettled notifications."""
+        ends, places, states = self.record.chunk_ends, self.rows(), self.states
+        start = ends[chunk - 1] if chunk else 0
+        offsets = range(max(bisect_left(places, start), head - self.first), bisect_left(places, ends[chunk]))
+        return [places[at] - start for at in offsets if states is None or states[at] != SETTLED]
 
     def needed_chunks(self, head: int) -> set[int]:
         """Return the chunks that hold unsettled notifications."""

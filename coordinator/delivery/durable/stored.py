@@ -109,6 +109,15 @@ class Command(msgspec.Struct, frozen=True):
     at: float = msgspec.field(default_factory=time.time)
 
 
+class Thinned(NamedTuple):
+    """A chunk, and the rows that it must keep; see `thinning`."""
+
+    record: int
+    chunk: int
+    size_bytes: int
+    rows: Sequence[int]
+
+
 class Settled(NamedTuple):
     """A checkpoint: progress, and what can be deleted.
 

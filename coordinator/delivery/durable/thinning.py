@@ -1,0 +1,41 @@
+"""Takes replaced notifications out of the chunks that a keyed digest still needs for others.
+
+Otherwise one quiet thing would keep the old events of all busy things beside it until its digest is due.
+A row that is taken out leaves a *blank* of a few bytes, so the others keep their places.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+
+import msgspec
+
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.stored import Thinned
+from pubsub_cluster.protocol.blocks import Block, Row
+
+BLANK = Row(0, "", (), ())
+STEP_CHUNKS, STEP_SIZE_BYTES = 256, 1 << 20  # of one transaction
+_decode = msgspec.msgpack.Decoder(Block).decode
+
+
+def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tuple[int, int], bytes | None]:
+    """Rewrite the chunks that are intact, and return them by record and index."""
+    by_record: dict[int, dict[int, bytes]] = {}
+    for record, chunk, _, rows in chunks:
+        if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
+            by_record.setdefault(record, {})[chunk] = outbox_format.encode(_with_only(_decode(stored), rows))
+    return {
+        (record, chunk): body
+        for record, bodies in by_record.items()
+        if outbox_format.replace_chunks(connection, record, bodies)
+        for chunk, body in bodies.items()
+    }
+
+
+def _with_only(block: Block, rows: Sequence[int]) -> Block:
+    kept = {at: block.rows[at] for at in rows if block.rows[at].ids}
+    thinned = block.with_rows(list(kept.values()), ("metadata", "expr"))
+    thinned.rows, thinned.version = [kept.get(at, BLANK) for at in range(len(block.rows))], block.version
+    return thinned
