@@ -212,6 +212,7 @@ class Components:
         self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
         self.webhook_feed = WebhookFeed(self.durable.outbox.queues, frontend.send)
         self.durable.on_backlog = self.webhook_feed.touch
+        self.durable.outbox.quotas_of = lambda tenant: self.access.accounts.quotas.get(tenant, {})
         self.queue_handler = QueueHandler(
             durable=self.durable,
             feed=self.webhook_feed,

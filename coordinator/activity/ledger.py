@@ -107,6 +107,9 @@ class Ledger:
         self.count.add("matches", sum([batch.match_count for batch in batches]))
         for error in errors:
             self.refusals.add("events", error["code"], error["condition"])
+        for batch in batches:
+            if batch.match_count > STEP_MATCHES and not batch.is_counted:
+                list(self.count_in_steps(batch))  # at once, but without copies of all its matches
         batches = [batch for batch in batches if not batch.is_counted]
         alike = groupby(batches, lambda batch: (batch.catalogue, batch.now_us // 1_000_000))
         for (catalogue, second), some in alike:

@@ -32,6 +32,11 @@ groups:
         expr: increase(pubsub_cluster_queues_refused_total[5m]) > 0
         labels: {severity: critical}
         annotations: {summary: "A queue is full and refuses publications; see `pubsub-cluster queue list`."}
+      - alert: PubSubClusterDigestFilling
+        expr: pubsub_cluster_queues_digests_filling > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A digest queue is nearly full and will deliver early; raise its limit or quota."}
       - alert: PubSubClusterQueueStalled
         expr: pubsub_cluster_queues_overdue_seconds > 3600
         for: 5m

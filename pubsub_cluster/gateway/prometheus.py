@@ -61,6 +61,7 @@ QUEUE_TOTALS = (
     Metric("queues", "Queues", ("count",)),
     *(Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES),
     Metric("queues_overdue_seconds", "The longest wait, without the hold of a digest", ("overdue_s",)),
+    Metric("queues_digests_filling", "Digest queues that are nearly full", ("digests_filling",)),
 )
 QUEUE_METRICS = (
     *(Metric(f"queue_{name}", f"{text}, by queue", (key,)) for name, text, key in QUEUE_FIGURES),

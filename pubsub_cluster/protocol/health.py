@@ -91,6 +91,8 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"{_counted(count, 'webhook is', 'webhooks are')} suspended: {see}"
     if (overdue_s := totals.get("overdue_s", 0.0)) > OVERDUE_S:
         yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
+    if count := totals.get("digests_filling"):
+        yield f"{_counted(count, 'digest queue is', 'digest queues are')} nearly full: {see}"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):

@@ -13,6 +13,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError, StoreError
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, Key, chunks_since
+from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, needs_room
 from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
@@ -73,6 +74,7 @@ class Consumed:
     acknowledged: Rate = field(default_factory=Rate)
     delivered: int = 0
     refused: int = 0
+    last_refused: Refused = field(default_factory=Refused)
     last_error: dict[str, Any] | None = None
     was_found_empty: bool = False  # by the last `receive`
 
@@ -314,6 +316,11 @@ class Consumers:
                 return False
             leases.index(share, sequence, [row.owner for row in selected[1]], now_s)
             left -= len(rows)
+        if is_digest:
+            outbox, queue, refused = self._outbox, leases.queue, consumed.last_refused
+            leases.wake_early(
+                count, now_s, lambda leaving: needs_room(outbox, queue, leaving, refused, now_s)
+            )
         return True
 
     def _gather(

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.digest_room import is_filling
 from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_s
 from pubsub_cluster.coordinator.delivery.durable.news.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
@@ -80,6 +81,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "remembered": sum(durable.memory.table.counts[one.number] for one in queues),
         "oldest_age_s": max(ages, default=None),
         "overdue_s": round(max([0.0, *late]), 3),
+        "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
         "queues": [describe(durable, one, now_s) for one in largest],
     }
 

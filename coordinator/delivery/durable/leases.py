@@ -62,6 +62,8 @@ class Lane(msgspec.Struct, gc=False):
         The earliest time that a notification has taken over from one that it replaces in a digest.
     tidy_at : int
         The length of `pending` at which the replaced notifications are taken out.
+    is_early : bool
+        Its digest is handed out before it is due, to make room.
     """
 
     owner: str
@@ -74,6 +76,7 @@ class Lane(msgspec.Struct, gc=False):
     was_singled_out: bool = False
     since_s: float = math.inf
     tidy_at: int = 64
+    is_early: bool = False
 
 
 class Item(msgspec.Struct, gc=False):
@@ -241,7 +244,9 @@ class Leases:
             if (share := self.deliverable(pending[lane.start])) is not None:
                 _compact(lane)
                 since_s = min(lane.since_s, share.since_s(pending[lane.start]))
-                due_s = max(lane.due_s, digest_due_s(self.queue.defined.settings, since_s))
+                due_s = lane.due_s
+                if not lane.is_early:
+                    due_s = max(due_s, digest_due_s(self.queue.defined.settings, since_s))
                 made = 0 if share.states is None else share.states[pending[lane.start] - share.first]
                 self._enter(lane, due_s, now_s, made)
                 return
@@ -274,6 +279,24 @@ class Leases:
         held = self._held
         while held and held[0][0] <= now_s and self.ready_count < count and len(self._retries) < RECEIVE_MAX:
             self._schedule(heapq.heappop(held)[2], now_s)
+
+    def wake_early(self, count: int, now_s: float, needs_room: Callable[[int], bool]) -> None:
+        """Make the digests ready that are due first, while ``needs_room(ready and leased notifications)``."""
+        delayed: list[tuple[float, int, Lane]] = []
+        while (
+            self._held
+            and self.ready_count < count
+            and len(delayed) + len(self._retries) < RECEIVE_MAX
+            and needs_room(self.ready_count + self.leased_count)
+        ):
+            lane = (entry := heapq.heappop(self._held))[2]
+            if lane.due_s > now_s:  # a retry keeps its delay
+                delayed.append(entry)
+            else:
+                lane.is_early = True
+                self._schedule(lane, now_s)
+        for entry in delayed:
+            heapq.heappush(self._held, entry)
 
     def next_due_s(self) -> float:
         """Return a time before which no delay or lease ends."""
@@ -526,6 +549,7 @@ class Leases:
         lane.leased -= 1
         if lane.leased:
             return
+        lane.is_early &= bool(lane.returned)
         if lane.since_s < math.inf and not lane.returned:  # this digest is over
             times = (self.since_s(one) for one in lane.pending[lane.start :] if self.deliverable(one))
             lane.since_s = min(times, default=math.inf)

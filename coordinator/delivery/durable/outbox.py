@@ -61,12 +61,15 @@ class Outbox:
         Notifications dropped so far by tenant, including those of deleted queues.
     overflowing : set of Queue
         Those that have dropped or refused something since the caller cleared it.
+    quotas_of : callable
+        Returns a tenant's quotas, which `PublishQuotas` enforces.
     """
 
     def __init__(self, bounds: OutboxQuotas) -> None:
         self.bounds = bounds
         self.queues = Queues()
         self.usage = Usage()
+        self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self.dropped: Counter[str] = Counter()
         self.overflowing: set[Queue] = set()
         self._records: OrderedDict[int, Record] = OrderedDict()  # the oldest first

@@ -153,16 +153,29 @@ class Usage:
     def check_room(
         self, bounds: OutboxQuotas, queues: Queues, queue: Queue, count: int, size_bytes: int
     ) -> None:
-        """Raise `BusyError` if a refusing queue cannot take `count` notifications in a record of this size.
+        """Raise `BusyError` if a refusing queue has no room for `count` notifications of this size."""
+        if (error := self.refusal(bounds, queues, queue, count, size_bytes)) is not None:
+            raise error
+
+    def refusal(
+        self,
+        bounds: OutboxQuotas,
+        queues: Queues,
+        queue: Queue,
+        count: int,
+        size_bytes: int,
+        share_count: int = 0,
+    ) -> BusyError | None:
+        """Return why a refusing queue cannot grow by so much, if it cannot.
 
         The queue gets four fifths of the room that other refusing queues leave, so that it cannot block them.
         So does its tenant. Beyond that, only its queues with little backlog go on: they are not the cause.
         """
         held, most = queue.held_count, queue.defined.settings.backlog_max
         if held and held + count > most:
-            raise _full(queue, held + count, most, "backlog_max")
+            return _full(queue, held + count, most, "backlog_max")
         bytes_max = HELD_PER_FREE_MAX * (bounds.all_size_bytes_max - self.pinned_bytes - size_bytes)
-        shares_max = HELD_PER_FREE_MAX * (bounds.shares_max - self.refusing_shares)
+        shares_max = HELD_PER_FREE_MAX * (bounds.shares_max - self.refusing_shares - share_count)
         own = queue.tenant_backlog
         if own.pinned_bytes > bytes_max or own.refusing_shares >= shares_max:
             tenant, queue_count = queue.tenant, queues.named_count_of(queue.tenant)
@@ -174,9 +187,10 @@ class Usage:
                     shares_max = min(shares_max, 1 + own.refusing_shares // parts)
         if self.pinned_bytes and queue.size_bytes > bytes_max:
             seen = self.pinned_bytes + size_bytes
-            raise _full(queue, seen, bounds.all_size_bytes_max, "durable_all_bytes_max")
+            return _full(queue, seen, bounds.all_size_bytes_max, "durable_all_bytes_max")
         if len(queue.shares) >= shares_max:
-            raise _full(queue, self.refusing_shares, bounds.shares_max, "shares_max")
+            return _full(queue, self.refusing_shares, bounds.shares_max, "shares_max")
+        return None
 
     def share_to_drop(self, bounds: OutboxQuotas, queues: Queues) -> tuple[Queue, Share] | None:
         """While a limit is exceeded, return an old droppable share of those who hold the most."""

@@ -26,6 +26,7 @@ from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format, thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     Matched,
     QueueIntake,
@@ -472,7 +473,11 @@ class DurableService:
                 try:
                     outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
                 except BusyError:
-                    self.consumers.of(queue).refused += 1
+                    consumed = self.consumers.of(queue)
+                    consumed.refused += 1
+                    consumed.last_refused = Refused(count, size_bytes, self._turn_s)
+                    if consumed.take_found_empty():  # a digest may now have something for its webhook
+                        self.on_backlog(queue)
                     self.refused[queue.tenant] += 1
                     outbox.overflowing.add(queue)
                     raise
@@ -603,6 +608,8 @@ class DurableService:
                     continue
                 consumed = self.consumers.of(queue)
                 consumed.queued.add(count, now_s)
+                if 0 < consumed.last_refused.added_count <= count:
+                    consumed.last_refused = Refused()
                 self.consumers.wake(queue)
                 if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
                     self.on_backlog(queue)

@@ -25,7 +25,9 @@ def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tupl
     by_record: dict[int, dict[int, bytes]] = {}
     for record, chunk, _, rows in chunks:
         if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
-            by_record.setdefault(record, {})[chunk] = outbox_format.encode(_with_only(_decode(stored), rows))
+            body = outbox_format.encode(_with_only(_decode(stored), rows))
+            if len(body) < len(stored):  # a start looks at thinned chunks again
+                by_record.setdefault(record, {})[chunk] = body
     return {
         (record, chunk): body
         for record, bodies in by_record.items()
