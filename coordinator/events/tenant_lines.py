@@ -17,7 +17,7 @@ from pubsub_cluster.coordinator.steps import Condition, Steps
 from pubsub_cluster.coordinator.throttle import Throttle
 
 WORK_S = 0.0025  # per turn; a step that has begun is finished
-SHARE = 0.8  # of the loop's time, while others publish
+SHARE = 2 / 3  # of the loop's time, while others publish
 WAITING_SIZE_BYTES_MAX = 32 << 20  # behind the first of a line
 ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05

@@ -66,7 +66,8 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
-        self.lines = TenantLines(self.is_in_use)
+        # A commit counts as use, because its thread needs the GIL for every statement.
+        self.lines = TenantLines(lambda now_s: bool(self._awaiting_commit) or self.is_in_use(now_s))
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""

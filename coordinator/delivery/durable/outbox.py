@@ -36,6 +36,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
 
 KNOWN_SHARES_MAX = 200_000
 """Recent shares remembered from before a restart, to deduplicate retried publications."""
+THINNING_SIZE_BYTES = 1 << 10  # what the statements for one chunk count as
 TRIMMED_SHARES_MAX = 64  # with more open shares, a record is not searched for unneeded chunks
 
 
@@ -558,12 +559,12 @@ class Outbox:
         self.resize(record.number, dict.fromkeys(unneeded, 0))
         return [(record.number, at) for at in unneeded]
 
-    def sparse_chunks(self) -> Iterator[Thinned | None]:
-        """Go on through the trimmed records of keyed digests; yield None for a chunk that is mostly needed.
+    def sparse_chunks(self, size_bytes: int) -> Iterator[Thinned]:
+        """Look at so many more bytes of keyed digests' trimmed records, for chunks that are mostly settled.
 
         Call it right after `settled`, and thin the chunks only once that checkpoint is stored.
         """
-        while self._sparse:
+        while self._sparse and size_bytes > 0:
             record, start = next(iter(self._sparse.items()))
             ends, queues = record.chunk_ends, self.queues
             chunk = next((at for at in range(start, len(ends)) if record.chunk_sizes[at]), None)
@@ -576,10 +577,9 @@ class Outbox:
                 for at, share in record.shares.items()
                 for row in share.needed_rows(queues[at].head, chunk)
             }
-            is_sparse = 2 * len(rows) <= ends[chunk] - (ends[chunk - 1] if chunk else 0)
-            yield (
-                Thinned(record.number, chunk, record.chunk_sizes[chunk], sorted(rows)) if is_sparse else None
-            )
+            size_bytes -= record.chunk_sizes[chunk] + THINNING_SIZE_BYTES
+            if 2 * len(rows) <= ends[chunk] - (ends[chunk - 1] if chunk else 0):
+                yield Thinned(record.number, chunk, sorted(rows))
 
     def resize(self, number: int, sizes: Mapping[int, int]) -> None:
         """Count the new sizes of some chunks of a record, unless they have been deleted."""

@@ -158,8 +158,10 @@ def _chunk_rows(record: int, first: int, chunks: Sequence[bytes]) -> list[tuple[
 
 def delete_rows(connection: sqlite3.Connection, table: str, numbers: Iterable[int]) -> int:
     """Delete rows by number; return how many existed."""
-    rows = [(number,) for number in numbers]
-    return connection.executemany(f"DELETE FROM {table} WHERE number = ?", rows).rowcount if rows else 0
+    if not (listed := list(numbers)):
+        return 0
+    statement = f"DELETE FROM {table} WHERE number IN (SELECT value FROM json_each(?))"
+    return connection.execute(statement, (msgspec.json.encode(listed).decode(),)).rowcount
 
 
 def delete_records(connection: sqlite3.Connection, numbers: list[int], state: OutboxState) -> None:

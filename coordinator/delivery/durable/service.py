@@ -58,7 +58,6 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     RecordHeader,
     Settled,
     StoredQueue,
-    Thinned,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
@@ -496,7 +495,7 @@ class DurableService:
             lambda: sum(one.budget.size_bytes for one in self._storms.values()),
         )
         self._storms[tenant] = _Storm(budget, [])
-        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run)
+        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run, self._cache)
         try:
             last = next(reversed(self._outstanding), 0)
             yield lambda: last not in self._outstanding  # what it builds on must not be taken back
@@ -680,7 +679,9 @@ class DurableService:
     def _settle(self, is_final: bool = False) -> None:
         settled, self._joint_at_s = self.outbox.settled(is_final), None
         waiting, self._when_settled = self._when_settled, []
-        sparse = [] if is_final or self._thinning else self._next_sparse()
+        # A storm may be about to withdraw the rest of a record.
+        may_thin = not (is_final or self._thinning or self.consumers.paused_tenants)
+        sparse = list(self.outbox.sparse_chunks(thinning.STEP_SIZE_BYTES)) if may_thin else []
 
         def finish(error: StoreError | None) -> None:
             if sparse and error is None:
@@ -701,14 +702,6 @@ class DurableService:
         except StoreError as error:
             self.outbox.settle_again(settled)
             finish(error)
-
-    def _next_sparse(self) -> list[Thinned]:
-        found, size_bytes = [], 0
-        for one in filter(None, islice(self.outbox.sparse_chunks(), thinning.STEP_CHUNKS)):
-            found.append(one)
-            if (size_bytes := size_bytes + one.size_bytes) >= thinning.STEP_SIZE_BYTES:
-                break
-        return found
 
     def _on_thinned(self, done: JobResult) -> None:
         self._thinning = False

@@ -114,7 +114,6 @@ class Thinned(NamedTuple):
 
     record: int
     chunk: int
-    size_bytes: int
     rows: Sequence[int]
 
 

@@ -16,14 +16,14 @@ from pubsub_cluster.coordinator.delivery.durable.stored import Thinned
 from pubsub_cluster.protocol.blocks import Block, Row
 
 BLANK = Row(0, "", (), ())
-STEP_CHUNKS, STEP_SIZE_BYTES = 256, 1 << 20  # of one transaction
+STEP_SIZE_BYTES = 512 << 10  # of one transaction
 _decode = msgspec.msgpack.Decoder(Block).decode
 
 
 def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tuple[int, int], bytes | None]:
     """Rewrite the chunks that are intact, and return them by record and index."""
     by_record: dict[int, dict[int, bytes]] = {}
-    for record, chunk, _, rows in chunks:
+    for record, chunk, rows in chunks:
         if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
             body = outbox_format.encode(_with_only(_decode(stored), rows))
             if len(body) < len(stored):  # a start looks at thinned chunks again

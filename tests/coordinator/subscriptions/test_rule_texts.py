@@ -22,3 +22,22 @@ def test_metadata_is_read_from_the_log_only_for_rows_that_were_replaced_since_th
     found = [metadata for metadata, _ in cache.of(reader, np.array([0, 1, 2, 3, 4, 0], np.int32), False)]
     assert found == [b'{"a":1}', b'{"b":1}', None, b'{"d":1}', b'{"b":2}', b'{"a":1}']
     assert asked == [2, 4]
+
+
+def test_the_log_is_read_in_steps_which_outlast_a_compaction():
+    registry, read = new_registry(), [0]
+    log = [registry.stage_subscribe({"id": f"s{n}", "expr": f"a = {n}"})[0] for n in range(600)]
+    registry.apply(len(log))
+
+    def changes_near(versions):
+        read[-1] += len(versions)
+        return [log[version - 1] for version in versions]
+
+    resources = SimpleNamespace(catalogue_reader=(reader := CatalogueReader.of(registry.catalogue)))
+    cache, found = RuleTextCache(resources, registry, SimpleNamespace(changes_near=changes_near)), []
+    for rows in np.arange(len(log), dtype=np.int32).reshape(2, -1):
+        for texts in cache.of(reader, rows):
+            resources.catalogue_reader = registry.row_versions = None
+            read.append(0)
+            found += [texts[1]] if texts else []
+    assert found == [change.expression for change in log] and max(read) < 150

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddPairs, Job, RemoveChunks
@@ -18,6 +19,7 @@ from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.blocks import Block
 
 WRITE_SIZE_BYTES = 512 << 10
+CACHED_SIZE_BYTES = 8 << 20  # consumers begin with these; more would push other tenants' chunks out
 WITHDRAWAL_SIZE_BYTES = 16
 
 
@@ -32,8 +34,8 @@ class StormWriter:
         For the header.
     """
 
-    def __init__(self, number: int, nonce: int, run: Callable[[Job], Steps[None]]) -> None:
-        self.number, self.nonce, self._run = number, nonce, run
+    def __init__(self, number: int, nonce: int, run: Callable[[Job], Steps[None]], cache: ChunkCache) -> None:
+        self.number, self.nonce, self._run, self._cache = number, nonce, run, cache
         self.first, self.size_bytes = b"", 0
         self.ends: list[int] = []
         self.sizes: list[int] = []
@@ -47,6 +49,8 @@ class StormWriter:
         chunk = outbox_format.encode(block)
         self.size_bytes += len(chunk)
         check_record_size(self.size_bytes)
+        if self.size_bytes <= CACHED_SIZE_BYTES:
+            self._cache.put((self.number, len(self.sizes)), chunk, len(chunk))
         if self.ends:
             self._waiting.append(chunk)
         else:
