@@ -37,12 +37,21 @@ def received(client, name):
 def test_every_kind_of_consumer_gets_a_storm_once_and_in_order(client):
     client.queue_put("digest", key="symbol", digest_s=1e-3, owners=["o1"])
     client.queue_put("keyed", key="symbol")
-    with client.listen("o8") as live, client.listen("o9", durable="d") as durable:
+    live, durable = [], []
+    with (
+        client.listen("o8", on_notification=live.append),
+        client.listen("o9", on_notification=durable.append, durable="d"),
+    ):
         for _ in range(2):
             assert client.publish(ticks(300), batch_id="storm").match_count == 300 * OWNER_COUNT
         client.publish(ticks(300, 301))
-        for listener in (live, durable):
-            assert [listener.next(30).event["n"] for _ in range(301)] == list(range(301))
+
+        def has_heard_all():
+            client.receive(0.1)
+            return min(len(live), len(durable)) >= 301
+
+        wait_until(has_heard_all, "both listeners have all notifications")
+    assert [one.event["n"] for one in live] == [one.event["n"] for one in durable] == list(range(301))
     assert received(client, "one") == list(range(301))
     assert (received(client, "keyed"), received(client, "digest")) == ([0] * OWNER_COUNT, [300])
 
