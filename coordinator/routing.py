@@ -18,12 +18,13 @@ from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
 from pubsub_cluster.coordinator.handlers.resize import resize
-from pubsub_cluster.coordinator.handlers.scans import Scans, Steps
 from pubsub_cluster.coordinator.handlers.search import search
 from pubsub_cluster.coordinator.handlers.sets import sets
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.handlers.status import greeting
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
+from pubsub_cluster.coordinator.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.transport.command_replies import is_command
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
@@ -31,6 +32,7 @@ from pubsub_cluster.system.fault_points import fault_point
 
 WORK = (Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY)
 WITHOUT_FIGURES = frozenset((Op.RECEIVE, Op.SETTLE, Op.ACKNOWLEDGE))
+SCAN_SIZE_BYTES = 32 << 10  # what a waiting request counts as
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -43,12 +45,14 @@ class RequestRouter:
         Set while the cluster stops.
     may_have_started_work : bool
         Set by any request other than a publication; the loop clears it.
+    scans : TenantLines
+        The requests that may read much of the catalogue.
     """
 
     def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
         self.parts, self._stop = parts, stop
         self.refuses_work = self.may_have_started_work = False
-        self.scans = Scans(self._answer)
+        self.scans = TenantLines(parts.publishing.is_in_use)
 
     @fault_point("client.message")
     def handle(self, identity: bytes, message: Message | PublishRequest | PubSubError, now_s: float) -> None:
@@ -120,7 +124,7 @@ class RequestRouter:
                 return Reply(self._list(header, who))
             case Op.SETS:
                 steps = sets(parts.registry, header.get("name"), who.scope.tenant)
-                self.scans.start(who.scope.tenant, identity, message, steps)
+                self._scan(who, identity, message, steps)
                 return None
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
@@ -144,7 +148,7 @@ class RequestRouter:
             case Op.ACCOUNT:
                 return Reply({"result": parts.accounts.answer(header)})
             case Op.STATS:
-                self.scans.start(who.scope.tenant, identity, message, self._stats(header, who))
+                self._scan(who, identity, message, self._stats(header, who))
                 return None
             case Op.TUNE:
                 return Reply(parts.tune_handler.answer(header, message.request))
@@ -166,6 +170,18 @@ class RequestRouter:
             case Op.STOP:
                 self._stop()
         return Reply({})  # also the reply to a ping
+
+    def _scan(self, who: Principal, identity: bytes, message: Message, steps: Steps[Reply]) -> None:
+        def answer() -> Steps[None]:
+            try:
+                reply = yield from steps
+            except Exception as error:
+                self._answer(identity, message, error)
+            else:
+                self._answer(identity, message, reply)
+
+        self.scans.check_room(who.scope.tenant)
+        self.scans.add(who.scope.tenant, answer(), SCAN_SIZE_BYTES)
 
     def _stats(self, header: dict[str, Any], who: Principal) -> Steps[Reply]:
         parts = self.parts

@@ -154,7 +154,7 @@ class Coordinator:
         parts, router = self.parts, self._router
         backend, frontend, turn = parts.backend, parts.frontend, parts.turn
         now_s = time.monotonic()
-        self._has_background |= bool(parts.publishing.lines)
+        self._has_background |= bool(parts.publishing.lines or router.scans)
         ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
         now_s, others = time.monotonic(), len(ready)
         turn.begin(now_s)
@@ -200,8 +200,8 @@ class Coordinator:
         turn.did("queues")
         self.carry_out(parts.building.epochs.work())
         turn.did("index")
-        if self._router.scans.busy:
-            turn.did(self._router.scans.work())
+        self._router.scans.work()
+        turn.did("scans")
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
@@ -213,20 +213,14 @@ class Coordinator:
         )
         self._router.may_have_started_work = False
         self._has_background = (
-            not changes.idle
-            or durable.active
-            or parts.building.epochs.busy
-            or parts.summaries.busy
-            or self._router.scans.busy
+            not changes.idle or durable.active or parts.building.epochs.busy or parts.summaries.busy
         )
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
-        if self._router.scans.busy:
-            return 0
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
-        wait_s = min(wait_s, parts.publishing.lines.wait_s(now_s))
+        wait_s = min(wait_s, parts.publishing.lines.wait_s(now_s), self._router.scans.wait_s(now_s))
         if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
             return 0  # these queues need them soon, and an empty poll runs the timers
         return math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))

@@ -27,12 +27,12 @@ from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
 from pubsub_cluster.coordinator.events.retained import RetainedService
-from pubsub_cluster.coordinator.events.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.protocol.messages import PublishRequest

@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 
 from pubsub_cluster.base.tenants import check_label, qualified, tenant_of, unqualified
-from pubsub_cluster.coordinator.handlers.scans import Steps
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.files.details import Members
@@ -27,11 +27,11 @@ def sets(registry: Registry, name: Any, tenant: str) -> Steps[Reply]:
         for part in filter(None, members.digests.parts):
             # The reply shows one moment, so a set that keeps changing is at last read without a pause.
             if encoded and attempt <= SLICED_ATTEMPTS:
-                yield
+                yield None
                 if registry.sets.get(key) is not members or members.change_count != change_count:
                     break
             encoded += b",", orjson.dumps(part)[1:-1]
         else:
             text = b"".join([b"{", *encoded[1:], b"}"])
-            yield
+            yield None
             return Reply({"result": orjson.Fragment(text)})

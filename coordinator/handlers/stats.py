@@ -12,9 +12,9 @@ from pubsub_cluster.base.errors import ProtocolError, UnknownIdError
 from pubsub_cluster.base.tenants import Scope, qualified, tenant_of, unqualified
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.handlers.describe import rows_from
-from pubsub_cluster.coordinator.handlers.scans import Steps
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -88,7 +88,7 @@ def _most_matched(registry: Registry, matched: MatchCounters, top: int, scope: S
         more = more[np.argsort(-counts[more], kind="stable")[:top]]
         ids = map(CatalogueReader.of(registry.catalogue).subscription_id, rows[more].tolist())
         best = sorted([*best, *zip(counts[more].tolist(), ids, strict=True)], key=lambda one: -one[0])[:top]
-        yield
+        yield None
     return [name for _, name in best]
 
 
@@ -98,7 +98,7 @@ def _owner(registry: Registry, matched: MatchCounters, name: str) -> Steps[dict[
         counts, last_s = matched.of(registry.catalogue.columns.handle[rows])
         count, match_count = count + len(rows), match_count + int(counts.sum())
         latest_s = int(last_s.max(initial=latest_s))
-        yield
+        yield None
     return {"owner": name, "subscriptions": count, "matches": match_count, "last_match": _instant(latest_s)}
 
 

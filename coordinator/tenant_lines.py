@@ -1,4 +1,4 @@
-"""Runs the deliveries that take more than one turn of the poll loop.
+"""Runs work that takes more than one turn of the poll loop: large deliveries, and scans of the catalogue.
 
 Each tenant has a *line*, which is served in order, because a publication's notifications are numbered after
 those of the one before. The lines take turns, so a tenant waits only for its own storms.
@@ -49,7 +49,7 @@ class TenantLines:
         line = self._lines.get(tenant)
         if line is not None and (size_bytes := line.size_bytes - line.entries[0][1]) > WAITING_SIZE_BYTES_MAX:
             raise BusyError(
-                "too many bytes of matched batches are waiting to be delivered",
+                "too many bytes of this tenant's earlier requests are waiting",
                 seen=size_bytes,
                 limit=WAITING_SIZE_BYTES_MAX,
                 remedy="Retry after `retry_after_s`.",

@@ -5,8 +5,8 @@ import math
 import pytest
 
 from pubsub_cluster.base.errors import BusyError
-from pubsub_cluster.coordinator.events import tenant_lines
-from pubsub_cluster.coordinator.events.tenant_lines import WAITING_SIZE_BYTES_MAX, TenantLines
+from pubsub_cluster.coordinator import tenant_lines
+from pubsub_cluster.coordinator.tenant_lines import WAITING_SIZE_BYTES_MAX, TenantLines
 
 
 def test_tenants_take_turns_and_each_keeps_its_order(monkeypatch):
