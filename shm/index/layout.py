@@ -44,7 +44,7 @@ COMPUTED = -1
 COMPUTED_WORDS = 4
 """An item of `computed`: the attribute, a row with the check, the number of its part, and 1 for a term."""
 
-PREPARED_FROM_TEXTS, PREPARED_FROM_CONSTANTS = 256, 65_536
+PREPARED_FROM_TEXTS, PREPARED_FROM_CONSTANTS, PREPARED_FROM_LITERALS = 256, 65_536, 32_768
 
 ArrayT = TypeVar("ArrayT", bound=npt.NDArray[Any])
 
@@ -182,6 +182,7 @@ def is_worth_preparing(layout: LayoutView, catalogue: CatalogueReader) -> bool:
     return (
         int(np.count_nonzero(kinds >= PredicateKind.TEXT)) > PREPARED_FROM_TEXTS
         or constant_count > PREPARED_FROM_CONSTANTS
+        or (len(layout.bit_catalogue) > 0 and layout.counts.literals > PREPARED_FROM_LITERALS)
     )
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from typing import NamedTuple, TypeAlias
 
 import numpy as np
-import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U8, expand_slices
 from pubsub_cluster.language.predicate import PredicateKind
@@ -30,12 +29,14 @@ from pubsub_cluster.shm.index.code_space import (
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.pairs import PairArrays, Pairs, Step
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
+from pubsub_cluster.workers.encoding.gate import Gate, LayoutBits, plan_gate
+from pubsub_cluster.workers.encoding.needs import positions_in
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.delta import bitmaps as kernels
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.spent import Spent
-from pubsub_cluster.workers.strings.bits import TextBits
+from pubsub_cluster.workers.strings.bits import TextBits, plan_bits
 
 _sort_by_slot = FixedSignature(kernels.sort_by_slot)
 _fill_bitmaps = FixedSignature(kernels.fill_bitmaps)
@@ -155,13 +156,6 @@ def label_intervals(tests: LabelTests, label_start: I8) -> tuple[I4, I8, I8]:
     return predicate.astype(np.int32), base + low, base + high
 
 
-def _found_in(ascending: I4, values: I4) -> tuple[npt.NDArray[np.bool_], I8]:
-    """Return which values are in an array, and where those are."""
-    at = ascending.searchsorted(values)
-    is_found = ascending.take(at, mode="clip") == values if len(ascending) else np.zeros(len(values), bool)
-    return is_found, at[is_found]
-
-
 def _bits_of(encoded: EncodedBatch, first_event: int, stop_event: int) -> tuple[I4, I4]:
     """Return the event, counted from the first, and the number of each bit that is set."""
     start = encoded.bit_start[first_event : stop_event + 1]
@@ -172,22 +166,25 @@ def _bits_of(encoded: EncodedBatch, first_event: int, stop_event: int) -> tuple[
 class BitmapPart:
     """The compiled form of an ascending list of catalogue rows.
 
-    With `may_defer`, the predicates in the attribute `deferred` are assumed to hold. `layout_bits` has the
-    catalogue predicate of each of the layout's bits. The attribute `work` is what building the part has cost.
+    With `may_defer`, the predicates in the attribute `deferred` are assumed to hold. The attribute `work` is
+    what building the part has cost.
     """
 
-    def __init__(self, catalogue: CatalogueReader, rows: I4, may_defer: bool, layout_bits: I4) -> None:
+    def __init__(
+        self, catalogue: CatalogueReader, rows: I4, may_defer: bool, layout_bits: LayoutBits
+    ) -> None:
         programs = compile_rows(catalogue, rows, may_defer)
         self.rows, self.deferred = rows, programs.deferred
         predicates = gather_predicates(catalogue.columns, programs.predicate_id)
         spaces, tests = build_code_spaces(predicates)
         bit_catalogue = programs.predicate_id[tests.bit_predicate]
-        is_shared, shared_bit = _found_in(layout_bits, bit_catalogue)
+        is_shared, shared_bit = layout_bits.shared_with(catalogue, rows, bit_catalogue)
         self._shared_bit, self._shared_row = shared_bit.astype(np.int32), tests.bit_predicate[is_shared] + 1
         self._bit_catalogue, self._bit_row = bit_catalogue[~is_shared], tests.bit_predicate[~is_shared] + 1
-        self._bits = bits = TextBits(
-            [catalogue.predicate(int(i)) for i in self._bit_catalogue], None, CACHE_BYTES_MAX
-        )
+        own = list(map(catalogue.predicate, self._bit_catalogue.tolist()))
+        plan = plan_bits(own)
+        gate = Gate(plan_gate(catalogue, rows, self._bit_catalogue, plan.sources)) if plan.searches else None
+        self._bits = bits = TextBits(own, plan, CACHE_BYTES_MAX, gate)
         names = [catalogue.attribute_name(int(i)) for i in predicates.attribute_id]
         self._encoder = Encoder(spaces, names, bits, tests.test)
         self._label_start = kernel_input(spaces.label_start, np.int64)
@@ -261,9 +258,9 @@ class BitmapPart:
             if len(self._shared_bit):
                 assert by_layout is not None
                 event, bit = _bits_of(by_layout, first_event, stop_event)
-                is_used, at = _found_in(self._shared_bit, bit)
-                bit_event = np.concatenate((bit_event, event[is_used]))
-                bit_row = np.concatenate((bit_row, self._shared_row[at]))
+                at = positions_in(self._shared_bit, bit)
+                bit_event = np.concatenate((bit_event, event[at >= 0]))
+                bit_row = np.concatenate((bit_row, self._shared_row[at[at >= 0]]))
             bits = frozen(bit_event), frozen(bit_row)
             bitmap.fill(0)
             bitmap[0] = kernels.ALL_ONES

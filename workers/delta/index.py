@@ -26,6 +26,7 @@ from pubsub_cluster.workers.delta.keyed import KeyedRows
 from pubsub_cluster.workers.delta.keyed_parts import KeyedParts
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
+from pubsub_cluster.workers.encoding.gate import LayoutBits
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.spent import Spent
 
@@ -55,7 +56,7 @@ class DeltaIndex:
         catalogue: CatalogueReader,
         base_rows: int,
         limits: Limits,
-        layout_bits: I4,
+        layout_bits: LayoutBits,
         keyed: KeyedRows | None = None,
         defer: Callable[[I4], None] | None = None,
     ) -> None:

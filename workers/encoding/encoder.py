@@ -117,7 +117,7 @@ class Encoder:
         if batch.dense is not None:
             given = self._given(batch.dense)
             return self._encode_dense(given, (0, batch.event_count), self._bits_of(batch))
-        return self.encode(batch.raw)
+        return self._encode_raw(batch.raw, self._bits_of(batch))
 
     def encode_in_tiles(self, batch: EventBatch) -> Iterator[EncodedBatch]:
         """Like `encode_batch`, but yield dense columns in tiles. Each is valid until the next."""
@@ -177,6 +177,9 @@ class Encoder:
 
     def encode(self, raw: RawBatch) -> EncodedBatch:
         """Encode all events of a decoded batch; refused ones come out empty."""
+        return self._encode_raw(raw, self._text_bits.evaluate(raw))
+
+    def _encode_raw(self, raw: RawBatch, bits: tuple[I8, I4]) -> EncodedBatch:
         known = self._attribute_of
         found = sorted((known[name], raw.attributes[name]) for name in raw.attributes if name in known)
         capacity = sum(len(kind.event) for _, entries in found for kind in entries if kind is not None)
@@ -205,14 +208,8 @@ class Encoder:
             entry_start,
             entries_out,
         )
-        bit_start, bit = self._text_bits.evaluate(raw)
         return EncodedBatch(
-            raw.event_count,
-            frozen(entry_start),
-            frozen(entries_out[0]),
-            frozen(entries_out[1]),
-            bit_start,
-            bit,
+            raw.event_count, frozen(entry_start), frozen(entries_out[0]), frozen(entries_out[1]), *bits
         )
 
     def _encode_attribute(

@@ -342,7 +342,9 @@ class MatchEngine:
 
         def match_delta() -> None:
             keyed = KeyedRows(self._catalogue, base.layout, base.lookup)
-            DeltaIndex(self._catalogue, 0, self._limits, _NONE, keyed).warm_up(batch, base.encode(batch))
+            DeltaIndex(self._catalogue, 0, self._limits, base.shared_bits, keyed).warm_up(
+                batch, base.encode(batch)
+            )
             one_pair = frozen(np.zeros(1, np.int32))
             self._merge((np.zeros(2, np.int64), _NONE), base.row_catalogue, (one_pair, one_pair), 0)
 
@@ -374,9 +376,7 @@ class MatchEngine:
         previous = next((each for each in confirmers if each.checker.catalogue is self._catalogue), None)
         checker = previous.checker if previous else Checker(self._catalogue)
         confirmer = Confirmer(checker, base.deferred, base_rows, previous)
-        delta = DeltaIndex(
-            self._catalogue, base_rows, self._limits, layout.bit_catalogue, keyed, confirmer.defer
-        )
+        delta = DeltaIndex(self._catalogue, base_rows, self._limits, base.shared_bits, keyed, confirmer.defer)
         self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 
     @staticmethod

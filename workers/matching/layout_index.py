@@ -18,6 +18,7 @@ from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.computed import ComputedAttributes
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
+from pubsub_cluster.workers.encoding.gate import Gate, LayoutBits
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels._jit import OK, FixedSignature
@@ -137,7 +138,10 @@ class LayoutIndex:
         self.row_catalogue = frozen(layout.row_catalogue)
         prepared = prepared_for(catalogue, layout)
         self.deferred = prepared.deferred
-        self.bits = TextBits(SomePredicates(catalogue, layout.bit_catalogue), prepared.bits)
+        self.bits = TextBits(
+            SomePredicates(catalogue, layout.bit_catalogue), prepared.bits, gate=Gate(prepared.gate)
+        )
+        self.shared_bits = LayoutBits(layout.bit_catalogue, prepared.bits.sources, prepared.gate.needs)
         names = [catalogue.attribute_name(int(i)) for i in layout.attribute_catalogue if i != COMPUTED]
         self._encoder = Encoder(layout.spaces, names, self.bits, tables=prepared.lookup)
         self.computed: ComputedAttributes | None = None

@@ -1,4 +1,4 @@
-"""What matching derives from a layout: string automata, hash tables of constants and screens.
+"""What matching derives from a layout: string automata and their gate, hash tables of constants and screens.
 
 For a large catalogue that takes seconds. So the process that builds a layout stores it in the layout's column
 ``prepared``, and all that match with it share that copy. The column is a cache: it depends on this code, on
@@ -26,10 +26,10 @@ from pubsub_cluster.shm.index.blob import HEAD_DIRECTORY
 from pubsub_cluster.shm.index.layout import LayoutView, frozen
 from pubsub_cluster.workers.checks.answers import ReadyScreens
 from pubsub_cluster.workers.checks.deferred import DeferredPlan, plan_deferred
+from pubsub_cluster.workers.encoding.gate import GatePlan, plan_gate
 from pubsub_cluster.workers.encoding.lookups import LookupTables, lookup_tables
 from pubsub_cluster.workers.kernels._sources import imported_sources, source_digest
 from pubsub_cluster.workers.strings.bits import BitsPlan, plan_bits
-from pubsub_cluster.workers.strings.search_plan import SearchPlan
 
 _ALIGN_BYTES, _SIZE_BYTES = 64, 8
 
@@ -38,6 +38,7 @@ class Prepared(NamedTuple):
     """The read-only arrays for matching with a layout. The last two fields are those of `MatchTables`."""
 
     bits: BitsPlan
+    gate: GatePlan
     lookup: LookupTables
     deferred: DeferredPlan
     many_max: int
@@ -56,8 +57,10 @@ def with_prepared(catalogue: CatalogueReader, layout: LayoutView) -> LayoutView:
 
 
 def _derived(catalogue: CatalogueReader, layout: LayoutView) -> Prepared:
+    bits = plan_bits(map(catalogue.predicate, layout.bit_catalogue.tolist()), layout.triggers)
     return Prepared(
-        plan_bits(map(catalogue.predicate, layout.bit_catalogue.tolist()), layout.triggers),
+        bits,
+        plan_gate(catalogue, layout.row_catalogue, layout.bit_catalogue, bits.sources),
         lookup_tables(layout.spaces, layout.predicate_test),
         plan_deferred(catalogue, layout),
         int(layout.row_many.max(initial=0)),
@@ -119,6 +122,6 @@ def _unpacked(column: U1) -> Prepared | None:
         found: np.ndarray = column[_aligned(stop) + start :][:size_bytes].view(dtype)
         return frozen(found)
 
-    (searches, compared), lookup, (mask, screens), *rest = msgspec.msgpack.decode(fields, ext_hook=array)
-    bits = BitsPlan([SearchPlan.from_lists(one) for one in searches], compared)
-    return Prepared(bits, LookupTables(*lookup), DeferredPlan(mask, ReadyScreens(*screens)), *rest)
+    bits, gate, lookup, (mask, screens), *rest = msgspec.msgpack.decode(fields, ext_hook=array)
+    plans = BitsPlan.from_lists(bits), GatePlan.from_lists(gate)
+    return Prepared(*plans, LookupTables(*lookup), DeferredPlan(mask, ReadyScreens(*screens)), *rest)

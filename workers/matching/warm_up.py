@@ -19,6 +19,7 @@ from pubsub_cluster.protocol.batch.raw_batch import (
 )
 from pubsub_cluster.shm.index.layout import empty_layout
 from pubsub_cluster.workers.encoding.encoder import Encoder
+from pubsub_cluster.workers.encoding.gate import warm_up_gate
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels.encoding import lookup
@@ -46,6 +47,7 @@ def warm_up_encoder() -> None:
     encoder.encode(one_event())
     bits.evaluate(one_event())
     warm_up_cache()
+    warm_up_gate()
 
 
 # The second one is tested on every text.

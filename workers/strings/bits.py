@@ -7,8 +7,8 @@ A bit is set if any value satisfies the predicate. A negated literal reads its c
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -26,6 +26,7 @@ from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.comparisons import Comparisons
 from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
+from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
 
 _BITS_KEPT = 256
 _arrange_bits = FixedSignature(kernels.arrange_bits)
@@ -36,6 +37,13 @@ class BitsPlan(NamedTuple):
 
     searches: list[SearchPlan]
     compared: list[int]
+    sources: Sources
+
+    @classmethod
+    def from_lists(cls, fields: list[Any]) -> BitsPlan:
+        """Return a plan whose tuples have been decoded as lists."""
+        searches, compared, sources = fields
+        return cls(list(map(SearchPlan.from_lists, searches)), compared, Sources(*sources))
 
 
 def plan_bits(predicates: Iterable[Predicate], triggers: Mapping[int, int] | None = None) -> BitsPlan:
@@ -47,7 +55,9 @@ def plan_bits(predicates: Iterable[Predicate], triggers: Mapping[int, int] | Non
             compared.append(bit)
         else:
             texts.setdefault(reading_of(predicate), []).append((bit, predicate))
-    return BitsPlan([plan_search(each, triggers) for each in texts.values()], compared)
+    searches = [plan_search(each, triggers) for each in texts.values()]
+    bit_count = len(compared) + sum(map(len, texts.values()))
+    return BitsPlan(searches, compared, number_sources(searches, texts.values(), bit_count))
 
 
 class TextBits:
@@ -61,6 +71,8 @@ class TextBits:
         With it, a predicate is read only when it has to be tested in Python.
     cache_bytes_max : int, optional
         A lower limit than the usual one for each `TextCache`.
+    gate : callable, optional
+        Returns what each event needs. `evaluate_batch` may leave its other bits clear.
     """
 
     def __init__(
@@ -68,11 +80,18 @@ class TextBits:
         predicates: Sequence[Predicate],
         plan: BitsPlan | None = None,
         cache_bytes_max: int | None = None,
+        gate: Callable[[EventBatch], Needed | None] | None = None,
     ) -> None:
         self.bit_count = len(predicates)
-        searches, compared = plan or plan_bits(predicates)
+        searches, compared, sources = plan or plan_bits(predicates)
         self._comparisons = Comparisons([(bit, predicates[bit]) for bit in compared]) if compared else None
         self._searches = [TextSearch(each, predicates.__getitem__, cache_bytes_max) for each in searches]
+        self._gate, self._places = gate if searches else None, sources.places
+        self._masks = [
+            mask_of(places[: None if search.looks_at_all else -1].tolist())
+            for search, places in zip(searches, sources.places, strict=True)
+        ]
+        self._unselected: list[tuple[TextSearch, Selection | None]] = [(one, None) for one in self._searches]
         self._seen = np.zeros(self.bit_count, np.int64)
         self._stamp = 1
         self._one_out = np.zeros(2, np.int64), np.empty(_BITS_KEPT, np.int32)
@@ -100,12 +119,12 @@ class TextBits:
     def evaluate_batch(self, batch: EventBatch) -> tuple[I8, I4]:
         """As `evaluate`, for a batch in any form."""
         parts = []
-        for search in self._searches:
+        for search, selection in self._selected(batch):
             if batch.flat is not None:
-                parts.append(search.find_flat(batch, batch.flat))
+                parts.append(search.find_flat(batch, batch.flat, selection))
             else:
                 for name, texts in batch.named_texts(search.wanted_names):
-                    parts.append(search.find(_rows_of(texts, search.group_of(name))))
+                    parts.append(search.find(_rows_of(texts, search.group_of(name)), selection))
         if self._comparisons is not None:
             parts += self._comparisons.find(batch)
         return self._arranged(batch.event_count, parts)
@@ -115,11 +134,22 @@ class TextBits:
         compared = [] if self._comparisons is None else [self._comparisons.spent()]
         return Spent.chained([*compared, *(search.spent() for search in self._searches)])
 
+    def _selected(self, events: EventBatch) -> list[tuple[TextSearch, Selection | None]]:
+        """Return the searches that some event needs, with a selection unless all events need all groups."""
+        needed = None if self._gate is None else self._gate(events)
+        if needed is None:
+            return self._unselected
+        return [
+            (search, Selection(needed, places) if mask & ~needed.by_all else None)
+            for search, mask, places in zip(self._searches, self._masks, self._places, strict=True)
+            if mask & needed.by_some
+        ]
+
     def _arranged(self, event_count: int, parts: list[tuple[I4, I4]]) -> tuple[I8, I4]:
-        if len(parts) == 1:
-            pairs = parts[0]
+        if len(parts) <= 1:
+            pairs = parts[0] if parts else NO_BITS
         else:
-            event, value = (frozen(np.concatenate(column)) for column in zip(NO_BITS, *parts, strict=True))
+            event, value = (frozen(np.concatenate(column)) for column in zip(*parts, strict=True))
             pairs = event, value
         stamp, self._stamp = self._stamp, self._stamp + event_count
         if event_count == 1 and len(pairs[1]) <= _BITS_KEPT:

@@ -34,6 +34,7 @@ from pubsub_cluster.workers.strings.automata import folding, needle_stamps
 from pubsub_cluster.workers.strings.cache import SEED, TextCache
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.strings.search_plan import SearchPlan
+from pubsub_cluster.workers.strings.sources import Selection
 from pubsub_cluster.workers.strings.words import rewritten
 
 NO_BITS: tuple[I4, I4] = frozen(np.zeros(0, np.int32)), frozen(np.zeros(0, np.int32))
@@ -87,7 +88,8 @@ class TextSearch:
     def __init__(
         self, plan: SearchPlan, predicate_of: Callable[[int], Predicate], cache_bytes_max: int | None = None
     ) -> None:
-        self._reading, self.names, self.looks_at_all, groups, self._automata, self._networks = plan
+        self._reading, self.names, self.looks_at_all, groups, self._automata, self._networks, _ = plan
+        self._bits, self._rewriting_ns = plan.bits, 0
         self._predicate_of, pattern_stop = predicate_of, len(groups.like_start)
         self._groups = groups._replace(work=np.zeros(2 * pattern_stop, np.int64))
         self._tests: dict[int, EncodedTest] = {}
@@ -117,7 +119,7 @@ class TextSearch:
         return self._group_of.get(name, kernels.NO_GROUP)
 
     def spent(self) -> Spent:
-        """Return the tests run so far, and their time by bit."""
+        """Return the tests run so far, and their time by bit. All bits share the time of rewriting texts."""
         looked_at, read_bytes = self._groups.work.reshape(-1, 2).T
         bits = np.flatnonzero(looked_at)
         in_kernel = Spent.of_steps(
@@ -125,46 +127,73 @@ class TextSearch:
             bits,
             CANDIDATE_STEPS * looked_at[bits] + read_bytes[bits] // TEXT_BYTES_PER_STEP,
         )
-        return Spent.chained([in_kernel, Spent.of_times(self._tests_ns)])
+        parts = [in_kernel, Spent.of_times(self._tests_ns)]
+        if self._rewriting_ns:
+            count = len(self._bits)
+            parts.append(Spent(0, self._bits.astype(np.int64), np.full(count, self._rewriting_ns / count)))
+        return Spent.chained(parts)
 
-    def find_flat(self, batch: EventBatch, flat: FlatBatch) -> tuple[I4, I4]:
+    def find_flat(self, batch: EventBatch, flat: FlatBatch, selection: Selection | None) -> tuple[I4, I4]:
         """As `find`, for the texts of scanned rows; valid until the next call."""
         names = batch.names
         if names.trie is not self._trie:
             self._group_by_number = names.positions_of(self.names)
             self._trie = names.trie
         group_of, buffers = self._group_by_number, self._buffers
-        count = _select_texts.call(flat[1:8], group_of, self.looks_at_all, buffers.columns)
+        wants_all = self.looks_at_all and (selection is None or selection.needs_any_attribute)
+        count = _select_texts.call(flat[1:8], group_of, wants_all, buffers.columns)
         if count > buffers.size:
             buffers = _RowBuffers(count)
-            _select_texts.call(flat[1:8], group_of, self.looks_at_all, buffers.columns)
+            _select_texts.call(flat[1:8], group_of, wants_all, buffers.columns)
         if not count:
             return NO_BITS
         rows = buffers.rows(count, flat.data)
         if self._reading != AS_WRITTEN:
-            known = batch.rewritten = batch.rewritten or {}
-            key = self._reading, rows.start.tobytes(), rows.stop.tobytes()
-            if key not in known:
-                _, _, start, stop, data = rewritten(rows, self._reading)
-                if start is rows.start:  # unchanged, and so in buffers that the next search refills
-                    return self._find(rows, buffers)
-                known[key] = start, stop, data
-            rows = TextRows(rows.event, rows.group, *known[key])
-        return self._find(rows, buffers)
+            batch.rewritten = batch.rewritten or {}
+            rows = self._rewritten_once(rows, selection, batch.rewritten)
+        elif selection is not None:
+            rows = selection.of(rows)
+        return self._find(rows, buffers, selection)
 
-    def find(self, rows: TextRows) -> tuple[I4, I4]:
-        """Return read-only (event int32[], bit int32[]) for every bit that a text sets.
+    def find(self, rows: TextRows, selection: Selection | None = None) -> tuple[I4, I4]:
+        """Return read-only (event int32[], bit int32[]) for every bit that a selected text sets.
 
         Repeats are possible, and negative bits, which mean nothing.
         """
-        event, bit = self._find(rewritten(rows, self._reading), _RowBuffers(len(rows.event)))
+        rows = self._rewritten(rows if selection is None else selection.of(rows))
+        event, bit = self._find(rows, _RowBuffers(len(rows.event)), selection)
         return frozen(event.copy()), frozen(bit.copy())
 
-    def _find(self, rows: TextRows, buffers: _RowBuffers) -> tuple[I4, I4]:
+    def _rewritten_once(self, rows: TextRows, selection: Selection | None, known: dict[Any, Any]) -> TextRows:
+        """Return the selected texts rewritten; `known` has what other searches made of the same batch."""
+        key = self._reading, rows.start.tobytes(), rows.stop.tobytes()
+        if key in known:
+            rows = TextRows(rows.event, rows.group, *known[key])
+            return rows if selection is None else selection.of(rows)
+        if selection is not None:
+            return self._rewritten_once(selection.of(rows), None, known)
+        found = self._rewritten(rows)
+        if found.start is not rows.start:  # unchanged texts are in buffers that the next search refills
+            known[key] = found[2:]
+        return found
+
+    def _rewritten(self, rows: TextRows) -> TextRows:
+        if self._reading == AS_WRITTEN or not len(rows.event):
+            return rows
+        started_ns = perf_counter_ns()
+        try:
+            return rewritten(rows, self._reading)
+        finally:  # also when time is up
+            self._rewriting_ns += perf_counter_ns() - started_ns
+
+    def _find(self, rows: TextRows, buffers: _RowBuffers, selection: Selection | None) -> tuple[I4, I4]:
+        any_group = (
+            self._any_group if selection is None or selection.needs_any_attribute else kernels.NO_GROUP
+        )
         slow = self._stamps, *buffers.slow[:3]
         row, turn, count, slow_count = 0, 0, 0, 0
         while True:
-            scalars = (row, turn, count, slow_count, self._any_group, SEED)
+            scalars = (row, turn, count, slow_count, any_group, SEED)
             status, row, turn, count, slow_count = _find_bits.call(
                 rows, self._groups, self._automata, folding(), self._cache.table, scalars, self._out, slow
             )

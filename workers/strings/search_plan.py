@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.needles import Choice, Needles, chances_by_rules, needles_of
 from pubsub_cluster.language.strings.reading import Reading, reading_of
@@ -42,6 +43,8 @@ class SearchPlan(NamedTuple):
         The attributes that some predicate names, by group.
     looks_at_all : bool
         There is one more group, of the predicates on any attribute.
+    bits : int32[]
+        Of all the predicates.
     """
 
     reading: Reading
@@ -50,13 +53,14 @@ class SearchPlan(NamedTuple):
     groups: kernels.Groups
     automata: Automata
     networks: Networks
+    bits: I4
 
     @classmethod
     def from_lists(cls, fields: list[Any]) -> SearchPlan:
         """Return a plan whose tuples have been decoded as lists."""
-        reading, names, looks_at_all, groups, automata, networks = fields
+        reading, names, looks_at_all, groups, automata, networks, bits = fields
         arrays = kernels.Groups(*groups), Automata(*automata), Networks(*networks)
-        return cls(Reading(*reading), names, looks_at_all, *arrays)
+        return cls(Reading(*reading), names, looks_at_all, *arrays, bits)
 
 
 def plan_search(
@@ -81,8 +85,9 @@ def plan_search(
     ordered = [groups[name] for name in names] + ([groups[None]] if None in groups else [])
     arrays, automata = _arrays_of(ordered, patterns)
     networks = Networks.of((at, *network) for at, group in enumerate(ordered) for network in group.networks)
+    bits = np.array([bit for bit, _ in predicates], np.int32)
     return SearchPlan(
-        reading_of(predicates[0][1]), names, None in groups, arrays, build_automata(automata), networks
+        reading_of(predicates[0][1]), names, None in groups, arrays, build_automata(automata), networks, bits
     )
 
 

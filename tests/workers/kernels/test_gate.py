@@ -1,0 +1,174 @@
+"""Texts are rewritten only for events that some rule can need them for, and that changes no match."""
+
+from random import Random
+
+import msgspec
+import numpy as np
+import pytest
+
+from pubsub_cluster import Engine
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.tenants import qualified, tenant_key
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.reference.naive import NaiveMatcher
+from pubsub_cluster.language.subscription import restricted
+from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.protocol.batch.payload import payload_from_columns, payload_from_documents
+from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
+from pubsub_cluster.shm.index.layout import PREPARED_FROM_LITERALS, is_worth_preparing
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.matching.engine import MatchEngine
+from pubsub_cluster.workers.matching.prepared import with_prepared
+from pubsub_cluster.workers.matching.visibility import Visibility
+from pubsub_cluster.workers.strings import search, sources
+from tests.support.matching_cases import Case, rows_of_events
+
+TENANTS = "default", "shop", "logs"
+WORDS = "bike", "bikes", "café", "cafe", "road"
+FORMS = "rows", "columns", "decoded"
+
+
+@pytest.fixture(autouse=True)
+def without_direct_matching(monkeypatch):
+    monkeypatch.setattr(delta, "PART_MATCH_STEPS", -1_000)
+
+
+class Rules:
+    """Pairs of a tenant and a rule, of which the first `built_count` are in a layout."""
+
+    def __init__(self, rules, built_count, clauses_max=64):
+        writer = CatalogueWriter.in_memory(4_096)
+        catalogue = CatalogueReader.of(writer)
+        self.engine, self.visibility = MatchEngine(catalogue), Visibility(catalogue)
+        self.generation = int(built_count > 0)
+        for handle, (tenant, rule) in enumerate(rules, 1):
+            form = normalise(parse_text(rule), limits=Limits(clauses_max=clauses_max))
+            writer.append(handle, str(handle), qualified(tenant, "owner"), restricted(form, tenant))
+            if handle == built_count:
+                layout = build_layout(catalogue, writer.counts(), 0, None, 1)
+                self.engine.attach_layout(1, with_prepared(catalogue, layout))
+        self.counts = writer.counts()
+        self.visibility.tenants.follow(self.counts.owners)
+        self.engine.prepare(self.generation, self.counts, 0, 1, 0, len(rules))
+
+    def match(self, tenants, events, form="rows"):
+        if form == "columns":
+            payload = payload_from_columns({name: [one[name] for one in events] for name in events[0]})
+        else:
+            payload = payload_from_documents("json", list(map(msgspec.json.encode, events)))
+        batch = self.engine.read(*payload[:2], self.counts)
+        if form == "decoded":
+            batch = EventBatch.of_raw(batch.raw, batch.names)
+        if set(tenants) != {"default"}:
+            batch.set_tenants(np.array(list(map(tenant_key, tenants))))
+        keep = self.visibility.filter_for(batch, self.counts, 0, 0)
+        return rows_of_events(self.engine.match_batch(batch, self.generation, self.counts, keep=keep))
+
+
+def random_rule(r, texts, depth=0):
+    def key():
+        name = r.choice("st")
+        tests = [
+            f"{name} = {r.randrange(3)}",
+            f"{name} IN (1, {r.randrange(3)}, 'x')",
+            f"k = '{r.choice('xy')}'",
+        ]
+        return r.choice(
+            [*tests, *tests, f"{name} > 0", f"{name} != 1", f"NOT {name} = 1", "f = TRUE", "s > `t`"]
+        )
+
+    parts = [key() for _ in range(r.choice([0, 1, 1, 1, 2]))] + [r.choice(["", "", "NOT "]) + r.choice(texts)]
+    if depth < 2 and r.random() < 0.3:
+        parts[-1] = f"({random_rule(r, texts, depth + 1)} OR {random_rule(r, texts, depth + 1)})"
+    return " AND ".join(r.sample(parts, len(parts)))
+
+
+def random_text_test(r):
+    word = r.choice(WORDS)
+    phrase = f"CONTAINS WORDS '{word}'" + r.choice(["", " STEMMED 'english'", " IGNORE ACCENTS"])
+    test = r.choice([phrase, phrase, f"CONTAINS '{word}'", f"MATCHES '{word}.' IGNORE ACCENTS"])
+    return r.choice([f"a {test}", f"b {test}", f"(a {test} OR b {test})", f"ANY ATTRIBUTE {test}"])
+
+
+def random_event(r, form):
+    event = {name: " ".join(r.sample(WORDS, 2)) for name in "abc"}
+    event |= {"s": r.randrange(3), "t": r.randrange(3), "k": r.choice("xy"), "f": r.random() < 0.5}
+    return event if form == "columns" else event | {r.choice("stkc"): r.choice([None, [0, 2], ["x", 1], 1.0])}
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_the_matches_are_those_of_the_naive_matcher(seed, monkeypatch):
+    r, naive = Random(seed), NaiveMatcher()
+    monkeypatch.setattr(sources, "NAMED_PLACES_MAX", r.choice([2, 512]))
+    texts, known = [random_text_test(r) for _ in range(r.randint(1, 6))], TENANTS[: r.randint(1, 3)]
+    rules = [(r.choice(known), random_rule(r, texts)) for _ in range(r.randint(2, 9))]
+    for row, (_, rule) in enumerate(rules):
+        naive.subscribe(str(row), parse_text(rule))
+    matcher = Rules(rules, r.randint(0, len(rules)), r.choice([1, 64]))
+    for form in FORMS:
+        for count in (1, 1, 30):
+            tenants, events = r.choices(known, k=count), [random_event(r, form) for _ in range(count)]
+            assert matcher.match(tenants, events, form) == [
+                [row for row in map(int, naive.match(event)) if rules[row][0] == tenant]
+                for tenant, event in zip(tenants, events, strict=True)
+            ]
+
+
+BIKE = "CONTAINS WORDS 'bike' STEMMED 'english'"
+LANGUAGES = [
+    ("logs", f"s = {s} AND k = '{k}' AND a CONTAINS WORDS 'x' STEMMED '{k}'")
+    for s in range(10)
+    for k in ("english", "german", "french")
+]
+READS = {
+    "another tenant": ([("shop", f"ANY ATTRIBUTE {BIKE}")], 0),
+    "the default tenant": ([("default", f"a {BIKE}")], 0),
+    "another tenant's attributes": (
+        [("shop", f"ANY ATTRIBUTE {BIKE} OR b {BIKE}"), ("logs", f"a {BIKE}")],
+        10,
+    ),
+    "one service": ([("logs", f"s = 7 AND NOT a {BIKE}")], 1),
+    "a list in a program": ([("logs", f"s IN (1, 2) AND (a {BIKE} OR t = 1)")], 2),
+    "one language": (LANGUAGES, 10),
+}
+
+
+@pytest.mark.parametrize("is_built", [True, False], ids=["layout", "delta"])
+@pytest.mark.parametrize("name", READS)
+def test_only_the_texts_that_a_rule_can_need_are_rewritten(name, is_built, monkeypatch):
+    rules, expected = READS[name]
+    counts, rewritten = [], search.rewritten
+    monkeypatch.setattr(
+        search, "rewritten", lambda rows, how: counts.append(len(rows.event)) or rewritten(rows, how)
+    )
+    matcher = Rules(rules, len(rules) * is_built, clauses_max=1)
+    for form in FORMS:
+        counts.clear()
+        matcher.match(
+            ["logs"] * 10, [{"s": s, "k": "german", "a": "bikes", "b": "x"} for s in range(10)], form
+        )
+        assert sum(counts) == expected, form
+
+
+@pytest.mark.parametrize(("tenant", "service"), [("shop", 2), ("logs", 1), ("default", 1)])
+def test_a_new_rule_does_not_rely_on_a_bit_that_the_layout_computes_for_other_events(tenant, service):
+    matcher = Rules([("shop", f"s = 1 AND a {BIKE}"), (tenant, f"s = {service} AND a {BIKE}")], 1)
+    assert matcher.match([tenant], [{"s": service, "a": "bikes"}]) == [[1]]
+
+
+def test_rewriting_counts_towards_the_costliest_rules():
+    engine = Engine()
+    engine.subscribe("s = 1", id="plain")
+    engine.subscribe(f"s = 1 AND a {BIKE}", id="search")
+    engine.subscribe("s = 2 AND a CONTAINS WORDS 'x'", id="not reached")
+    engine.rebuild()
+    engine.publish([{"s": 1, "a": "road"}] * 50)
+    assert [one["id"] for one in engine.costliest()] == ["search"]
+
+
+def test_the_builder_prepares_the_gate_of_one_search_among_many_rules():
+    wide = parse_text(" AND ".join(f"(a{at} = 1 OR b{at} = 1)" for at in range(6)))
+    case = Case([parse_text(f"a {BIKE}"), *[wide] * (PREPARED_FROM_LITERALS // (6 * 64) + 1)])
+    assert is_worth_preparing(build_layout(case.reader, case.writer.counts(), 0, None, 1), case.reader)
