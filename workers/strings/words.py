@@ -27,32 +27,46 @@ from pubsub_cluster.workers.strings.word_table import STEP_NAME, WORD_TABLE, war
 
 NO_CLASSES: U2 = frozen(np.zeros(0, np.uint16))
 _SPARSE = 16
+_PAGE, _ALIKE = 64, ({"Lo"}, {"So"}, {"Cn"}, {"Co"}, {"Cs"})
 _KERNEL_BYTES_MIN = 512  # Python rewrites fewer in the time that calling the kernels takes
 _space_texts = FixedSignature(kernels.space_texts)
 
 
 @cache
 def character_classes() -> U2:
-    """Return the kernel's table of characters. It takes some tenths of a second, so only on demand."""
-    chars = list(map(chr, range(CLASSIFIED_MAX)))
-    combining = np.fromiter(map(unicodedata.combining, chars), np.uint16)
-    table = np.fromiter(map(class_of, range(CLASSIFIED_MAX)), np.uint16)
-    composed = {char: parts for char in chars if (parts := unicodedata.normalize("NFD", char)) != char}
-    firsts, seconds = set[str](), set[str]()
+    """Return the kernel's table of characters."""
+    table, combining = np.zeros((2, CLASSIFIED_MAX), np.uint16)
+    text = np.arange(CLASSIFIED_MAX, dtype="<u4").tobytes().decode("utf-32-le", "surrogatepass")
+    composed: dict[str, str] = {}
+    for first in range(0, CLASSIFIED_MAX, _PAGE):
+        page, chars = slice(first, first + _PAGE), text[first : first + _PAGE]
+        # Most pages are all Han or all unassigned, and a batch waits while the table is made.
+        if set(map(unicodedata.category, chars)) in _ALIKE and class_of(first) == class_of(page.stop - 1):
+            table[page] = class_of(first)
+        else:
+            table[page] = list(map(class_of, range(first, page.stop)))
+            combining[page] = list(map(unicodedata.combining, chars))
+        if not unicodedata.is_normalized("NFD", chars):
+            composed |= {
+                char: parts for char in chars if (parts := unicodedata.normalize("NFD", char)) != char
+            }
+    firsts, seconds, bases = set[str](), set[str](), set[str]()
     for char, parts in composed.items():
         if unicodedata.normalize("NFC", char) != char:
             combining[ord(char)] = kernels.UNSTABLE
             continue
         seconds.update(parts[1:])
+        bases.update(char, parts[0])
         if not unicodedata.combining(parts[-1]):
             firsts.update(parts[0], unicodedata.normalize("NFC", parts[:-1]))
     for char in seconds | {char for char, parts in composed.items() if parts[0] in seconds}:
-        if combining[ord(char)]:
-            combining[ord(char)] = kernels.UNSTABLE
         table[ord(char)] |= kernels.JOINS_PREVIOUS
     table[list(map(ord, firsts))] |= kernels.JOINS_NEXT
+    table[list(map(ord, bases))] |= kernels.TAKES_MARK
+    table[combining > 0] |= kernels.TAKES_MARK  # a mark can compose across another
     table |= combining << kernels.COMBINING_SHIFT
-    return frozen(table)
+    classes: U2 = frozen(table)
+    return classes
 
 
 @cache

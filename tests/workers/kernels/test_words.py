@@ -10,9 +10,11 @@ import pytest
 from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.language.strings.words import CLASSIFIED_MAX, class_of
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
+from pubsub_cluster.workers.kernels.strings.words import CLASS_MASK
 from pubsub_cluster.workers.strings import word_table, words
 from pubsub_cluster.workers.strings.words import rewritten
 from tests.support.words import text_of
@@ -56,6 +58,24 @@ def test_every_canonical_variant_has_the_same_words():
     for texts in (chars, parts, partly):
         assert rewritten_texts(texts, WORDS) == expected
         assert list(map(unaccented, texts)) == list(map(unaccented, parts))
+
+
+def test_the_table_has_the_class_of_every_character():
+    assert (words.character_classes() & CLASS_MASK).tolist() == list(map(class_of, range(CLASSIFIED_MAX)))
+
+
+def test_marks_that_may_compose_are_rewritten_like_single_texts():
+    random = Random(3)
+    chars = "aq<' é\u0436\u0438\u0921\u0928\u0929\u095c\u093c\u094d"
+    chars += "\u0301\u0306\u0323\u0338\u200d\u0dd9\u0dcf\u0dca"
+    texts = ["".join(random.choices(chars, k=random.randint(2, 4))) for _ in range(5_000)]
+    assert rewritten_texts(texts, WORDS) == list(map(WORDS.text, texts))
+
+
+def test_hindi_with_a_dot_below_stays_in_the_kernel(monkeypatch):
+    monkeypatch.setattr(words, "spaced_words", lambda text, joins: "left to Python")
+    text = "बड\u093cी ज\u093c्यादा"
+    assert rewritten_texts([text], WORDS) == [f" {text} "]
 
 
 @pytest.mark.parametrize(("words_max", "size_bytes_max"), [(4, 4_096), (256, 64)])

@@ -1,6 +1,6 @@
 """`language.strings.words.spaced_words` on UTF-8 bytes, for text that is already in NFC.
 
-The table of characters has the class in its low bits, three flags, and the canonical combining class in its
+The table of characters has the class in its low bits, some flags, and the canonical combining class in its
 high byte. With these the kernel notices text that may not be in NFC, which Python then rewrites.
 Only the table for joined words has the classes `APOSTROPHE` and `NUMBER_SEPARATOR`, and the flag `DIGIT`.
 """
@@ -16,6 +16,8 @@ from pubsub_cluster.workers.kernels.tables import Index
 CLASS_MASK, COMBINING_SHIFT = 7, 8
 JOINS_NEXT, JOINS_PREVIOUS = 8, 16
 """Two adjacent characters with these flags may compose."""
+TAKES_MARK = 64
+"""NFC may change this character together with a combining mark after it that has `JOINS_PREVIOUS`."""
 APOSTROPHE, NUMBER_SEPARATOR, DIGIT = 6, 7, 32
 UNSTABLE = 255
 """In place of the combining class: NFC may change this character whatever stands before it."""
@@ -67,6 +69,7 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
     in_word, is_normal, previous = False, True, int64(0)
     # Where the last one-character word ends in `data`, and where the last unspaced one ends in `out`.
     single_stop, unspaced_end = int64(-1), int64(-1)
+    previous_stop = int64(-1)  # most ASCII characters do not become `previous`
     while at < stop:
         point = int64(data[Index(at)])
         if point < 0x80:
@@ -89,8 +92,11 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
         if entry >= JOINS_PREVIOUS:
             combining = entry >> COMBINING_SHIFT
             is_normal &= combining != UNSTABLE and not 0 < combining < previous >> COMBINING_SHIFT
-            is_normal &= not (entry & JOINS_PREVIOUS != 0 and previous & JOINS_NEXT != 0)
-        previous = entry
+            if entry & JOINS_PREVIOUS and combining:
+                is_normal &= previous_stop == at - size and previous & TAKES_MARK == 0
+            elif entry & JOINS_PREVIOUS:
+                is_normal &= previous & JOINS_NEXT == 0
+        previous, previous_stop = entry, at
         is_letter = kind == _LETTER or (kind == _MARK and not is_adjacent)
         is_unspaced = kind == _UNSPACED or (kind == _MARK and is_adjacent and to == unspaced_end)
         if in_word and not is_letter:
