@@ -47,6 +47,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
     KIND_TEXT,
 )
 
+KEYS_MAX = 3
 _ORDERS = {Operator(name): orders for name, orders in op.ORDERS.items()}
 _IN_PYTHON = (Operator.MATCHES, Operator.IN_NETWORK)
 _SCALARS = 1 << KIND_BOOLEAN | 1 << KIND_NUMBER | 1 << KIND_TEXT
@@ -85,6 +86,15 @@ def _needs_python(atom: Atom) -> bool:
 def _is_slow(node: Expression) -> bool:
     """Return whether an operand should come last, so that the others may make it unnecessary."""
     return any(isinstance(each, Atom) and _needs_python(each) for each, _ in predicates_of(node))
+
+
+def _keys_of(node: Expression) -> list[Atom]:
+    """Return the first few plain equalities that a condition requires."""
+    if isinstance(node, And):
+        return [key for child in node.children for key in _keys_of(child)][:KEYS_MAX]
+    if not isinstance(node, Atom) or node.operator is not Operator.EQ or node.attribute is None:
+        return []
+    return [] if node.other is not None or _needs_python(node) else [node]
 
 
 class Assembler:
@@ -138,9 +148,10 @@ class Assembler:
                 name = full_name(path, place.scope)
                 loops, inner = self._positions(path, place.negated() if every else place)
                 loop, inner = self._loop(op.NEXT_ELEMENT, name, inner._replace(scope=name))
-                return self._enter(
-                    [*loops, loop], self._expression(condition, inner.negated() if every else inner)
-                )
+                body = self._expression(condition, inner.negated() if every else inner)
+                if not every and inner.depth == 1 and (keys := _keys_of(condition)):
+                    return self._enter_by_keys(loop, body, keys, name)
+                return self._enter([*loops, loop], body)
             case Is(path, presence):
                 loops, inner = self._positions(path, place)
                 number = self._reader.want(full_name(path, place.scope), with_structure=True)
@@ -231,6 +242,15 @@ class Assembler:
             self.code[advance, op.IF_TRUE] = body
             body = self._emit(op.REWIND, _Place(advance, advance, self.code[advance, op.DEPTH]))
         return body
+
+    def _enter_by_keys(self, advance: int, body: int, keys: list[Atom], scope: str) -> int:
+        """Close a loop at depth 0 that needs only the elements which satisfy some equalities."""
+        self.code[advance, op.IF_TRUE], first = body, advance
+        for number, key in reversed(list(enumerate(keys))):
+            name = self._reader.want(full_name((str(key.attribute),), scope))
+            kind = op.FURTHER_KEY if number else op.FIRST_KEY
+            first = self._emit(op.REWIND, _Place(first, first), name, key.value, kind)
+        return first
 
     def _emit(
         self, operation: int, place: _Place, name: int = 0, constant: Any = 0, first: int = 0, second: int = 0

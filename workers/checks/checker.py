@@ -189,7 +189,7 @@ class Checker:
         self._candidates = _empty_candidates(_CANDIDATES_KEPT)
         self._constants = catalogue_sources(self.catalogue)[2]
         self._scratch = op.Scratch(
-            scopes=np.zeros((op.DEPTH_MAX, 3), np.int64),
+            scopes=np.zeros((op.DEPTH_MAX, 4), np.int64),
             registers=op.Values._make(
                 np.zeros(op.REGISTERS_MAX, dtype) for dtype in ("i1", "i8", "f8", "i8")
             ),
@@ -200,6 +200,7 @@ class Checker:
             folding=folding(),
             memo=op.empty_memo(),
             pair_table=op.pair_table(),
+            value_table=op.value_table(),
         )
         self._schema = schema
 

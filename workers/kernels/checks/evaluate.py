@@ -6,11 +6,13 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf, routine
 from pubsub_cluster.workers.kernels.catalogue import ConstantSource
 from pubsub_cluster.workers.kernels.checks import instructions as op
+from pubsub_cluster.workers.kernels.checks.elements import ENTRIES_MIN, chain_length, first_link, next_element
 from pubsub_cluster.workers.kernels.checks.instructions import (
     ASKED,
     CURSOR,
     FAILS,
     HOLDS,
+    LINK,
     START,
     STOP,
     TOO_EXPENSIVE,
@@ -138,6 +140,35 @@ def _advance(step: I4, outline: Outline, scopes: I8) -> int:
 
 
 @leaf
+def _rewind(step: I4, constant: int, outline: Outline, constants: ConstantSource, scratch: Scratch) -> int:
+    """Start a loop, or give it a shorter chain; return the steps, with those of a walk in advance."""
+    scopes, depth, table = scratch.scopes, Index(step[op.DEPTH]), scratch.value_table
+    start, stop, is_further = scopes[depth, START], scopes[depth, STOP], step[op.FIRST] == op.FURTHER_KEY
+    if is_further and scopes[depth, LINK] == op.WALK:
+        return int64(0)
+    link, steps = int64(op.WALK), stop - start
+    if step[op.FIRST] and stop - start >= ENTRIES_MIN:
+        name, key = int64(step[op.NAME]), constant_at(constants, constant)
+        link, steps = first_link(name, key, constants.heap, (start, stop), outline, table)
+    if not is_further or chain_length(link, table) < chain_length(scopes[depth, LINK], table):
+        scopes[depth, CURSOR], scopes[depth, LINK] = start, link
+    return int64(steps)
+
+
+@leaf
+def _follow(step: I4, outline: Outline, scopes: I8, table: op.ValueTable) -> tuple[int, int]:
+    """As `_advance`, for the elements of a chain at depth 0; also return the steps."""
+    picked, scopes[0, LINK], steps = next_element(
+        int64(step[op.NAME]), scopes[0, LINK], scopes[0, START], scopes[0, CURSOR], outline, table
+    )
+    if picked == op.NO_ENTRY:
+        return int64(FAILS), steps
+    scopes[1, START] = picked
+    scopes[0, CURSOR] = scopes[1, STOP] = _after(outline, picked)
+    return int64(HOLDS), steps
+
+
+@leaf
 def _on_registers(step: I4, at: int, outline: Outline, constants: ConstantSource, scratch: Scratch) -> int:
     operation, first, registers = step[op.OPERATION], int64(step[op.FIRST]), scratch.registers
     whole, part = constants.constant_whole, constants.constant_part
@@ -215,7 +246,7 @@ def _run(
             first_constant + step[op.CONSTANT],
         )
         start, stop, verdict = scopes[depth, START], scopes[depth, STOP], FAILS
-        steps += 1 if operation > op.REWIND else 1 + stop - start
+        steps += 1 if operation >= op.REWIND else 1 + stop - start
         if operation <= op.TEST_LIKE:
             for entry in range(start, stop):
                 if outline.name[Index(entry)] == step[op.NAME]:
@@ -240,7 +271,11 @@ def _run(
         elif operation < op.REWIND:
             verdict = _on_registers(step, constant, outline, constants, scratch)
         elif operation == op.REWIND:
-            scopes[depth, CURSOR], verdict = start, HOLDS
+            steps += _rewind(step, constant, outline, constants, scratch)
+            verdict = HOLDS
+        elif scopes[depth, LINK] != op.WALK:
+            verdict, more = _follow(step, outline, scopes, scratch.value_table)
+            steps += more
         else:
             verdict = _advance(step, outline, scopes)
         if steps > steps_max:
@@ -275,6 +310,7 @@ def run_checks(
             outline.event_first[event],
             outline.event_stop[event],
         )
+        scratch.value_table.state[op.LOOKUP_COUNT] = 0
         memo[op.MEMO_SIZE, 0] += 1
         stamp = memo[op.MEMO_SIZE, 0]
         for at in range(max(first, offsets[event]), offsets[event + 1]):

@@ -41,7 +41,7 @@ LOAD_CONSTANT = 7  # register
 CALCULATE = 8  # register, combined with the next one; ADD and so on. Fails without a result
 COMPARE = 9  # orders of register 0 against register 1 that pass
 WITHIN = 10  # registers 0 and 1 are the point; three constants are the circle
-REWIND = 11  # makes the next two start at the beginning of the scope
+REWIND = 11  # makes the next two start at the beginning of the scope; 0, FIRST_KEY or FURTHER_KEY
 NEXT_ELEMENT = 12  # moves on to the next element, which becomes the scope one level deeper; fails at the end
 NEXT_POSITION = 13  # the same for a position in the next array; 1 to be undecided if there are more arrays
 
@@ -55,14 +55,20 @@ ORDERS = {
     ">": GREATER,
     ">=": GREATER | EQUAL,
 }
+FIRST_KEY, FURTHER_KEY = 1, 2
+"""The loop needs only the elements in which `NAME` equals the constant. It follows its rarest key."""
 AS_VALUE, AS_OPERAND, AS_NUMBER = range(3)
 ADD, SUBTRACT, MULTIPLY, DIVIDE, REMAINDER = range(5)
 
 DEPTH_MAX = REGISTERS_MAX = 64
-START, STOP, CURSOR = range(3)
+START, STOP, CURSOR, LINK = range(4)
+NO_ENTRY, WALK = -1, -2
+"""As a `LINK`: the end of a chain of `ValueTable`; the loop visits every element instead."""
+LOOKUP_COUNT = 0
 TEST_COUNT, STEP_COUNT = range(2)
 MEMO_SIZE = 1 << 10
 PAIR_TABLE_SIZE = 1 << 15
+VALUE_TABLE_SIZE = 1 << 18
 TEST_STEPS = 20
 """What starting a test costs."""
 TEXT_BYTES_PER_STEP = 4
@@ -122,10 +128,20 @@ class Meter(NamedTuple):
     row_steps: I8  # by catalogue row
 
 
+class ValueTable(NamedTuple):
+    """The values of one event (see `elements`). Entries count from the event's first."""
+
+    head: I4  # by bucket, of which there are as many as entries
+    link: I4  # the next entry of the same bucket
+    length: I4  # of the chain from an entry on
+    parent: I4  # the enclosing object or array
+    state: I8  # LOOKUP_COUNT, in this event
+
+
 class Scratch(NamedTuple):
     """Working memory and tables. A test that does not fit is undecided."""
 
-    scopes: I8  # [DEPTH_MAX, 3]: START, STOP and CURSOR
+    scopes: I8  # [DEPTH_MAX, 4]: START, STOP, CURSOR and LINK
     registers: Values
     latitude: F8  # the last one, its cosine and its sine
     pattern: U1
@@ -134,6 +150,7 @@ class Scratch(NamedTuple):
     folding: Folding
     memo: I8  # from `empty_memo`
     pair_table: I8  # from `pair_table`
+    value_table: ValueTable
 
 
 def empty_memo() -> I8:
@@ -147,6 +164,12 @@ def empty_memo() -> I8:
 def pair_table() -> I8:
     """Return room for the hash table that compares two lists; short lists touch only its start."""
     return np.empty(PAIR_TABLE_SIZE, np.int64)
+
+
+def value_table() -> ValueTable:
+    """Return room for the values of an event; small events touch only its start."""
+    head, link, length, parent = (np.empty(VALUE_TABLE_SIZE, np.int32) for _ in range(4))
+    return ValueTable(head, link, length, parent, np.zeros(1, np.int64))
 
 
 def comparison_mode(operator: str, ignore_case: bool, ignore_accents: bool) -> int:
