@@ -20,9 +20,11 @@ from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.strings.needles import (
     TEXT_START,
     TEXT_STOP,
+    WORD_BOUNDARY,
     Needles,
     chances_by_rules,
     needles_of,
+    with_inner_boundaries,
 )
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_of
 from pubsub_cluster.language.values import fold
@@ -87,7 +89,7 @@ def estimate_bits(predicates: Sequence[Predicate], events: EventStatistics) -> B
     groups: dict[str | None, dict[tuple[Reading, bool], dict[int, Needles]]] = {}
     for bit, predicate in enumerate(predicates):
         if predicate.kind is PredicateKind.TEXT:
-            needles = needles_of(predicate)
+            needles = needles_of(predicate, with_boundaries=True)
             search, found[bit] = (reading_of(predicate), needles.is_folded), (0.0, False, -1, 0.0, 0.0)
             for name in (predicate.attribute, *predicate.also_in):
                 groups.setdefault(name, {}).setdefault(search, {})[bit] = needles
@@ -124,7 +126,10 @@ def _chances(members: list[Needles], texts: _Texts, reading: Reading, is_folded:
         return guesses
     rewritten = (reading.text(text.decode()) for text in texts.times)
     anchored = (TEXT_START + (fold(text) if is_folded else text).encode() + TEXT_STOP for text in rewritten)
-    hits = count_needles(list(guesses), list(zip(anchored, texts.times.values(), strict=True)))
+    spelt = with_inner_boundaries if WORD_BOUNDARY in b"".join(guesses) else bytes
+    hits = count_needles(
+        list(map(spelt, guesses)), list(zip(map(spelt, anchored), texts.times.values(), strict=True))
+    )
     weight = math.sqrt(texts.event_count)
     # The sample shows whether a needle is common. The guess only has to rank the rare ones.
     prior = np.minimum(np.fromiter(guesses.values(), np.float64), UNKNOWN_PROBABILITY)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import cache
 from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U1, U8
+from pubsub_cluster.language.strings.needles import TEXT_START, WORD_BOUNDARY, with_inner_boundaries
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels._jit import FixedSignature
@@ -73,8 +74,14 @@ def _classes() -> U1:
 
 def build_automata(automata: Sequence[AutomatonNeedles]) -> kernels.Automata:
     """Build all automata into one set of arrays."""
+    automata, fallback, bare_start, bare = _with_fallbacks(automata)
     count = len(automata)
-    needles = [needle for automaton in automata for needle in automaton.outputs]
+    marks = [_marking_of(automaton.outputs) for automaton in automata]
+    needles = [
+        with_inner_boundaries(needle) if is_marking else needle
+        for automaton, is_marking in zip(automata, marks, strict=True)
+        for needle in automaton.outputs
+    ]
     sizes = np.array([len(needle) for needle in needles], np.int64)
     offset = np.zeros(len(needles) + 1, np.int64)
     np.cumsum(sizes, out=offset[1:])
@@ -108,6 +115,37 @@ def build_automata(automata: Sequence[AutomatonNeedles]) -> kernels.Automata:
         kernel_input(np.array([automaton.is_folded for automaton in automata], np.uint8), np.uint8),
         kernel_input(output_start, np.int32),
         kernel_input(np.array([one for output in outputs for one in output], np.int32), np.int32),
+        frozen(np.array(marks, np.uint8)),
+        *(frozen(np.array(column, np.int32)) for column in (fallback, bare_start, bare)),
+    )
+
+
+def _with_fallbacks(
+    automata: Sequence[AutomatonNeedles],
+) -> tuple[list[AutomatonNeedles], list[int], list[int], list[int]]:
+    """Return the automata followed by their fallbacks, and the last three fields of `Automata`."""
+    extended, fallback, start, pairs = list(automata), [], [0], list[int]()
+    first, total = 0, sum(len(one.outputs) for one in automata)
+    for is_folded, outputs in automata:
+        number: dict[bytes, int] = {}
+        if is_folded and WORD_BOUNDARY in b"".join(outputs):
+            for at, needle in enumerate(outputs, first):
+                if WORD_BOUNDARY in needle:
+                    pairs += at, number.setdefault(needle.strip(WORD_BOUNDARY), total + len(number))
+            extended.append(AutomatonNeedles(True, {needle: [] for needle in number}))
+        fallback.append(len(extended) - 1 if number else kernels.NO_FALLBACK)
+        start.append(len(pairs))
+        first, total = first + len(outputs), total + len(number)
+    return extended, fallback, start, pairs
+
+
+def _marking_of(needles: Collection[bytes]) -> int:
+    if WORD_BOUNDARY not in b"".join(needles):
+        return kernels.UNMARKED
+    return (
+        kernels.BOUNDED
+        if all(one.startswith((WORD_BOUNDARY, TEXT_START)) for one in needles)
+        else kernels.MARKED
     )
 
 
@@ -132,7 +170,9 @@ def _filters(automata: Sequence[AutomatonNeedles], counts: list[int]) -> tuple[I
     for number, automaton in enumerate(own.tolist(), 1):
         mine = begins[number].reshape(shape)
         mine[other], mine[:, other], mine[:, :, other] = (_ANY_FOURTH,) * 3
-        starts = {needle[:4].translate(class_of) for needle in automata[automaton].outputs}
+        starts = {
+            needle.strip(WORD_BOUNDARY)[:4].translate(class_of) for needle in automata[automaton].outputs
+        }
         whole = np.frombuffer(b"".join([one for one in starts if len(one) == 4]), np.uint8).reshape(-1, 4).T
         np.bitwise_or.at(mine, tuple(whole[:3]), 0x80 | 1 << (whole[3] & 7))
         for classes in starts:

@@ -15,7 +15,12 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.language.predicate import Predicate
-from pubsub_cluster.language.strings.needles import Choice, Needles, chances_by_rules, needles_of
+from pubsub_cluster.language.strings.needles import (
+    Choice,
+    Needles,
+    chances_by_rules,
+    needles_of,
+)
 from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.inputs import kernel_input
@@ -73,7 +78,7 @@ def plan_search(
     """
     groups: dict[str | None, _Group] = {}
     for bit, predicate in predicates:
-        needles = needles_of(predicate)
+        needles = needles_of(predicate, with_boundaries=True)
         for name in (predicate.attribute, *predicate.also_in):
             if name not in groups:
                 groups[name] = _Group(name is None)

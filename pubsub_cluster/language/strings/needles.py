@@ -11,6 +11,7 @@ needles are folded and searched in the folded string. All are searched in the st
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeAlias
@@ -23,6 +24,7 @@ from pubsub_cluster.language.values import fold
 
 TEXT_START = b"\xfe"
 TEXT_STOP = b"\xff"
+WORD_BOUNDARY = b"\xfd"
 
 NEEDLE_LENGTH_MAX = 256
 """Maximum characters in a needle, whose automaton takes about 40 times its size.
@@ -33,6 +35,8 @@ Longer literals use their suffix, because paths and addresses differ at the end.
 CHOICES_MAX = 16
 BYTE_CHANCE = 0.4
 """Without a sample, a needle of n bytes is taken to occur in at least ``BYTE_CHANCE ** n`` of the texts."""
+
+_INNER_BOUNDARY = re.compile(rb"(?<=[^\xfd])\b(?=[^\xfd])")
 
 Choice: TypeAlias = tuple[bytes, ...]
 
@@ -76,8 +80,16 @@ def chances_by_rules(predicates: Iterable[Needles]) -> dict[bytes, float]:
     return {needle: min(count / total + BYTE_CHANCE ** len(needle), 1.0) for needle, count in uses.items()}
 
 
-def needles_of(predicate: Predicate) -> Needles:
-    """Return the needles of a canonical predicate of kind TEXT that compiles."""
+def with_inner_boundaries(text: bytes) -> bytes:
+    """Return a needle, or a text between its anchors, with `WORD_BOUNDARY` at each boundary inside it."""
+    return _INNER_BOUNDARY.sub(WORD_BOUNDARY, text)
+
+
+def needles_of(predicate: Predicate, with_boundaries: bool = False) -> Needles:
+    """Return the needles of a canonical predicate of kind TEXT that compiles.
+
+    With `with_boundaries` the choices are the same, but needles may begin and end with `WORD_BOUNDARY`.
+    """
     operator, is_folded = predicate.text_operator, predicate.ignore_case
     patterns = [
         constant.decode()
@@ -89,7 +101,7 @@ def needles_of(predicate: Predicate) -> Needles:
     elif predicate.ignore_accents:
         patterns = [reading_of(predicate).pattern(operator, pattern) for pattern in patterns]
     if operator == "matches":
-        choices, is_folded, is_decided = literals_of(patterns[0], is_folded)
+        choices, is_folded, is_decided = literals_of(patterns[0], is_folded, with_boundaries)
         return _encoded(map(sorted, choices[:CHOICES_MAX]), is_folded, is_decided)
     if is_folded:
         patterns = [fold(pattern) for pattern in patterns]

@@ -19,6 +19,8 @@ from pubsub_cluster.language.values import fold
 
 START, STOP = "\udcfe", "\udcff"
 """The ends of the text. With ``surrogateescape`` they are encoded as bytes that UTF-8 never contains."""
+BOUNDARY = "\udcfd"
+"""Likewise for a place that has an ASCII letter, digit or underscore on exactly one side."""
 
 CLASS_SIZE_MAX = 4
 """A larger character class gives too many literals to be worth listing."""
@@ -74,12 +76,14 @@ class Literals(NamedTuple):
     is_decided: bool
 
 
-def literals_of(pattern: str, ignore_case: bool) -> Literals:
-    """Return the literals of a pattern that RE2 compiles."""
+def literals_of(pattern: str, ignore_case: bool, with_boundaries: bool = False) -> Literals:
+    """Return the literals of a pattern that RE2 compiles; if asked, with `BOUNDARY` at their ends."""
     reader = _Reader(pattern, ignore_case)
     whole = reader.read()
     choices = _useful(whole if isinstance(whole, list) else [whole])
     is_decided = reader.is_exact and choices == [whole]
+    if not with_boundaries and r"\b" in pattern:
+        choices = [frozenset([one.strip(BOUNDARY) for one in choice]) for choice in choices]
     return Literals(choices, reader.is_folded, is_decided)
 
 
@@ -149,7 +153,7 @@ class _Reader:
         if kind == "assertion":
             anchor = "" if self._has_lines else _ANCHORS.get(text, "")
             self.is_exact &= bool(anchor)
-            return [[frozenset({anchor})]]
+            return [[frozenset({BOUNDARY if text == r"\b" else anchor})]]
         if kind == "code":
             code = int(text.strip("{}"), 16)
             if 0xD800 <= code < 0xE000 or code > 0x10FFFF:
@@ -211,6 +215,7 @@ def _either(branches: list[list[_Part]]) -> _Part:
     """Return the part that stands for an alternation.
 
     ``a.*b|c.*d`` requires (a or c) and (b or d): each choice takes one choice from every branch.
+    Choices with the same words go together, so ``a.*b|b.*a`` requires a, and b.
     """
     parts = list(map(_joined, branches))
     if len(parts) == 1:
@@ -221,23 +226,40 @@ def _either(branches: list[list[_Part]]) -> _Part:
     ranked = [_useful(part if isinstance(part, list) else [part]) for part in parts]
     if not all(ranked):
         return []
+    by_words = [{_words_of(choice): choice for choice in reversed(choices)} for choices in ranked]
+    common = [words for words in by_words[0] if all(words in each for each in by_words)]
+    shared = [frozenset().union(*(each[words] for each in by_words)) for words in common]
+    taken = [{each[words] for words in common} for each in by_words]
+    ranked = [[one for one in own if one not in used] for own, used in zip(ranked, taken, strict=True)]
+    if not all(ranked):
+        return shared
     count = min(max(map(len, ranked)), ALTERNATION_CHOICES_MAX)
-    return [
+    return shared + [
         frozenset().union(*(choices[min(rank, len(choices) - 1)] for choices in ranked))
         for rank in range(count)
     ]
+
+
+def _words_of(choice: Choice) -> Choice:
+    """Return literals without the spaces and anchors around them, which depend on their place in a branch."""
+    return frozenset([one.strip(f" {START}{STOP}{BOUNDARY}") or one for one in choice])
 
 
 def _useful(choices: list[Choice]) -> list[Choice]:
     """Return the distinct choices that not every text satisfies, the longest literals first."""
     cleaned = dict.fromkeys([frozenset(map(_anchored_once, choice)) for choice in choices])
     useful = [choice for choice in cleaned if choice.isdisjoint(("", START, STOP))]
-    return sorted(useful, key=lambda choice: (-min(map(len, choice)), len(choice)))
+    return sorted(
+        useful, key=lambda choice: (-min([len(one.strip(BOUNDARY)) for one in choice]), len(choice))
+    )
 
 
 def _anchored_once(literal: str) -> str:
     """Remove anchors that are not at the ends, as in ``^(^a)``; the searched text has each only once."""
     if literal.isascii():
         return literal
-    text = literal.replace(START, "").replace(STOP, "")
-    return START * literal.startswith(START) + text + STOP * literal.endswith(STOP)
+    bare = literal.replace(BOUNDARY, "")
+    text = bare.replace(START, "").replace(STOP, "")
+    first = START if bare.startswith(START) else BOUNDARY if text and literal[0] == BOUNDARY else ""
+    last = STOP if bare.endswith(STOP) else BOUNDARY if text and literal[-1] == BOUNDARY else ""
+    return first + text + last

@@ -8,6 +8,11 @@ lookups. Construction is linear in the size of the needles.
 At the root, a table of character classes skips to the next four characters that can start a needle. Stamps
 mark the needles already reported for a string, and thereby their suffixes, so the search is linear in its
 input and output however the needles overlap.
+
+If a needle must begin or end at a word boundary, its automaton reads `BOUNDARY_BYTE` at every boundary of the
+text, and all its needles have that byte at their inner boundaries. Folding moves the boundaries around the
+long s and the Kelvin sign, which are no letters to RE2. A text with those is also searched by a *fallback*
+automaton, which has the same needles without boundaries.
 """
 
 from __future__ import annotations
@@ -25,9 +30,11 @@ FILTER_SIZE = 1 << 3 * CLASS_BITS
 CLASS_OTHER = (1 << CLASS_BITS) - 1
 """Class of the bytes of characters beyond ASCII: the search never skips them; as the fourth they pass."""
 
-START_BYTE, STOP_BYTE = 0xFE, 0xFF
+BOUNDARY_BYTE, START_BYTE, STOP_BYTE = 0xFD, 0xFE, 0xFF
 PAGE_BITS = 8
-NO_STATE, NO_NEEDLE = -1, -1
+NO_STATE, NO_NEEDLE, NO_FALLBACK = -1, -1, -1
+UNMARKED, MARKED, BOUNDED = range(3)
+"""An automaton ignores word boundaries; reads them; or has only needles that begin at one."""
 
 _STATE_BITS = uint64(28)
 _STATE_MASK = uint64((1 << 28) - 1)
@@ -65,6 +72,10 @@ class Automata(NamedTuple):
     folds: U1  # [M]
     output_start: I4  # [P+1]
     output: I4  # the outputs of each needle
+    marks: U1  # [M], UNMARKED, MARKED or BOUNDED
+    fallback: I4  # of each automaton but the fallbacks, which come last
+    bare_start: I4  # likewise, and one more
+    bare: I4  # pairs: a needle with a boundary, and the same in the fallback
 
 
 @leaf
@@ -261,6 +272,81 @@ def skip_ahead(data: U1, at: int, stop: int, base: int, begins: U1, class_of: U1
 
 
 @leaf
+def _is_word(byte: int) -> bool:
+    return (0x61 <= byte | 0x20 <= 0x7A) | (0x30 <= byte <= 0x39) | (byte == 0x5F)
+
+
+@leaf
+def _report(needle: int, automata: Automata, found: I4, count: int) -> int:
+    for item in range(automata.output_start[needle], automata.output_start[needle + 1]):
+        found[count] = automata.output[item]
+        count += 1
+    return count
+
+
+@leaf
+def _scan(
+    text: tuple[U1, int, int],
+    automaton: int,
+    automata: Automata,
+    folding: Folding,
+    stamps: tuple[I8, int],
+    out: tuple[I4, int],
+) -> tuple[int, bool]:
+    """As `search_text`; also return whether a character beyond ASCII has folded to ASCII."""
+    data, start, stop = text
+    needle_stamp, stamp = stamps
+    found, count = out
+    edge, exits, failure = automata.edge, automata.exits, automata.failure
+    table = table_of(int64(automaton), automata.edge_first, automata.edge_shift)
+    root, is_folding = int64(automaton), automata.folds[automaton] != 0
+    state, at = int64(automaton), int64(start)
+    chunk, size, is_last = int64(START_BYTE), int64(1), False
+    is_marking, in_word, has_other_boundaries = automata.marks[automaton] != UNMARKED, False, False
+    while True:
+        if is_marking and _is_word(chunk & 0xFF) != in_word:
+            chunk, size, in_word = chunk << 8 | BOUNDARY_BYTE, size + 1, not in_word
+        for _ in range(size):
+            byte = chunk & 0xFF
+            chunk >>= 8
+            while True:
+                target = next_state(edge, exits, table, state, byte)
+                if target != NO_STATE or state == root:
+                    break
+                state = int64(failure[Index(2 * state)])
+            state = root if target == NO_STATE else target
+            needle = failure[Index(2 * state + 1)]
+            while needle != NO_NEEDLE and needle_stamp[needle] != stamp:
+                needle_stamp[needle] = stamp
+                count = _report(int64(needle), automata, found, count)
+                needle = automata.shorter[needle]
+        if is_last:
+            break
+        if state == root:
+            if in_word and automata.marks[automaton] == BOUNDED:
+                while at < stop and _is_word(int64(data[Index(at)])):
+                    at += 1
+            before = at
+            at = skip_ahead(data, at, stop, automata.begins_at[automaton], automata.begins, folding.class_of)
+            if is_marking and at > before:
+                in_word = _is_word(int64(data[at - 1]))
+        size = int64(1)
+        if at >= stop:
+            chunk, is_last = int64(STOP_BYTE), True
+            continue
+        chunk = int64(data[at])
+        if not is_folding:
+            at += 1
+        elif chunk < 0x80:
+            chunk = int64(folding.lower[chunk])
+            at += 1
+        else:
+            chunk, size, at = folded_char(data, at, chunk, folding)
+            has_other_boundaries |= size == 1
+    return count, has_other_boundaries
+
+
+@leaf
 def search_text(
     text: tuple[U1, int, int],
     automaton: int,
@@ -274,45 +360,16 @@ def search_text(
     `text` is (data, start, stop), valid UTF-8. `stamps` is (stamp per needle, this string's stamp). `out`
     must have capacity for all outputs of the automaton.
     """
-    data, start, stop = text
-    needle_stamp, stamp = stamps
-    found, count = out
-    edge, exits, failure = automata.edge, automata.exits, automata.failure
-    table = table_of(int64(automaton), automata.edge_first, automata.edge_shift)
-    root, is_folding = int64(automaton), automata.folds[automaton] != 0
-    state, at = int64(automaton), int64(start)
-    chunk, size, is_last = int64(START_BYTE), int64(1), False
-    while True:
-        for _ in range(size):
-            byte = chunk & 0xFF
-            chunk >>= 8
-            while True:
-                target = next_state(edge, exits, table, state, byte)
-                if target != NO_STATE or state == root:
-                    break
-                state = int64(failure[Index(2 * state)])
-            state = root if target == NO_STATE else target
-            needle = failure[Index(2 * state + 1)]
-            while needle != NO_NEEDLE and needle_stamp[needle] != stamp:
-                needle_stamp[needle] = stamp
-                for item in range(automata.output_start[needle], automata.output_start[needle + 1]):
-                    found[count] = automata.output[item]
-                    count += 1
-                needle = automata.shorter[needle]
-        if is_last:
+    (needle_stamp, stamp), (found, count), current = stamps, out, int64(automaton)
+    while True:  # a loop, so that the scan is inlined only once
+        count, has_other_boundaries = _scan(text, current, automata, folding, stamps, (found, count))
+        if current != automaton or not has_other_boundaries or automata.fallback[automaton] == NO_FALLBACK:
             break
-        if state == root:
-            at = skip_ahead(data, at, stop, automata.begins_at[automaton], automata.begins, folding.class_of)
-        size = int64(1)
-        if at >= stop:
-            chunk, is_last = int64(STOP_BYTE), True
-            continue
-        chunk = int64(data[at])
-        if not is_folding:
-            at += 1
-        elif chunk < 0x80:
-            chunk = int64(folding.lower[chunk])
-            at += 1
-        else:
-            chunk, size, at = folded_char(data, at, chunk, folding)
+        current = int64(automata.fallback[automaton])
+    if current != automaton:
+        for pair in range(automata.bare_start[automaton], automata.bare_start[automaton + 1], 2):
+            needle = automata.bare[pair]
+            if needle_stamp[automata.bare[pair + 1]] == stamp and needle_stamp[needle] != stamp:
+                needle_stamp[needle] = stamp
+                count = _report(int64(needle), automata, found, count)
     return count
