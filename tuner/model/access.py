@@ -9,6 +9,9 @@ probable than it is, by the price of its members' entries (`tuner.model.copies`)
 A Boolean program uses an *access set*: literals of which at least one must hold. AND takes its cheapest
 child's set and OR takes the union. Each literal is filed together with the ranges that must hold beside it,
 so that those can be searched like the ranges of a clause.
+
+NOT EXISTS has no slot, but a directory skips its entries at once for an event that has the attribute. So
+``a = 1 AND (b = 2 OR b NOT EXISTS)`` can be filed under ``b = 2``, and under ``a = 1`` with ``b NOT EXISTS``.
 """
 
 from __future__ import annotations
@@ -52,7 +55,7 @@ class AccessPaths(NamedTuple):
         Slots of each predicate's path.
     is_implied : bool[P]
         The slot implies the predicate.
-    is_range : bool[P]
+    is_range, is_exists : bool[P]
         As in `Predicates`.
     slot_probability : float64[S]
     slot_attribute : int32[S]
@@ -66,6 +69,7 @@ class AccessPaths(NamedTuple):
     slot: I8
     is_implied: npt.NDArray[np.bool_]
     is_range: npt.NDArray[np.bool_]
+    is_exists: npt.NDArray[np.bool_]
     slot_probability: F8
     slot_attribute: I4
 
@@ -126,6 +130,7 @@ def find_access_paths(
         slot,
         narrow | predicates.is_exists,
         predicates.is_range,
+        predicates.is_exists,
         slot_probability,
         slot_attribute,
     )
@@ -182,18 +187,21 @@ def program_access(program: Sequence[int], ways: AccessPaths) -> frozenset[int] 
         Postfix code over the layout's predicates.
     """
     clauses = program_clauses(program, ways)
-    return frozenset(clause[0] >> 1 for clause in clauses) if all(clauses) else None
+    return frozenset(clause[0] >> 1 for clause in clauses) if all(map(_has_slot, clauses)) else None
 
 
 def program_clauses(program: Sequence[int], ways: AccessPaths) -> list[tuple[int, ...]]:
     """Return clauses of which at least one holds whenever the program does.
 
-    Each starts with a literal of the access set. Without an access set there is one empty clause.
+    Each starts with a literal of the access set or with a NOT EXISTS. Otherwise there is one empty clause.
     """
     stack: list[_Access] = []
     for code in program:
         if code >= 0 and code & 1:
-            stack.append(_ALWAYS)
+            if ways.is_exists[code >> 1]:
+                stack.append(_Access(1.0 - float(ways.cost[code >> 1]), [(code,)], (), False))
+            else:
+                stack.append(_ALWAYS)
             continue
         if code >= 0:
             is_range = ways.is_range[code >> 1]
@@ -226,9 +234,35 @@ class _Access(NamedTuple):
 _ALWAYS = _Access(NO_ACCESS, [()], (), False)
 
 
+def _has_slot(clause: tuple[int, ...]) -> bool:
+    return bool(clause) and not clause[0] & 1
+
+
+def _cheapest(operands: list[_Access]) -> tuple[_Access, list[_Access]]:
+    """Return the operand to file a conjunction under, and the others.
+
+    Its clauses without a slot take those of the next operand that has slots, because an attribute may be
+    missing far more often than in the sample.
+    """
+    ranked = sorted(operands, key=lambda one: (not any(map(_has_slot, one.clauses)), one.cost))
+    best = ranked[0]
+    slotted = next((one for one in ranked if all(map(_has_slot, one.clauses))), best)
+    if slotted is best:
+        return best, ranked[1:]
+    absences = [clause for clause in best.clauses if not _has_slot(clause)]
+    if len(absences) > 1 and len(slotted.clauses) > 1:  # their product could be large
+        return slotted, [one for one in ranked if one is not slotted]
+    joined = [
+        tuple(dict.fromkeys((clause[0], *absence, *clause[1:])))[: 1 + PROGRAM_RANGES_MAX]
+        for absence in absences
+        for clause in slotted.clauses
+    ]
+    return best._replace(clauses=[*filter(_has_slot, best.clauses), *joined]), ranked[1:]
+
+
 def _conjunction(operands: list[_Access]) -> _Access:
     """Take the cheapest operand's clauses, and add the ranges of the others."""
-    best, *others = sorted(operands, key=lambda operand: operand.cost)
+    best, others = _cheapest(operands)
     ranges = tuple(literal for operand in others for literal in operand.ranges)[:PROGRAM_RANGES_MAX]
     added = [ranges]
     choices = [one for one in others if one.is_searched and len(one.clauses) > 1]

@@ -2,7 +2,7 @@
 
 A *dimension* is ``2 * attribute + negated``. A negated range is stored as (-first, -last). The bounds of a
 node are then the least `lo` and the greatest `hi` of its entries in either case: the hull of positive ranges,
-and the intersection of negated ones.
+and the intersection of negated ones. NOT EXISTS counts as the negated range of all labels.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def bounds_of(entry: I8, entries: Entries, predicates: Predicates) -> Bounds:
     flags, intervals, tests = shape_counts(entries.shape[entry])
     count = flags + intervals + tests
     literal = entries.residual[expand_slices(entries.residual_start[entry], count)]
-    is_range = predicates.is_range[literal >> 1]
+    is_range = predicates.is_range[literal >> 1] | (predicates.is_exists[literal >> 1] & (literal & 1 == 1))
     owner, literal = np.repeat(np.arange(len(entry)), count)[is_range], literal[is_range]
     dimension = 2 * predicates.attribute[literal >> 1] + (literal & 1)
     pair = owner * (2 * len(predicates.label_count)) + dimension

@@ -96,7 +96,7 @@ def plan_trees(entries: Entries, order: I8, group_begin: I8, predicates: Predica
     """Build the trees of the groups that start at `group_begin` in `order`; None if there are none."""
     size = np.diff(group_begin, append=len(order))
     large = np.flatnonzero((size >= TREE_ENTRIES_MIN) & (entries.shape[order[group_begin]] != 0))
-    if not len(large) or not predicates.is_range.any():
+    if not len(large) or not (predicates.is_range.any() or predicates.is_exists.any()):
         return None
     forests, offset = [], 0
     block = (np.cumsum(size[large]) - size[large]) // BLOCK_ENTRIES

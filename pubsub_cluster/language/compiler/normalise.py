@@ -75,7 +75,7 @@ def normalise(
         `clauses_max` and `nesting_depth_max` apply.
     is_compact : bool
         False gives the form that releases up to 0.2.0 stored: a predicate for each attribute of a phrase,
-        and the smallest box around a circle.
+        the smallest box around a circle, and no necessary condition for ``IS NULL``.
 
     Returns
     -------
@@ -167,7 +167,10 @@ class Predicates:
             assert self.root is not None
             self.check = check_for(self.root, self.schema)
         box_of = shared_box if self.is_compact else bounding_box
-        return self.node(necessary_condition(expression, self.schema, negated, box_of), False, -ADDED_LEVELS)
+        necessary = necessary_condition(
+            expression, self.schema, negated, box_of, with_absence=self.is_compact
+        )
+        return self.node(necessary, False, -ADDED_LEVELS)
 
     def code(self, literal: Literal | None, negated: bool) -> int:
         """Return the node of a literal, or of its negation."""

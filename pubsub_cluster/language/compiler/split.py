@@ -20,9 +20,11 @@ from pubsub_cluster.language.expression import (
     Atom,
     Comparison,
     Expression,
+    Is,
     Not,
     Operator,
     Or,
+    Presence,
     Quantified,
     Within,
     full_name,
@@ -41,6 +43,7 @@ ADDED_LEVELS = 4
 _OfAtom = Callable[[Atom, str | None], Expression]
 _BoxOf = Callable[[Within], Box]
 _TRUE, _FALSE = And(()), Or(())
+_OF_EVERY_VALUE = Presence.PRESENT, Presence.NOT_NULL
 _AS_PATTERN = {Operator.EQ: "{}", Operator.PREFIX: "{}*", Operator.SUFFIX: "*{}", Operator.CONTAINS: "*{}*"}
 _WILDCARD = re.compile(r"[*?\\]")
 
@@ -54,8 +57,18 @@ def check_for(expression: Expression, schema: Schema) -> Expression:
     return undecided(expression, schema, of_atom)
 
 
-def necessary_condition(expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf) -> Expression:
-    """Return the necessary condition of an expression, or of its negation."""
+def necessary_condition(
+    expression: Expression, schema: Schema, negated: bool, box_of: _BoxOf, with_absence: bool = True
+) -> Expression:
+    """Return the necessary condition of a computed predicate, or of its negation.
+
+    With `with_absence`, an attribute that must be null or missing is required to have no value.
+    """
+    if with_absence and negated and isinstance(expression, Is) and expression.presence in _OF_EVERY_VALUE:
+        name = full_name(expression.path)
+        has_position = any(isinstance(step, int) for step in expression.path)
+        if not has_position and (not schema.closed or schema.get(name) is not None):
+            return Atom(name, Operator.NOT_EXISTS)
     return _necessary(expression, negated, schema, None, box_of)
 
 

@@ -137,6 +137,8 @@ def unindexed_by(form: NormalForm) -> Unindexed | None:
             rank, cause = _of_check(predicate)
             if rank == _KEY:
                 return None
+            if cause is STRUCTURE and NEGATION in causes:  # IS NULL is stored with a NOT EXISTS
+                causes[causes.index(NEGATION)] = cause
             causes.append(cause)
     return next(filter(None, causes), None)
 

@@ -9,7 +9,7 @@ import orjson
 import pytest
 
 from pubsub_cluster import _verification as verification
-from pubsub_cluster import point, search
+from pubsub_cluster import attr, point, search
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
 from pubsub_cluster.coordinator.maintenance import process
@@ -63,7 +63,7 @@ def test_maintenance_task_completes_on_a_replaced_catalogue(
 def test_verify_accepts_the_form_that_an_earlier_release_stored(
     held: str, is_intact: bool, tmp_path: Path
 ) -> None:
-    circle = point("lat", "lon").within(meters=500, lat=1, lon=2)
+    circle = point("lat", "lon").within(meters=500, lat=1, lon=2) & attr("c").is_null()
     form = normalise((search(held, ["a", "b"]) & circle).expression, is_compact=False)
     written = orjson.dumps((search("red bike", ["a", "b"]) & circle).written)
     writer = CatalogueWriter.create(current_owner("4d2a5c12"), Limits(subscriptions_max=1 << 14))
