@@ -9,6 +9,7 @@ import pytest
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.expression import ELEMENT
 from pubsub_cluster.language.geometry import EARTH_RADIUS_M
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -71,6 +72,78 @@ def test_checks_agree_with_the_naive_matcher_on_random_columns():
     payload = payload_from_columns(columns)
     assert payload.header["format"] == "columns"
     assert Matchers([computed.expression(random) for _ in range(300)]).compare(events, payload) > 1_000
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_equalities_on_long_arrays_agree_with_the_naive_matcher(seed):
+    r = Random(seed)
+    values = [*range(-2, 6), 1.0, 0.5, 1e30, True, False, "", "x", "X", "a long text 1", "a long text 2"]
+
+    def element(depth=0):
+        if depth == 2 or r.random() < (0.7 if depth else 0.2):
+            return r.choice([*values, None])
+        if r.random() < 0.25:
+            return [element(depth + r.randrange(2)) for _ in range(r.randrange(3))]
+        return {name: element(depth + 1) for name in r.sample("abc", r.randint(1, 3))}
+
+    def test():
+        return r.choice(["a", "b", "a.b", ELEMENT]) + r.choice([f" = {r.choice(values)!r}"] * 3 + [" > 1"])
+
+    def quantified():
+        rest = r.choice(
+            [test(), f"NOT {test()}", f"ANY c ({test()})", "c MATCHES 'x|1'", "b = 'x' IGNORE CASE"]
+        )
+        condition = r.choice([" AND ", " AND ", " OR "]).join(r.sample([test(), rest], 2))
+        path = r.choice(["a", "a", "b", "a.a", "a[1]"])
+        return f"{r.choice(['ANY', 'ANY', 'NOT ANY', 'ALL'])} {path} ({condition})"
+
+    matchers = Matchers([" AND ".join(quantified() for _ in range(r.randint(1, 2))) for _ in range(120)])
+    events = [{name: [element() for _ in range(r.choice([3, 50]))] for name in "ab"} for _ in range(8)]
+    assert matchers.compare(events) > 100
+
+
+@pytest.mark.parametrize("clauses_max", [1, 64])
+def test_alternatives_for_null_and_missing_agree_with_the_naive_matcher(clauses_max):
+    r = Random(clauses_max)
+
+    def field(name):
+        absent = r.choice([f"{name} IS NULL", f"{name} NOT EXISTS", f"NOT {name} IS PRESENT"])
+        other = r.choice([f"{name}[1] IS NULL", f"{name} IS JSON NULL", f"ANY {name} (b IS NULL)", "c > 0"])
+        given = f"{name} {r.choice('==>')} {r.randrange(3)}"
+        return r.choice(
+            [f"({given} OR {absent})"] * 5 + [f"({absent} OR {other})", absent, f"NOT {absent}", other]
+        )
+
+    rules = [" AND ".join(map(field, r.sample(["a", "a.b", "b"], r.randint(1, 3)))) for _ in range(600)]
+    matchers = Matchers([r.choice(["", "k = 1 AND "]) + rule for rule in rules], clauses_max)
+    values = [0, 1, 2, "x", None, [], [None], [None, 1], [0, 2], {}, {"b": 1}, [{"b": None}, {"b": 2}]]
+    events = [
+        {"k": 1} | {name: r.choice(values) for name in r.sample("abc", r.randrange(4))} for _ in range(30)
+    ]
+    assert matchers.compare(events) == matchers.compare(events, generation=0) > 1_000
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_word_boundaries_and_shared_literals_agree_with_the_naive_matcher(seed):
+    r, pieces = Random(seed), ["ask", "s", "k", "Art", "1", "_", " ", " ", "-", "é"]
+
+    def pattern():
+        first, second = ("".join(r.choices(pieces, k=r.randint(1, 2))) for _ in range(2))
+        if seed % 3 == 0:  # every needle begins at a boundary
+            return rf"\b{first}" + r.choice(["", r"\b"])
+        joints = ["", r"\b", r"\b", r"\b", r"\B", r"(\b|1)", r"(?:\b)?", r"\b.*\b", ".*", r"(^|\b)", r"\b$"]
+        branches = r.choice([[[first]], [[first, second]], [[first, second], [second, first]]])
+        return "|".join("".join(one + r.choice(joints) for one in ["", *branch]) for branch in branches)
+
+    rules = [f'a MATCHES r"{pattern()}"' for _ in range(r.choice([4, 40]))]
+    rules += [
+        f'a {test} "{r.choice(pieces)}{r.choice(pieces)}"'
+        for test in ("PREFIX", "CONTAINS", "SUFFIX")
+        if seed % 3
+    ]
+    matchers = Matchers([rule + r.choice(["", " IGNORE CASE"]) for rule in rules])
+    pieces += "\u017f", "\u212a", "a\u017fk", "ART", "zzzzzzz", "......."
+    assert matchers.compare([{"a": "".join(r.choices(pieces, k=r.randrange(8)))} for _ in range(150)])
 
 
 def test_arithmetic_agrees_with_the_naive_matcher_on_edge_values():

@@ -3,10 +3,15 @@
 Each operator is crossed with its positions in a rule, and with small and large constants. A rule is made for
 a *key*, and an event has the value of one key. Keys are skewed, and their range grows with the catalogue, so
 the matches stay the same. Work is the candidates that the index examines plus the tests that are run.
+
+Three more dimensions have the same limit: the event's size, the sample's size, and unrelated rules beside the
+measured ones. For those, work also has the texts that are rewritten and the steps of checks.
 """
 
 import itertools
 from random import Random
+from typing import NamedTuple
+from unittest import mock
 
 import msgspec
 import pytest
@@ -24,6 +29,7 @@ from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.kernels.matching.observe import CANDIDATES
 from pubsub_cluster.workers.matching.engine import MatchEngine
+from pubsub_cluster.workers.strings import search
 
 SMALL, LARGE = 150, 1_500
 EVENT_COUNT = 100
@@ -57,6 +63,7 @@ def low(key, size):
     return {"v": size * (key % 2) / 32, "u": 2}
 
 
+EVERY_KEY = "".join(f"{key:04}" for key in range(LARGE))
 TEXT_OPERATORS = {
     "=": lambda k, s: f"v = '{common(s)}{word(k)}/{common(s)}'",
     "in": lambda k, s: f"v IN ({members(k, s, lambda one: repr(text(one, s)['v']))})",
@@ -74,6 +81,14 @@ OPERATORS = {
     for (name, rule), modifier in itertools.product(TEXT_OPERATORS.items(), MODIFIERS)
 } | {
     "stemmed": (lambda k, s: f"v CONTAINS WORDS '{word(k)}' STEMMED 'english'", text),
+    "regex in either order": (
+        lambda k, s: f"v MATCHES '{word(k)}.*marketplace|marketplace.*{word(k)}'",
+        lambda k, s: {"v": f"marketplace {word(k)}"},
+    ),
+    "regex with boundaries": (
+        lambda k, s: rf"v MATCHES r'(?i)\b{k:04}\b'",
+        lambda k, s: {"v": f"{k:04} {EVERY_KEY}"},
+    ),
     "number =": (lambda k, s: f"v = {k}", number),
     "number in": (lambda k, s: f"v IN ({members(k, s, str)})", number),
     "between": (lambda k, s: f"v BETWEEN {k} AND {k + s}", number),
@@ -106,20 +121,40 @@ def skewed(random, size):
     return int(size / 100 * (101 ** random.random() - 1))
 
 
-def work_per_event(rules, make_event):
+class Work(NamedTuple):
+    """Of an average event."""
+
+    looked_at: float
+    rewritten_bytes: float
+    steps: float
+
+    def exceeds(self, other, factor):
+        least = WORK_MIN, 1, 10 * WORK_MIN
+        return any(own > factor * max(*pair) for own, *pair in zip(self, other, least, strict=True))
+
+
+def work_per_event(rules, make_event, sample_count=2 * EVENT_COUNT):
     """Match events against a tuned layout, check some answers, and return the work."""
     writer, reader = CatalogueWriter.in_memory(200 * len(rules)), ExpressionReader(EMPTY_SCHEMA)
     forms = [reader.form_of(msgspec.json.encode(rule)) for rule in rules]
     writer.append_many([NewRow(at + 1, str(at), None, form) for at, form in enumerate(forms)])
     catalogue, counts = CatalogueReader.of(writer), writer.counts()
     sample = PayloadSample(EMPTY_SCHEMA, DEFAULT_LIMITS)
-    for _ in range(2 * EVENT_COUNT):
+    for _ in range(sample_count):
         sample.add_document("json", msgspec.json.encode(make_event()))
     engine = MatchEngine(catalogue)
     engine.attach_layout(1, build_layout(catalogue, counts, 0, sample.decoded(catalogue, counts), 1))
     events = [make_event() for _ in range(EVENT_COUNT)]
     batch = engine.read(*payload_from_documents("json", list(map(msgspec.json.encode, events)))[:2], counts)
-    offsets, rows, _ = engine.match_batch(batch, 1, counts)
+    sizes, rewritten = [], search.rewritten
+
+    def counted(texts, reading):
+        sizes.append((texts.stop - texts.start).sum())
+        return rewritten(texts, reading)
+
+    with mock.patch.object(search, "rewritten", counted):
+        offsets, rows, _ = engine.match_batch(batch, 1, counts)
+    steps = engine._generations[1].confirmer.meter.arrays.row_steps.sum()
     tests = engine.costs(1, counts, 0).test_count
     if len(rules) == SMALL:
         naive = NaiveMatcher()
@@ -128,10 +163,20 @@ def work_per_event(rules, make_event):
         for at, event in enumerate(events[:10]):
             assert sorted(rows[offsets[at] : offsets[at + 1]]) == list(map(int, naive.match(event)))
     candidates = engine.observe(batch, 1, EVENT_COUNT).work[:, CANDIDATES].sum()
-    return (candidates + tests) / EVENT_COUNT
+    return Work._make(each / EVENT_COUNT for each in (candidates + tests, sum(sizes), steps))
 
 
-def catalogue_work(make_test, make_values, position, size, rule_count):
+def catalogue_work(
+    make_test,
+    make_values,
+    position,
+    size,
+    rule_count,
+    *,
+    value_count=1,
+    sample_count=2 * EVENT_COUNT,
+    others=(),
+):
     random = Random(f"{position} {size} {rule_count}")
     # Beside an equality, the test's own values need not be selective.
     key_count = 20 if position == "beside an equality" else rule_count
@@ -141,15 +186,20 @@ def catalogue_work(make_test, make_values, position, size, rule_count):
         return POSITIONS[position].format(test=test, service=skewed(random, rule_count))
 
     def event():
-        values = make_values(skewed(random, key_count), size)
-        values = {"items": [{**values, "state": "late"}]} if position == "in ANY" else values
+        each = [make_values(skewed(random, key_count), size) for _ in range(value_count)]
+        if position == "in ANY":
+            values = {"items": [{**one, "state": "late"} for one in each]}
+        else:
+            values = {name: [one[name] for one in each] for name in each[0]} if each[1:] else each[0]
         return {**values, "service": skewed(random, rule_count), "level": "info"}
 
-    return work_per_event([rule() for _ in range(rule_count)], event)
+    return work_per_event([*(rule() for _ in range(rule_count)), *others], event, sample_count)
 
 
 def grows(*arguments):
-    return catalogue_work(*arguments, LARGE) > 3 * max(catalogue_work(*arguments, SMALL), WORK_MIN)
+    return catalogue_work(*arguments, LARGE).looked_at > 3 * max(
+        catalogue_work(*arguments, SMALL).looked_at, WORK_MIN
+    )
 
 
 def warning_of(rule):
@@ -169,6 +219,51 @@ def test_work_grows_with_the_rules_only_where_the_table_and_a_warning_say_so(ope
         assert warning == (row and row.finding().message), position
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("operator", OPERATORS)
+def test_rules_of_another_service_add_no_work(operator):
+    make_test, make_values = OPERATORS[operator]
+    others = [f"service = -1 AND {make_test(key, 1)}" for key in range(LARGE // 3)]
+    arguments = lambda k, s: "level = 'info'", make_values, "beside an equality", 1, SMALL
+    assert not catalogue_work(*arguments, others=others).exceeds(catalogue_work(*arguments), 2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("operator", OPERATORS)
+def test_a_small_sample_is_not_much_worse_than_none(operator):
+    none, *small = (
+        catalogue_work(*OPERATORS[operator], "alone", 1, LARGE, sample_count=n) for n in (0, 1, 10)
+    )
+    assert not any(one.exceeds(none, 3) for one in small)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "operator", [name for name in OPERATORS if name != "within"]
+)  # which takes one point
+def test_ten_times_the_values_do_at_most_three_times_the_work_for_each(operator):
+    # Inside ANY, only an equality finds its elements without a walk.
+    for position in ["alone"] + ["in ANY"] * (operator in ("=", "number =")):
+        short, long = (
+            catalogue_work(*OPERATORS[operator], position, 1, LARGE, value_count=n) for n in (4, 40)
+        )
+        assert not long.exceeds(short, 30), position
+
+
+def test_a_long_array_is_searched_by_the_rarest_equality():
+    arguments = lambda k, s: f"u = 2 AND v = {k} AND state = 'late'", number, "in ANY", 1, LARGE
+    assert not catalogue_work(*arguments, value_count=200).exceeds(
+        catalogue_work(*arguments, value_count=20), 10
+    )
+
+
+@pytest.mark.parametrize("field_count", [0, 6], ids=["clauses", "programs"])
+@pytest.mark.parametrize("absence", ["IS NULL", "NOT EXISTS"])
+def test_an_alternative_for_a_missing_value_adds_no_growth(absence, field_count):
+    more = "".join(f" AND (f{at} = 1 OR f{at} {absence})" for at in range(field_count))
+    assert not grows(lambda k, s: f"u = 2 AND (v = {k} OR v {absence}){more}", number, "alone", 1)
+
+
 @pytest.mark.parametrize("row", UNINDEXED, ids=lambda row: row.name)
 def test_an_equality_makes_each_unindexed_condition_cheap(row):
     values = {"status": "bad", "code": "12345", "price": 9, "limit": 1, "items": [{"price": 101, "qty": 99}]}
@@ -181,4 +276,4 @@ def test_an_equality_makes_each_unindexed_condition_cheap(row):
 )
 def test_a_failing_test_that_many_rules_share_runs_once(test):
     event = {"kind": 1, "lines": [{"state": "late", "days": 1}, {"days": 9}], "a": 1, "b": 2, "m": "12-34"}
-    assert work_per_event([f"kind = 1 AND {test}"] * LARGE, lambda: event) < WORK_MIN
+    assert work_per_event([f"kind = 1 AND {test}"] * LARGE, lambda: event).looked_at < WORK_MIN
