@@ -12,6 +12,7 @@ from time import perf_counter_ns
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import Reading, reading_of
@@ -35,6 +36,7 @@ SCRATCH_ITEMS = 4_096
 
 _WORDS = TEXT_OPERATOR_NAMES.index("contains words")
 _GUARDS_MIN = 1_024
+_UNUSED = -2  # no predicate has this attribute
 _SUBSTRING_OPERATORS = sum(
     1 << TEXT_OPERATOR_NAMES.index(name) for name in ("prefix", "suffix", "contains", "like")
 )
@@ -60,7 +62,7 @@ class DirectRows:
             *catalogue_sources(catalogue), np.empty(0, np.int32), operators, _SUBSTRING_OPERATORS
         )
         self._numbered: tuple[NameTable, int] | None = None
-        self._attribute_count = 0
+        self._attribute_count, self._tenant_attribute = 0, _UNUSED
         self._guard_stop = base_row
         self._text_test = cache(lambda predicate: _test_of(catalogue.predicate(predicate)))
         self._test_count = 0
@@ -119,7 +121,10 @@ class DirectRows:
             self._number_attributes(batch.names, counts.attributes)
         if counts.rows > self._guard_stop:
             self._reserve_guards(counts.rows)
-        bounds = first, self.count, *self._unindexed, counts.rows, version, pairs.count, budget
+        # The default tenant's rows have no equality that keeps the events of others from their text tests.
+        are_named = batch.tenants is not None and 0 not in batch.tenants.tolist()
+        required = self._tenant_attribute if are_named else kernels.NO_ATTRIBUTE
+        bounds = first, self.count, *self._unindexed, counts.rows, version, pairs.count, budget, required
         arguments = self._rows, bounds, self._rules, flat[1:9], self._scratch, pairs.out
         left, pair_count, question_count = _match_directly.call(*arguments)
         if left < 0:
@@ -140,7 +145,9 @@ class DirectRows:
         """Compile or load the kernel."""
         dtypes = "i8", "i8", "i4", "i1", "i8", "f8", "i8", "u1"
         events = tuple(frozen(np.zeros(0, dtype)) for dtype in dtypes)
-        _match_directly(self._rows, (0, 0, 0, 1, 0, 0, 0, 0), self._rules, events, self._scratch, pairs.out)
+        _match_directly(
+            self._rows, (0, 0, 0, 1, 0, 0, 0, 0, 0), self._rules, events, self._scratch, pairs.out
+        )
 
     def _reserve_guards(self, row_stop: int) -> None:
         old, base_row = self._scratch.guard, self._scratch.base_row
@@ -154,6 +161,8 @@ class DirectRows:
             known = known[:0]
             self._scratch.guard.fill(0)  # guards hash the numbers of names
         new = [self._catalogue.attribute_name(number) for number in range(len(known), attribute_count)]
+        if TENANT_ATTRIBUTE in new:
+            self._tenant_attribute = len(known) + new.index(TENANT_ATTRIBUTE)
         self._rules = self._rules._replace(name_of=np.concatenate((known, names.numbers_of(new))))
         self._numbered, self._attribute_count = numbered, len(self._rules.name_of)
 

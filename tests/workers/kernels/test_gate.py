@@ -101,6 +101,8 @@ def random_event(r, form):
 @pytest.mark.parametrize("seed", range(30))
 def test_the_matches_are_those_of_the_naive_matcher(seed, monkeypatch):
     r, naive = Random(seed), NaiveMatcher()
+    if seed % 3 == 0:
+        monkeypatch.undo()
     monkeypatch.setattr(sources, "NAMED_PLACES_MAX", r.choice([2, 512]))
     texts, known = [random_text_test(r) for _ in range(r.randint(1, 6))], TENANTS[: r.randint(1, 3)]
     rules = [(r.choice(known), random_rule(r, texts)) for _ in range(r.randint(2, 9))]
@@ -156,6 +158,13 @@ def test_only_the_texts_that_a_rule_can_need_are_rewritten(name, is_built, monke
 def test_a_new_rule_does_not_rely_on_a_bit_that_the_layout_computes_for_other_events(tenant, service):
     matcher = Rules([("shop", f"s = 1 AND a {BIKE}"), (tenant, f"s = {service} AND a {BIKE}")], 1)
     assert matcher.match([tenant], [{"s": service, "a": "bikes"}]) == [[1]]
+
+
+def test_direct_matching_tests_only_the_texts_of_the_own_tenant(monkeypatch):
+    monkeypatch.undo()
+    matcher = Rules([(tenant, f"a {BIKE}") for tenant in TENANTS], 0)
+    assert matcher.match(["logs"], [{"a": "bikes"}]) == [[2]]
+    assert matcher.engine.costs(0, matcher.counts, 0).test_count == 1
 
 
 def test_rewriting_counts_towards_the_costliest_rules():

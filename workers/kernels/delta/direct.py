@@ -44,6 +44,7 @@ GUARDED_ROWS_MIN = 8
 """Fewer rows are evaluated sooner than an event's values are marked."""
 QUESTION_STEPS = 100
 BYTES_PER_STEP = 8
+NO_ATTRIBUTE = -1
 STEPS_LEFT, ASKED = range(2)
 """Items of `Scratch.state`."""
 
@@ -164,6 +165,16 @@ def evaluate_clause(
 
 
 @leaf
+def has_attribute(clause: int, attribute: int, rules: Rules) -> bool:
+    """Return whether a conjunction or program has a predicate on an attribute."""
+    for at in range(rules.rows.literal_start[clause], rules.rows.literal_start[clause + 1]):
+        code = rules.rows.literal[at]
+        if code >= 0 and rules.predicates.predicate_attribute[code >> 1] == attribute:
+            return True
+    return False
+
+
+@leaf
 def mark_values(events: Events, event: int, marked: U1) -> None:
     """Mark the values of an event, and only those."""
     for mark in range(VALUE_MARKS):
@@ -194,7 +205,7 @@ def mark_grams(events: Events, event: int, marked: U1) -> int:
 @kernel
 def match_directly(
     rows: I4,
-    bounds: tuple[int, int, int, int, int, int, int, int],
+    bounds: tuple[int, int, int, int, int, int, int, int, int],
     rules: Rules,
     scanned: tuple[I8, I8, I4, I1, I8, F8, I8, U1],
     scratch: Scratch,
@@ -208,8 +219,8 @@ def match_directly(
         Catalogue rows, ascending.
     bounds : tuple
         First and stop index in `rows`; the first and the step of a range of further rows; the catalogue row
-        to stop before; the version (rows removed by then are skipped); the pairs already in `out`; and the
-        budget in steps.
+        to stop before; the version (rows removed by then are skipped); the pairs already in `out`; the budget
+        in steps; and an attribute without which a clause gets no questions and fails, or `NO_ATTRIBUTE`.
     scanned : tuple
         The fields of `Events`.
 
@@ -218,7 +229,7 @@ def match_directly(
     steps_left, pair_count, question_count : int
         Negative `steps_left`: the kernel gave up.
     """
-    first, stop, range_first, range_step, row_stop, version, count, budget = bounds
+    first, stop, range_first, range_step, row_stop, version, count, budget, required = bounds
     events = Events(*scanned)
     out_event, out_row = out
     state, clause_start = scratch.state, rules.rows.clause_start
@@ -261,6 +272,8 @@ def match_directly(
                 holds, is_assumed = evaluate_clause(
                     clause, bool(end & 1), is_exact, rules, events, event, scratch
                 )
+                if holds and is_assumed and required != NO_ATTRIBUTE:
+                    holds = has_attribute(clause, required, rules)
                 is_exact = holds and is_assumed
                 if not is_exact:
                     matches |= holds
