@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8, expand_slices
+from pubsub_cluster.base.arrays import I4, I8, U1, expand_slices
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.code_space import TEST_WIDTH, CodeSpaces, build_code_spaces, gather_predicates
@@ -27,6 +27,11 @@ from pubsub_cluster.workers.kernels.strings.gate import NO_SLOT, SLOT_BITS, Gate
 from pubsub_cluster.workers.strings.bits import TextBits
 from pubsub_cluster.workers.strings.sources import Needed, Sources
 
+OPEN_EVENTS = 32
+"""The gate adds a sixth to the time of a single event. Once so many of one tenant in a row have needed
+everything, as with ``status = "live"`` in each rule, it looks at only one in so many.
+"""
+
 _NO_NUMBERS: I8 = frozen(np.zeros(0, np.int64))
 _NO_SPACES = empty_layout().spaces
 _mark_needed = FixedSignature(mark_needed)
@@ -40,13 +45,19 @@ class GatePlan(NamedTuple):
     spaces: CodeSpaces
     lookup: LookupTables | None
     table: GateTable
+    everything: U1  # the union of all masks
 
     @classmethod
     def from_lists(cls, fields: list[Any]) -> GatePlan:
         """Return a plan whose tuples have been decoded as lists."""
-        needs, names, spaces, lookup, table = fields
+        needs, names, spaces, lookup, table, everything = fields
         return cls(
-            Needs(*needs), names, CodeSpaces(*spaces), lookup and LookupTables(*lookup), GateTable(*table)
+            Needs(*needs),
+            names,
+            CodeSpaces(*spaces),
+            lookup and LookupTables(*lookup),
+            GateTable(*table),
+            everything,
         )
 
 
@@ -94,7 +105,7 @@ def plan_gate(catalogue: CatalogueReader, rows: I4, predicates: I4, sources: Sou
     np.bitwise_or.at(mask, place, sources.mask.reshape(-1, sources.mask_bytes)[source])
     reserved = names.index(TENANT_ATTRIBUTE) if TENANT_ATTRIBUTE in names else NONE
     table = GateTable(frozen(key), frozen(mask.reshape(-1)), frozen(spaces.label_start), reserved)
-    return GatePlan(needs, names, spaces, lookup, table)
+    return GatePlan(needs, names, spaces, lookup, table, np.bitwise_or.reduce(mask))
 
 
 class Gate:
@@ -102,14 +113,33 @@ class Gate:
 
     def __init__(self, plan: GatePlan) -> None:
         self._plan = plan
+        self._open_count = self._last_tenant = 0
 
     def __call__(self, events: EventBatch) -> Needed | None:
-        """Return what the events need; None if each needs everything."""
+        """Return what the events need; None to search everything."""
         tenants = events.tenants
         if tenants is None and not self._plan.names:
             return None
+        if events.event_count != 1:
+            return self._needed(events)
+        tenant = 0 if tenants is None else tenants.item(0)
+        self._open_count = self._open_count + 1 if tenant == self._last_tenant else 0
+        self._last_tenant = tenant
+        if self._open_count > OPEN_EVENTS and self._open_count % OPEN_EVENTS:
+            return None
+        needed = self._needed(events)
+        if needed.by_all != self._everything:
+            self._open_count = 0
+        return needed
+
+    @cached_property
+    def _everything(self) -> int:
+        return int.from_bytes(self._plan.everything.tobytes(), "little")
+
+    def _needed(self, events: EventBatch) -> Needed:
+        tenants = events.tenants
         encoded, table = self._encoder.encode_batch(events), self._plan.table
-        size = len(table.mask) // len(table.key)
+        size = len(self._plan.everything)
         masks = np.zeros((events.event_count + 2, size), np.uint8)
         keys = _NO_NUMBERS if tenants is None else kernel_input(tenants, np.int64)
         _mark_needed.call(encoded[1:4], keys, table, masks)

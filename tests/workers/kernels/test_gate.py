@@ -1,5 +1,6 @@
 """Texts are rewritten only for events that some rule can need them for, and that changes no match."""
 
+from collections import Counter
 from random import Random
 
 import msgspec
@@ -18,6 +19,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.layout import PREPARED_FROM_LITERALS, is_worth_preparing
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.encoding import gate
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.prepared import with_prepared
@@ -165,6 +167,24 @@ def test_direct_matching_tests_only_the_texts_of_the_own_tenant(monkeypatch):
     matcher = Rules([(tenant, f"a {BIKE}") for tenant in TENANTS], 0)
     assert matcher.match(["logs"], [{"a": "bikes"}]) == [[2]]
     assert matcher.engine.costs(0, matcher.counts, 0).test_count == 1
+
+
+def test_a_gate_that_single_events_always_pass_rests_but_closes_again(monkeypatch):
+    matcher, often = Rules([("shop", f"s = 1 AND a {BIKE}")], 1), 3 * gate.OPEN_EVENTS
+    calls, needed, rewritten = Counter(), gate.Gate._needed, search.rewritten
+    monkeypatch.setattr(gate.Gate, "_needed", lambda *given: calls.update(["gate"]) or needed(*given))
+    monkeypatch.setattr(search, "rewritten", lambda *given: calls.update(["text"]) or rewritten(*given))
+
+    def calls_for(tenant, service):
+        calls.clear()
+        for _ in range(often):
+            matcher.match([tenant], [{"s": service, "a": "bike"}])
+        return calls
+
+    assert calls_for("shop", 1)["gate"] < often / 2
+    assert calls_for("shop", 2)["text"] < gate.OPEN_EVENTS
+    assert calls_for("shop", 1)["text"] == often
+    assert calls_for("logs", 1)["text"] == 0
 
 
 def test_rewriting_counts_towards_the_costliest_rules():
