@@ -29,7 +29,12 @@ from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MIN, Limits, check_depth
 from pubsub_cluster.language.checks.storage import with_check
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, intersection
-from pubsub_cluster.language.compiler.split import ADDED_LEVELS, check_for, necessary_condition
+from pubsub_cluster.language.compiler.split import (
+    ADDED_LEVELS,
+    check_for,
+    expansion_limits,
+    necessary_condition,
+)
 from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Operator, Or
 from pubsub_cluster.language.geometry import bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
@@ -166,6 +171,8 @@ class Predicates:
         if self.check is None:
             assert self.root is not None
             self.check = check_for(self.root, self.schema)
+            if self.is_compact:
+                self.limits = expansion_limits(self.root, self.limits)
         box_of = shared_box if self.is_compact else bounding_box
         necessary = necessary_condition(
             expression, self.schema, negated, box_of, with_absence=self.is_compact

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.domains import check_domains
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal
 from pubsub_cluster.language.compiler.denormalise import atom_of
@@ -39,6 +40,7 @@ from pubsub_cluster.language.values import fold
 
 ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
+ABSENCES_MAX = 2
 
 _OfAtom = Callable[[Atom, str | None], Expression]
 _BoxOf = Callable[[Within], Box]
@@ -70,6 +72,25 @@ def necessary_condition(
         if not has_position and (not schema.closed or schema.get(name) is not None):
             return Atom(name, Operator.NOT_EXISTS)
     return _necessary(expression, negated, schema, None, box_of)
+
+
+def expansion_limits(expression: Expression, limits: Limits) -> Limits:
+    """Return the limits for expanding an expression's necessary condition.
+
+    Each ``x = v OR x IS NULL`` doubles the clauses. Releases up to 0.2.0 stored one clause for a rule made of
+    those, and a catalogue that fitted then must still fit, so such a rule becomes a program early.
+    """
+    if _absence_count(expression, False) <= ABSENCES_MAX:
+        return limits
+    return replace(limits, clauses_max=min(limits.clauses_max, 1 << ABSENCES_MAX))
+
+
+def _absence_count(node: Expression, negated: bool) -> int:
+    if isinstance(node, Not):
+        return _absence_count(node.child, not negated)
+    if isinstance(node, And | Or):
+        return sum([_absence_count(child, negated) for child in node.children if type(child) is not Atom])
+    return negated and isinstance(node, Is) and node.presence in _OF_EVERY_VALUE
 
 
 def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:

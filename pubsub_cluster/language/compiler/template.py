@@ -15,7 +15,12 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.checks.storage import names_read, shape_and_constants, with_carriers
 from pubsub_cluster.language.compiler.canonical import Literal, canonical_literal, with_phrase
 from pubsub_cluster.language.compiler.normalise import FALSE_NODE, in_any_of, normalise_literals
-from pubsub_cluster.language.compiler.split import checked_atom, necessary_condition, undecided
+from pubsub_cluster.language.compiler.split import (
+    checked_atom,
+    expansion_limits,
+    necessary_condition,
+    undecided,
+)
 from pubsub_cluster.language.expression import (
     COMPARISONS,
     And,
@@ -95,7 +100,8 @@ class Template:
     def __init__(
         self, probe: Expression, stand_ins: Sequence[Any], schema: Schema, limits: Limits, meanings: Meanings
     ) -> None:
-        self._probe, self._schema, self._limits, self._meanings = probe, schema, limits, meanings
+        self._probe, self._schema, self._meanings = probe, schema, meanings
+        self._limits = expansion_limits(probe, limits)
         self._given_count = len(stand_ins)
         self._slots = {constant: slot for slot, constant in enumerate(stand_ins)}
         self._unused = set(range(len(stand_ins)))

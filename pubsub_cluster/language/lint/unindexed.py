@@ -137,7 +137,8 @@ def unindexed_by(form: NormalForm) -> Unindexed | None:
             rank, cause = _of_check(predicate)
             if rank == _KEY:
                 return None
-            if cause is STRUCTURE and NEGATION in causes:  # IS NULL is stored with a NOT EXISTS
+            has_exists = any(one.kind is PredicateKind.EXISTS for one in predicates)  # as IS NULL does
+            if has_exists and cause is STRUCTURE and NEGATION in causes:
                 causes[causes.index(NEGATION)] = cause
             causes.append(cause)
     return next(filter(None, causes), None)

@@ -1,0 +1,19 @@
+"""What IS NULL gives the index."""
+
+import msgspec
+import pytest
+
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.subscription import ExpressionReader
+from pubsub_cluster.language.syntax.text_form import parse_text
+
+
+@pytest.mark.parametrize(("field_count", "clause_count"), [(1, 2), (2, 4), (3, 0), (6, 0)])
+def test_alternatives_for_null_become_a_program_before_they_multiply(field_count, clause_count):
+    reader = ExpressionReader()
+    for value in range(20):  # later ones are compiled from a template
+        text = " AND ".join(f"(f{at} = {value} OR f{at} IS NULL)" for at in range(field_count))
+        form = normalise(parse_text(text))
+        assert len(form.clauses or ()) == clause_count
+        assert reader.form_of(msgspec.json.encode(text)) == form
+        assert len(normalise(parse_text(text), is_compact=False).clauses) == 1
