@@ -21,6 +21,7 @@ SIZE_BYTES_MAX = 8 << 20
 
 STEP_NAME = "CONTAINS WORDS or IGNORE ACCENTS"
 
+_SMALL_BYTES = 4_096
 _index_words = FixedSignature(kernels.index_words)
 _replace_words = FixedSignature(kernels.replace_words)
 
@@ -96,6 +97,8 @@ def _record(word: bytes, reading: Reading, number: int) -> bytes:
 
 
 def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
+    # For one event, finding the longest text would take longer than the kernel.
+    longest = len(data) if len(data) <= _SMALL_BYTES else int((stop - start).max(initial=0))
     return kernels.Rewriting(
         data,
         start,
@@ -104,5 +107,5 @@ def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
         out_start=np.zeros(len(start), np.int64),
         out_stop=np.zeros(len(start), np.int64),
         missing=np.empty(len(data), np.uint8),
-        words=np.empty((int((stop - start).max(initial=0)) // 2, 2), np.int64),
+        words=np.empty((longest // 2, 2), np.int64),
     )

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.arrays import I4, I8, U1, U4, U8
 from pubsub_cluster.workers.kernels._jit import kernel, leaf
-from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
+from pubsub_cluster.workers.kernels.scalars import Word, boolean, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A
 
@@ -292,6 +292,7 @@ def _scan(
     folding: Folding,
     stamps: tuple[I8, int],
     out: tuple[I4, int],
+    is_marking: bool,
 ) -> tuple[int, bool]:
     """As `search_text`; also return whether a character beyond ASCII has folded to ASCII."""
     data, start, stop = text
@@ -302,7 +303,7 @@ def _scan(
     root, is_folding = int64(automaton), automata.folds[automaton] != 0
     state, at = int64(automaton), int64(start)
     chunk, size, is_last = int64(START_BYTE), int64(1), False
-    is_marking, in_word, has_other_boundaries = automata.marks[automaton] != UNMARKED, False, False
+    in_word = has_other_boundaries = False
     while True:
         if is_marking and _is_word(chunk & 0xFF) != in_word:
             chunk, size, in_word = chunk << 8 | BOUNDARY_BYTE, size + 1, not in_word
@@ -323,7 +324,7 @@ def _scan(
         if is_last:
             break
         if state == root:
-            if in_word and automata.marks[automaton] == BOUNDED:
+            if is_marking and in_word and automata.marks[automaton] == BOUNDED:
                 while at < stop and _is_word(int64(data[Index(at)])):
                     at += 1
             before = at
@@ -360,13 +361,19 @@ def search_text(
     `text` is (data, start, stop), valid UTF-8. `stamps` is (stamp per needle, this string's stamp). `out`
     must have capacity for all outputs of the automaton.
     """
-    (needle_stamp, stamp), (found, count), current = stamps, out, int64(automaton)
-    while True:  # a loop, so that the scan is inlined only once
-        count, has_other_boundaries = _scan(text, current, automata, folding, stamps, (found, count))
-        if current != automaton or not has_other_boundaries or automata.fallback[automaton] == NO_FALLBACK:
-            break
-        current = int64(automata.fallback[automaton])
-    if current != automaton:
+    needle_stamp, stamp = stamps
+    found, count = out
+    unmarked = int64(automaton)
+    # With constants as the last argument, the usual scan is compiled without the tests for boundaries.
+    if automata.marks[automaton] != UNMARKED:
+        count, has_other_boundaries = _scan(
+            text, int64(automaton), automata, folding, stamps, out, boolean(True)
+        )
+        unmarked = int64(automata.fallback[automaton])
+        if not has_other_boundaries or unmarked == NO_FALLBACK:
+            return count
+    count, _ = _scan(text, unmarked, automata, folding, stamps, (found, count), boolean(False))
+    if unmarked != automaton:
         for pair in range(automata.bare_start[automaton], automata.bare_start[automaton + 1], 2):
             needle = automata.bare[pair]
             if needle_stamp[automata.bare[pair + 1]] == stamp and needle_stamp[needle] != stamp:

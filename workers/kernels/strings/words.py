@@ -66,10 +66,9 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
     """
     out[to] = _SPACE
     to += 1
-    in_word, is_normal, previous = False, True, int64(0)
+    in_word, is_normal, previous = False, True, int64(TAKES_MARK)
     # Where the last one-character word ends in `data`, and where the last unspaced one ends in `out`.
     single_stop, unspaced_end = int64(-1), int64(-1)
-    previous_stop = int64(-1)  # most ASCII characters do not become `previous`
     while at < stop:
         point = int64(data[Index(at)])
         if point < 0x80:
@@ -85,6 +84,7 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
         at += size
         if kind == _IGNORED:
             single_stop = at if is_adjacent else single_stop
+            previous |= TAKES_MARK
             continue
         if kind >= APOSTROPHE:
             joins = in_word and is_joining(kind, data, at, stop, classes, out, to)
@@ -93,10 +93,11 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
             combining = entry >> COMBINING_SHIFT
             is_normal &= combining != UNSTABLE and not 0 < combining < previous >> COMBINING_SHIFT
             if entry & JOINS_PREVIOUS and combining:
-                is_normal &= previous_stop == at - size and previous & TAKES_MARK == 0
+                # Most ASCII characters do not become `previous`.
+                is_normal &= previous & TAKES_MARK == 0 and data[at - size - 1] >= 0x80
             elif entry & JOINS_PREVIOUS:
                 is_normal &= previous & JOINS_NEXT == 0
-        previous, previous_stop = entry, at
+        previous = entry
         is_letter = kind == _LETTER or (kind == _MARK and not is_adjacent)
         is_unspaced = kind == _UNSPACED or (kind == _MARK and is_adjacent and to == unspaced_end)
         if in_word and not is_letter:
