@@ -74,7 +74,9 @@ class LayoutBits(NamedTuple):
         is_shared = bit >= 0
         if is_shared.any():
             source = self.sources.of_bit[bit[is_shared]]
-            wanted = needs_of(catalogue, rows, predicates[is_shared], source, self.sources.is_rewritten)
+            wanted = needs_of(
+                catalogue, rows, predicates[is_shared], source, self.sources.is_rewritten, self.needs
+            )
             is_shared[bit >= 0] = ~np.isin(source, self.needs.uncovered(wanted))
         return is_shared, bit[is_shared]
 

@@ -41,21 +41,36 @@ class Needs(NamedTuple):
     def uncovered(self, others: Needs) -> I8:
         """Return the sources that `others` need for some event for which these do not."""
         source, tenant, equality = others.columns()
-        at = positions_in(self.scope, _paired(source, tenant))
-        is_covered = positions_in(self.need, _paired(at, equality)) >= 0
-        is_covered |= positions_in(self.need, _paired(at, NONE)) >= 0
-        return source[~is_covered]
+        return source[~self.covers(_paired(source, tenant), equality)]
+
+    def covers(self, scope: I8, equality: I4 | I8) -> Bools:
+        """Return which of some needs would add no event to these."""
+        at = positions_in(self.scope, scope)
+        return (positions_in(self.need, _paired(at, equality)) >= 0) | (
+            positions_in(self.need, _paired(at, NONE)) >= 0
+        )
 
 
-def needs_of(catalogue: CatalogueReader, rows: I4, predicates: I4, source: I4, is_rewritten: Bools) -> Needs:
+def needs_of(
+    catalogue: CatalogueReader,
+    rows: I4,
+    predicates: I4,
+    source: I4,
+    is_rewritten: Bools,
+    known: Needs | None = None,
+) -> Needs:
     """Return the needs of some rows for the ascending `predicates`, given the source of each.
 
     `is_rewritten` is by source. Other texts are searched so quickly that only their tenant is looked at.
+    A clause prefers an equality that `known` covers: by default, one that another clause has no choice about.
     """
     found = [np.zeros((2, 0), np.int64)]
     for block in blocks_of(len(rows) if len(predicates) else 0):
-        found.append(_needs_of_block(catalogue, rows[block], predicates, source, is_rewritten))
-    scope, equality = np.concatenate(found, axis=1)
+        found.append(_needs_of_block(catalogue, rows[block], predicates, source, is_rewritten, known))
+    return _distinct(*np.concatenate(found, axis=1))
+
+
+def _distinct(scope: I8, equality: I4 | I8) -> Needs:
     distinct, at = np.unique(scope, return_inverse=True)
     is_open = np.bincount(at[equality == NONE], minlength=len(distinct)) > 0
     return Needs(distinct, np.unique(_paired(at, np.where(is_open[at], NONE, equality))))
@@ -78,7 +93,12 @@ def _unpaired(pairs: I8) -> tuple[I8, I8]:
 
 
 def _needs_of_block(
-    catalogue: CatalogueReader, rows: I4, predicates: I4, sources: I4, is_rewritten: Bools
+    catalogue: CatalogueReader,
+    rows: I4,
+    predicates: I4,
+    sources: I4,
+    is_rewritten: Bools,
+    known: Needs | None,
 ) -> I8:
     """Return the scopes of some rows' needs and their equalities, with repeats."""
     columns = catalogue.columns
@@ -103,11 +123,14 @@ def _needs_of_block(
     scope, equality = _paired(source, tenant[clause]), np.full(len(clause), NONE)
     first = owner.searchsorted(clause)
     count = (owner.searchsorted(clause, "right") - first) * is_rewritten[source]
-    count[np.isin(scope, scope[count == 0])] = 0  # some clause needs these for every event anyway
-    if count.any():
-        option, use = predicate[expand_slices(first, count)], np.arange(len(clause)).repeat(count)
+    equality[count == 1] = predicate[first[count == 1]]
+    known = known or _distinct(scope[count <= 1], equality[count <= 1])
+    option, use = predicate[expand_slices(first, count)], np.arange(len(clause)).repeat(count)
+    is_free = known.covers(scope[use], option)
+    equality[use[is_free]] = option[is_free]
+    if (is_left := (count > 0) & (equality == NONE)).any():
         order = np.lexsort((_shares(columns, source[use], option, predicate), use))
-        equality[count > 0] = option[order[(count.cumsum() - count)[count > 0]]]
+        equality[is_left] = option[order[(count.cumsum() - count)[is_left]]]
     return np.stack((scope, equality))
 
 

@@ -162,6 +162,12 @@ def test_a_new_rule_does_not_rely_on_a_bit_that_the_layout_computes_for_other_ev
     assert matcher.match([tenant], [{"s": service, "a": "bikes"}]) == [[1]]
 
 
+def test_a_new_rule_takes_the_layouts_bit_if_any_of_its_equalities_opens_the_gate():
+    rules = [("default", f"{more}k = 'live' AND a {BIKE}") for more in ("", "s = 1 AND ", "s = 2 AND ")]
+    (part,) = Rules(rules, 1).engine._generations[1].delta._parts
+    assert part._bits.bit_count == 0
+
+
 def test_direct_matching_tests_only_the_texts_of_the_own_tenant(monkeypatch):
     monkeypatch.undo()
     matcher = Rules([(tenant, f"a {BIKE}") for tenant in TENANTS], 0)
