@@ -3,9 +3,17 @@
 import msgspec
 import pytest
 
+from pubsub_cluster import Engine
 from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.text_form import parse_text
+
+
+def test_an_object_of_a_closed_schema_can_be_tested_for_null():
+    engine = Engine(schema=Schema([Attribute("a.b", DomainKind.INTEGER)], closed=True))
+    engine.subscribe("a.b = 1 OR a IS NULL", id="rule")
+    assert [engine.match(event) for event in ({}, {"a": {"b": 2}})] == [["rule"], []]
 
 
 @pytest.mark.parametrize(("field_count", "clause_count"), [(1, 2), (2, 4), (3, 0), (6, 0)])

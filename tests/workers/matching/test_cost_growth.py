@@ -247,7 +247,7 @@ def test_ten_times_the_values_do_at_most_three_times_the_work_for_each(operator)
         short, long = (
             catalogue_work(*OPERATORS[operator], position, 1, LARGE, value_count=n) for n in (4, 40)
         )
-        assert not long.exceeds(short, 30), position
+        assert not long.exceeds(short, 30 if position == "alone" else 15), position
 
 
 def test_a_long_array_is_searched_by_the_rarest_equality():
