@@ -9,12 +9,12 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.system.memory import untouched_zeros
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.spent import Spent
 
@@ -72,12 +72,14 @@ class CostScan:
         is_known = (keys < counts.predicates) & (spent_ns > 0)
         if not is_known.any() and not any(meter.is_used for meter in self._meters):
             return
-        predicate_ns = np.bincount(keys[is_known], spent_ns[is_known], counts.predicates)
-        is_spent, uses = np.zeros(counts.predicates + 1, np.bool_), np.zeros(counts.predicates, np.int32)
-        is_spent[keys[is_known]] = True
+        # Only the predicates that took time get a place, from 1 on.
+        place, keys = untouched_zeros(counts.predicates + 1, np.int32), keys[is_known]
+        place[keys] = 1 + np.arange(len(keys))
+        predicate_ns = np.bincount(place[keys], spent_ns[is_known])
+        uses = np.zeros(len(predicate_ns), np.int32)
         sharing = set()
         for block in blocks if is_known.any() else ():
-            _, predicates = self._literals_of(block, is_spent)
+            _, predicates = self._literals_of(block, place)
             if len(predicates):
                 np.add.at(uses, predicates, np.int32(1))
                 sharing.add(block.start)
@@ -88,13 +90,13 @@ class CostScan:
                 meter.add_ns(block, ns)
             ns *= max(self.event_count, 1) / max(self._meters[0].event_count, 1)  # the meters have gone on
             if block.start in sharing:
-                rows, predicates = self._literals_of(block, is_spent)
+                rows, predicates = self._literals_of(block, place)
                 ns += np.bincount(rows, predicate_ns[predicates] / uses[predicates], len(ns))
             rows = np.flatnonzero((ns > 0) & ~is_removed(self._columns, block, self._version))
             yield block.start + rows, ns[rows]
 
-    def _literals_of(self, block: slice, is_wanted: npt.NDArray[np.bool_]) -> tuple[I8, I4]:
-        """Return the row within the block and the predicate of each wanted literal of a live row."""
+    def _literals_of(self, block: slice, place: I4) -> tuple[I8, I4]:
+        """Return the row within the block and the place of each live literal whose predicate has one."""
         columns = self._columns
         starts = columns.literal_start[columns.clause_start[block.start : block.stop + 1] >> 1].astype(
             np.int64
@@ -102,7 +104,7 @@ class CostScan:
         predicates = np.maximum(
             columns.literal[starts[0] : starts[-1]] >> 1, -1
         )  # connectives pick the extra item
-        at = np.flatnonzero(is_wanted.take(predicates))
+        at = np.flatnonzero(places := place.take(predicates))
         rows = starts.searchsorted(starts[0] + at, "right") - 1
         is_live = ~is_removed(columns, block, self._version)[rows]
-        return rows[is_live], predicates[at[is_live]]
+        return rows[is_live], places[at[is_live]]

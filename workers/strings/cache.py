@@ -13,6 +13,8 @@ from pubsub_cluster.workers.kernels.strings import bits as kernels
 TEXTS_MAX = 1 << 17
 SIZE_BYTES_MAX = 12 << 20
 """Limits over all attributes: the number of strings, and the bytes of strings and bits."""
+ONE_PASS_SIZE_BYTES_MAX = 2 << 20
+"""The same where there is no pattern to test, so that a miss costs only one pass of the automaton."""
 
 _TEXTS_MIN = 1_024
 _HEAP_BYTES_MIN = 1 << 15

@@ -31,7 +31,7 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.kernels.strings.candidates import TEXT_WORDS, SlowRows, add_results, list_tests
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.automata import folding, needle_stamps
-from pubsub_cluster.workers.strings.cache import SEED, TextCache
+from pubsub_cluster.workers.strings.cache import ONE_PASS_SIZE_BYTES_MAX, SEED, TextCache
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.strings.search_plan import SearchPlan
 from pubsub_cluster.workers.strings.sources import Selection
@@ -103,7 +103,8 @@ class TextSearch:
         self._any_group = len(self.names) if self.looks_at_all else kernels.NO_GROUP
         self._stamps = needle_stamps(self._automata)
         self._output_max = int(groups.output_max.max())
-        self._cache = TextCache(cache_bytes_max)
+        is_one_pass = not pattern_stop and not len(self._networks.bit)
+        self._cache = TextCache(cache_bytes_max or (ONE_PASS_SIZE_BYTES_MAX if is_one_pass else None))
         self._use_out(np.empty(_PAIRS_MIN, np.int32), np.empty(_PAIRS_MIN, np.int32))
         self._buffers = _RowBuffers(_ROWS_KEPT)
         self._trie: Trie | None = None
