@@ -6,7 +6,8 @@ probability of any interval (the papers' nu and mu). Each event's labels are kep
 
 An attribute's n values are smoothed with a uniform prior of weight max(sqrt(n), 1), the minimax estimate.
 Without a sample all labels are equally likely, and a constant missed by chance is not mistaken for a
-perfectly selective one.
+perfectly selective one. A tiny sample is filled up with more of the prior: ranges are cut into slices of
+equal probability, and a few values would take most of them.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from pubsub_cluster.tuner.statistics.event_rows import accepted_events, join_bat
 from pubsub_cluster.tuner.statistics.value_counts import NO_VALUES, AttributeCounts
 
 SAMPLE_EVENTS_MAX = 2_048
+SAMPLE_EVENTS_FILLED = 64
 BATCHES_HELD_MAX = 16
 EVENT_LABELS_MAX = 1 << 22
 
@@ -193,10 +195,12 @@ def label_statistics(
                 _, found = encode_entries(spaces, attribute, values)
                 times[first:stop] += np.bincount(found, often, stop - first)
     seen = np.add.reduceat(np.append(times, 0.0), spaces.label_start[:-1]) * (label_count > 0)
-    prior = np.sqrt(np.maximum(seen, 1.0))
+    total = (events.event_count if event_count is None else event_count) + 1.0
+    # Only where the sample cannot cover the labels; a few events do say something about a few values.
+    filling = np.where(label_count > SAMPLE_EVENTS_FILLED, SAMPLE_EVENTS_FILLED + 1 - total, 0.0)
+    prior = np.maximum(np.sqrt(np.maximum(seen, 1.0)), filling)
     evenly, share = prior / np.maximum(label_count, 1), np.maximum(mass, 1.0) / (seen + prior)
     label = (times + np.repeat(evenly, label_count)) * np.repeat(share, label_count)
-    total = (events.event_count if event_count is None else event_count) + 1.0
     return LabelStatistics(np.minimum(label / total, 1.0), present / total, labels)
 
 
