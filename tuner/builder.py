@@ -43,8 +43,6 @@ from pubsub_cluster.tuner.planner.choice import choose_tables
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics
 
 PARTITION_COUNT = 64
-BUILD_S_PER_ROW = 2e-6
-"""The assumed cost of a layout that was loaded, not built."""
 
 
 Chooser = Callable[[BuildInput, CostConstants | None, int | None], Configuration]

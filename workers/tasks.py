@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import struct
 from collections.abc import Callable, Mapping, Sequence
 from time import perf_counter_ns
@@ -28,9 +27,9 @@ from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
-from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine, MatchResult
-from pubsub_cluster.workers.matching.pieces import CANDIDATES_MIN, match_in_pieces
+from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
+from pubsub_cluster.workers.matching.visible import BatchRun, kernel_limits
 from pubsub_cluster.workers.shared_scan import read_scan, warm_up_shared_scan, write_scan
 from pubsub_cluster.workers.strings.relevance import PatternUse
 
@@ -80,9 +79,8 @@ class TaskMatcher:
         self.catalogues = catalogues
         limits = Limits(**setup.limits)
         self._matches_max = limits.matches_per_batch_max
-        limits = dataclasses.replace(limits, matches_per_batch_max=max(self._matches_max, CANDIDATES_MIN))
         reader = self.catalogues.of(EMPTY_GENERATION).reader
-        self.engine = _engine(reader, Schema.from_json(setup.schema), limits, setup.engine)
+        self.engine = _engine(reader, Schema.from_json(setup.schema), kernel_limits(limits), setup.engine)
         self._has_layouts = setup.engine == "layout"
         self._singles: dict[int, SingleEventMatcher] = {}  # by generation
         self._one_offsets = np.zeros(2, np.int64)
@@ -179,42 +177,28 @@ class TaskMatcher:
         return Matched(self._one_offsets, rows, {}, base_us, delta_us, batch.fallback_count)
 
     def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool) -> Matched:
-        engine, counts = self.engine, self.counts
         header, buffers = payload_of(task, self._slab)
-        has_tenants = catalogue.visibility.tenants.follow(counts.owners) or TENANTS_FIELD in header
-
-        def with_tenants(events: EventBatch, first: int = 0) -> EventBatch:
-            if has_tenants:
-                events.set_tenants(event_tenants(header)[first : first + events.event_count])
-            return events
-
-        def visible(events: EventBatch) -> MatchResult:
-            keep = catalogue.visibility.filter_for(events, counts, task.version, task.now_us)
-            return engine.match_batch(events, task.generation, counts, *self._shard, task.version, keep)
-
-        def read(payload_header: Mapping[str, Any], payload_buffers: Sequence[Buffer]) -> EventBatch:
-            return engine.read(payload_header, payload_buffers, counts, catalogue.reader)
-
-        if task.scan is wire.Scan.READ:
-            batch = with_tenants(self._read_scan(task, catalogue.reader))
-        else:
-            batch = with_tenants(read(header, buffers))
+        has_tenants = catalogue.visibility.tenants.follow(self.counts.owners) or TENANTS_FIELD in header
+        run = BatchRun(
+            self.engine,
+            catalogue.visibility,
+            Payload(dict(header), list(buffers), {}),
+            task.generation,
+            self.counts,
+            task.version,
+            task.now_us,
+            event_tenants(header) if has_tenants else None,
+            self._shard,
+            catalogue.reader,
+        )
+        batch = run.read(self._read_scan(task, catalogue.reader) if task.scan is wire.Scan.READ else None)
         refused = {event_idx: error.to_dict() for event_idx, error in batch.refused.items()}
         started_ns = perf_counter_ns()
         if task.scan is wire.Scan.WRITE and may_send:
             self._send(wire.Scanned(task.task_id, self._write_scan(task, batch)))
-        try:
-            result = visible(batch)
-        except LimitError as error:
-            may_send = False  # the next read invalidates `batch`
-            result = match_in_pieces(
-                lambda piece, first: visible(with_tenants(read(piece.header, piece.buffers), first)),
-                Payload(dict(header), list(buffers), {}),
-                error,
-                self._matches_max,
-            )
+        result = run.match(batch, self._matches_max)
         matched_ns = perf_counter_ns()
-        if may_send and matched_ns >= self._observe_at_ns and task.generation:
+        if may_send and not run.was_split and matched_ns >= self._observe_at_ns and task.generation:
             self._observe_at_ns = matched_ns + OBSERVE_INTERVAL_NS
             with contextlib.suppress(OutOfTime):
                 self._observe(batch, task.generation)

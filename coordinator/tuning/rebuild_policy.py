@@ -1,13 +1,11 @@
-"""Decides when to build a new layout generation; no I/O.
+"""Adds to `tuner.policy` what only a cluster has: a clock, and a process that can build ahead of the events.
 
-A build is due when the delta takes a tenth of kernel time and has cost as much as the last build, when the
-delta is large, when a sizeable series of changes ends, when a tenth of the layout's rows are dead or have
-expired, or when the event sample has grown or changed enough to make the access predicates stale. Events that
-have become expensive (`EventDrift`) get their build sooner and at normal priority.
+Without waiting for matching to pay, a build is due when the delta is large, when a sizeable series of changes
+ends, when a tenth of the layout's rows are dead or have expired, and to compact the catalogue. Builds for
+statistics are `retune_interval_s` apart. Events that have become expensive (`EventDrift`) get theirs sooner.
 
-Waiting until the delta has cost one build is the ski-rental rule: it costs at most twice the optimum. Under
-high churn the delta regrows during the build, so the policy waits several times longer. It still builds
-eventually, because recurring constants then enter the layout.
+Under high churn the delta regrows during a build, so a costly delta waits several times longer. It is still
+built eventually, because recurring constants then enter the layout.
 """
 
 from __future__ import annotations
@@ -17,9 +15,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from pubsub_cluster.coordinator.tuning.event_drift import EventDrift
+from pubsub_cluster.tuner.policy import DOUBTFUL_BUILDS, BuildPolicy
 
 DELTA_COST_SHARE_MAX = 0.10
-DELTA_ROWS_MIN = 256  # below this a rebuild costs more than it saves
+DELTA_ROWS_MIN = 256  # fewer changes get a build only for what they cost
+TASK_US = 100
+"""A task this short is mostly overhead, which neither statistics nor indexing a few rows would save."""
+SMALL_DELTA_S = 0.5
+SMALL_DELTA_TASK_US_MAX = 100_000
+"""What a few rows must waste, and how much one task counts: its wall time may include a stalled worker."""
 DELTA_ROWS_LARGE_MIN = 16_384
 DELTA_ROWS_LARGE_SHARE = 1.0
 """Relative to the layout's rows. With doubling, all builds of a load cost twice the last one."""
@@ -34,9 +38,8 @@ PAUSE_FACTOR, PAUSE_BUILDS_MAX = 2.0, 8.0
 """A loading client pauses to make its next page. So changes have ended only after a multiple of
 their longest pause, or of a build's time if that is less. A costly delta does not wait for this."""
 PAUSE_HALF_LIFE_S = 60.0
-SAMPLE_GROWTH = 4.0
 DEAD_SHARE_MAX = 0.10
-BUILD_TIME_FACTOR = 20.0  # building for statistics alone takes at most a twentieth of the tuner's time
+BUILD_TIME_FACTOR = 20.0  # refreshing statistics takes at most a twentieth of the tuner's time
 DRIFT_BUILD_TIME_FACTOR = 4.0  # the same when events have become expensive, or rows have expired
 CAN_WAIT = frozenset(("asked for", "delta at rest", "better statistics", "new statistics"))
 """Non-urgent reasons; these builds may run more slowly to protect batch latency."""
@@ -49,15 +52,13 @@ RECLAIM_REST_SHARE = 0.02
 
 
 @dataclass(slots=True)
-class RebuildPolicy:
+class RebuildPolicy(BuildPolicy):
     """Decides when the tuner is asked for a new generation.
 
     Attributes
     ----------
     retune_interval_s : float
         Minimum time between builds triggered only by statistics; those for costly events count separately.
-    delta_cost_us : int
-        Worker time spent on the delta since the last swap.
     samples_count : bool
         Whether tables are chosen from the sample, so that a new sample justifies a build.
     pause_s : float
@@ -68,24 +69,19 @@ class RebuildPolicy:
         Earliest time to reassess an expensive delta.
     expired_share : float
         Of the layout's rows, those that have expired since it was built.
-    build_s, build_cpu_s : float
-        Wall and CPU time of the last build, which runs at low priority.
+    build_s : float
+        Wall time of the last build, which runs at low priority.
     """
 
     retune_interval_s: float
     base_us: float = 0.0
     delta_us: float = 0.0
-    delta_cost_us: int = 0
-    base_rows: int = 0
     rows: int = 0
     changed_at_s: float = 0.0
     pause_s: float = 0.0
     built_at_s: float = 0.0
-    built_sample_count: int = 0
-    sample_count: int = 0
     sampled_since_build: int = 0
     build_s: float = 0.0
-    build_cpu_s: float = 0.0
     removed_since_build: int = 0
     dead_rows: int = 0
     expired_share: float = 0.0
@@ -97,10 +93,12 @@ class RebuildPolicy:
     drift: EventDrift = field(default_factory=EventDrift)
 
     def measured(self, base_us: int, delta_us: int) -> None:
-        """Update the moving averages with one task's layout and delta times."""
+        """Record one task's layout and delta times."""
         self.base_us += SMOOTHING * (base_us - self.base_us)
         self.delta_us += SMOOTHING * (delta_us - self.delta_us)
-        self.delta_cost_us += delta_us
+        is_small = self.rows - self.base_rows < DELTA_ROWS_MIN
+        wasted_us = min(max(delta_us - TASK_US, 0), SMALL_DELTA_TASK_US_MAX) if is_small else delta_us
+        self.spent(max(base_us + delta_us - TASK_US, 0) / 1e6, wasted_us / 1e6)
 
     def changed(self, rows: int, now_s: float, removed: int = 0, dead_rows: int = 0) -> None:
         """Record the total and dead row counts, and the rows newly `removed` from the layout."""
@@ -127,9 +125,8 @@ class RebuildPolicy:
 
     def published(self, base_rows: int, now_s: float) -> None:
         """A generation that covers `base_rows` is active."""
-        self.base_rows = base_rows
-        self.built_at_s = now_s
-        self.delta_us, self.delta_cost_us = 0.0, 0
+        self.built(self.built_sample_count, base_rows, self.build_cpu_s)
+        self.built_at_s, self.delta_us = now_s, 0.0
 
     def reclaims(self, now_s: float) -> bool:
         """Return whether the next build should also compact the catalogue."""
@@ -157,13 +154,11 @@ class RebuildPolicy:
         delta_rows = self.rows - self.base_rows
         if delta_rows >= max(DELTA_ROWS_LARGE_MIN, DELTA_ROWS_LARGE_SHARE * self.base_rows):
             return "large delta"
+        if self._is_costly(delta_rows) and now_s >= self.look_at_s:
+            if self._is_of_use(now_s, live_from):
+                return "costly delta"
+            self.look_at_s = now_s + LOOK_INTERVAL_S
         if delta_rows >= DELTA_ROWS_MIN:
-            is_costly = self.delta_us > DELTA_COST_SHARE_MAX * self.base_us
-            has_cost = is_costly and self.delta_cost_us >= 1e6 * self.build_cpu_s
-            if has_cost and now_s >= self.look_at_s:
-                if self._is_of_use(now_s, live_from):
-                    return "costly delta"
-                self.look_at_s = now_s + LOOK_INTERVAL_S
             quiet_s = max(QUIET_S, min(PAUSE_FACTOR * self.pause_s, PAUSE_BUILDS_MAX * self.build_cpu_s))
             if now_s - self.changed_at_s >= quiet_s and delta_rows >= QUIET_SHARE * self.base_rows:
                 return "delta at rest"
@@ -176,18 +171,26 @@ class RebuildPolicy:
 
     def _statistics_reason(self, now_s: float) -> str | None:
         pause_s = max(self.retune_interval_s, DRIFT_BUILD_TIME_FACTOR * self.build_cpu_s)
-        if self.drift.needs_build and now_s - self.drift.calibrated_at_s >= pause_s:
+        if self.drift.needs_build and now_s - self.drift.calibrated_at_s >= pause_s and self.has_paid():
             return "costly events"
-        better = self.sample_count >= max(1.0, SAMPLE_GROWTH * self.built_sample_count)
-        fresh = self.sampled_since_build >= max(1, self.sample_count)  # the whole sample is new
-        pause_s = max(self.retune_interval_s, BUILD_TIME_FACTOR * self.build_s)
-        if (better or fresh) and now_s - self.built_at_s >= pause_s:
-            return "better statistics" if better else "new statistics"
+        age_s = now_s - self.built_at_s
+        if age_s < self.retune_interval_s:
+            return None
+        if self.has_better_statistics():
+            return "better statistics"
+        is_new = self.sampled_since_build >= max(1, self.sample_count)  # the whole sample
+        if is_new and self.has_paid(DOUBTFUL_BUILDS) and age_s >= BUILD_TIME_FACTOR * self.build_s:
+            return "new statistics"
         return None
+
+    def _is_costly(self, delta_rows: int) -> bool:
+        if delta_rows <= 0 or (delta_rows < DELTA_ROWS_MIN and self.wasted_s < SMALL_DELTA_S):
+            return False
+        return self.delta_us > DELTA_COST_SHARE_MAX * self.base_us and self.has_wasted()
 
     def _is_of_use(self, now_s: float, live_from: Callable[[int], int]) -> bool:
         """Return whether a build would shrink the delta substantially, or is overdue."""
-        if self.delta_cost_us >= CHURN_TOLERANCE_FACTOR * 1e6 * self.build_cpu_s:
+        if self.has_wasted(CHURN_TOLERANCE_FACTOR):
             return True
         begun_s = now_s - self.build_s
         rows = next((rows for at_s, rows in reversed(self.moments) if at_s <= begun_s), self.base_rows)

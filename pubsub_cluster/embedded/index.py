@@ -10,20 +10,20 @@ from typing import Any, NamedTuple
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.embedded.policy import RebuildPolicy
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.embedded.upkeep import Job, is_large
-from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
 from pubsub_cluster.system.memory import collection_paused
-from pubsub_cluster.tuner.builder import BUILD_S_PER_ROW, build_layout
+from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.policy import BUILD_S_PER_ROW, BuildPolicy
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.plain import MatchedRows
+from pubsub_cluster.workers.matching.visible import VisibleEngine
 from pubsub_cluster.workers.swap import SLICE_ROWS
 
 ATTACHED = 1
@@ -68,13 +68,15 @@ class Index:
         self._table, self._clock = table, clock
         self._asked_us = INT64_MAX  # the time of the last call, unless that was the clock's
         self._sample = sample
-        self._policy = RebuildPolicy()
+        self._policy = BuildPolicy()
+        self._build_version = 0  # of the last build that was started
         self._built: _Built | None = None
         self._reader: CatalogueReader | None = None
         self._counts, self._version = table.registry.catalogue.counts(), -1
         if loaded is not None and table.epoch == 0:
             self._built, self._counts, self.generation = _Built(loaded, 0, 0), loaded.counts, 1
-            self._policy.built(loaded.version, 0, loaded.counts.rows, BUILD_S_PER_ROW * loaded.counts.rows)
+            self._build_version = loaded.version
+            self._policy.built(0, loaded.counts.rows, BUILD_S_PER_ROW * loaded.counts.rows)
         this = weakref.ref(self)  # a cycle would keep the catalogue mapped
         table.next_index = lambda: None if (index := this()) is None else _Build(index, sample.copy())
 
@@ -167,8 +169,7 @@ class Index:
         self._refresh()
         started_s, self._single.delta_ns = time.thread_time(), 0
         rows = self.match_document(format, document, now_us)
-        total_s = time.thread_time() - started_s
-        self._policy.measured(1, total_s, min(self._single.delta_ns / 1e9, total_s), calls)
+        self._policy.timed(1, time.thread_time() - started_s, self._single.delta_ns / 1e9, calls)
         return rows
 
     def _match(self, payload: Payload, now_us: int) -> MatchedRows:
@@ -176,8 +177,7 @@ class Index:
         (offsets, rows, delta_us), refused = self._matcher.match_payload(
             payload, ATTACHED, self._counts, self._version, now_us
         )
-        total_s = time.thread_time() - started_s
-        self._policy.measured(len(offsets) - 1, total_s, min(delta_us / 1e6, total_s))
+        self._policy.timed(len(offsets) - 1, time.thread_time() - started_s, delta_us / 1e6)
         return MatchedRows(offsets, rows, refused)
 
     def _refresh(self) -> None:
@@ -188,11 +188,10 @@ class Index:
         registry = table.registry
         if self._reader is not table.reader:
             self._reopen()
-        elif not table.upkeep.is_busy and (
-            self._policy.asks_for_build(registry.version, self._sample.taken_count)
-            or self._policy.asks_to_drop_expired(self._expired_share)
-        ):
-            self._build_soon()
+        elif not table.upkeep.is_busy:
+            self._policy.sample_count = self._sample.taken_count
+            if self._policy.reason_in_process(registry.version - self._build_version, self._expired_share):
+                self._build_soon()
         self._counts, self._version = registry.catalogue.counts(), registry.version
 
     def _reopen(self) -> None:
@@ -232,8 +231,10 @@ class _Build:
         self._now_us = index._now_us() if now_us is None else now_us
         self._index, self._sample, self._partition_count = index, sample, partition_count
         self._removed_count = registry.removed_count
-        self._indexed = registry.version, sample.taken_count, registry.live_count
-        index._policy.built(*self._indexed, index._policy.build_s)  # a failed build is not repeated at once
+        self._indexed = sample.taken_count, registry.live_count
+        # Now already, so that a failed build is not repeated at once.
+        index._build_version = registry.version
+        index._policy.built(*self._indexed, index._policy.build_cpu_s)
 
     def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
         started_s, table = time.thread_time(), self._index._table
@@ -260,7 +261,7 @@ class _Build:
         index._use(built, self._matcher)
         index._policy.built(*self._indexed, self._build_s)
         index.generation += 1
-        log.debug("indexed %d subscriptions in %.3f s", self._indexed[2], self._build_s)
+        log.debug("indexed %d subscriptions in %.3f s", self._indexed[1], self._build_s)
         return replaced
 
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.embedded.interpreter import Interpreter
-from pubsub_cluster.embedded.policy import INFORMED_EVENTS
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.batch.recent import RecentEvents
 from pubsub_cluster.registry.clock import Clock
+from pubsub_cluster.tuner.policy import SAMPLE_INTERVAL, calls_per_sample
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.matching.plain import MatchedRows
 
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
 INTERPRETED_S_MAX = 0.25
 """CPU time in the interpreter after which the kernels are worth loading."""
-SAMPLE_INTERVAL = 61
-"""Calls per sampled and timed call, once there are enough events; prime, to avoid periodic patterns."""
 
 
 def keeps_interpreting(spent_s: float) -> bool:
@@ -124,6 +122,7 @@ class Matcher:
         if self._calls_to_skip:
             self._calls_to_skip -= 1
             return False
-        if not self._sampling or self.sample.taken_count >= INFORMED_EVENTS:
-            self._calls_to_skip = SAMPLE_INTERVAL - 1
+        # These calls are also the ones that are timed.
+        interval = calls_per_sample(self.sample.taken_count) if self._sampling else SAMPLE_INTERVAL
+        self._calls_to_skip = interval - 1
         return self._sampling

@@ -16,11 +16,12 @@ import pytest
 from pubsub_cluster import Engine
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.embedded import compaction, index, locks, policy, table, upkeep
+from pubsub_cluster.embedded import compaction, index, locks, table, upkeep
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import cutover
 from pubsub_cluster.shm.catalogue.id_index import IdIndex
+from pubsub_cluster.tuner import policy
 from tests.embedded.conftest import join_upkeep
 from tests.embedded.test_object import answer_of_child
 
@@ -206,7 +207,7 @@ print((psutil.Process().memory_info().data - before) >> 20)
 
 
 def test_removed_rows_do_not_count_towards_the_match_limit_during_a_job(monkeypatch):
-    monkeypatch.setattr("pubsub_cluster.embedded.visible.CANDIDATES_MIN", 1)
+    monkeypatch.setattr("pubsub_cluster.workers.matching.visible.CANDIDATES_MIN", 1)
     engine = indexed_engine(limits=Limits(matches_per_batch_max=30))
     with held(index, "build_layout"):
         with pytest.raises(LimitError):

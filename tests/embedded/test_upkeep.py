@@ -14,10 +14,11 @@ import pytest
 
 from pubsub_cluster import Engine, PubSubError
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.embedded import index, interpreter, policy, table
+from pubsub_cluster.embedded import index, interpreter, table
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import store
+from pubsub_cluster.tuner import policy
 
 
 def random_rule(rng: random.Random) -> str:
@@ -91,9 +92,10 @@ def test_a_few_large_dead_rows_do_not_fill_the_catalogue(monkeypatch: pytest.Mon
 
 @pytest.mark.parametrize("sampling", [True, False])
 def test_the_index_is_built_by_the_next_match(sampling: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    built = policy.RebuildPolicy.built
+    built = policy.BuildPolicy.built
     monkeypatch.setattr(policy, "BUILD_S_MIN", 0.0)  # builds cost nothing
-    monkeypatch.setattr(policy.RebuildPolicy, "built", lambda *arguments: built(*arguments[:-1], 0.0))
+    monkeypatch.setattr(policy, "SAMPLE_EVENTS_MIN", policy.INFORMED_EVENTS)
+    monkeypatch.setattr(policy.BuildPolicy, "built", lambda *arguments: built(*arguments[:-1], 0.0))
     engine = Engine(sampling=sampling)
     for generation in (1, 2):
         engine.subscribe_many({"expr": f"a = {n}"} for n in range(1_100))
@@ -156,51 +158,6 @@ def test_threads_get_their_own_answers(background, request, monkeypatch) -> None
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(work, range(4)))
     assert engine.generation >= (1 if background else 3)
-
-
-def calls_until_build(rule: policy.RebuildPolicy, version: int, total_s: float, delta_s: float) -> int | None:
-    """After a build of 1 s and calls of 10 ms, count the calls of this cost that lead to the next build."""
-    rule.built(1, 2_000, 100_000, 1.0)
-    for first_s in [30.0, *[0.01] * (policy.WINDOW_CALLS - 1)]:  # the first call compiles
-        rule.measured(100, first_s, first_s - 0.01)
-    for calls in range(10_000):
-        if rule.asks_for_build(version, 4_000):
-            return calls
-        rule.measured(100, total_s, delta_s)
-    return None
-
-
-@pytest.mark.parametrize(
-    ("version", "total_s", "delta_s", "calls"),
-    [
-        pytest.param(1, 0.014, 0, None, id="noise"),
-        pytest.param(2, 0.01, 0, 5_000, id="cheap change"),
-        pytest.param(2, 0.014, 0.004, 500, id="costly new rows"),
-        pytest.param(2, 0.025, 0, 200, id="slower after a change"),
-        pytest.param(25_001, 0.01, 0, 0, id="many changes"),
-    ],
-)
-def test_index_is_rebuilt_only_when_it_pays_off(
-    version: int, total_s: float, delta_s: float, calls: int | None
-) -> None:
-    assert calls_until_build(policy.RebuildPolicy(), version, total_s, delta_s) == pytest.approx(
-        calls, abs=10
-    )
-
-
-def test_slower_events_alone_lead_to_ever_rarer_builds() -> None:
-    rule = policy.RebuildPolicy()
-    assert [calls_until_build(rule, 1, 0.115, 0) for _ in range(3)] == pytest.approx([80, 320, 1_280], abs=10)
-
-
-def test_the_first_sample_waits_until_matching_has_cost_a_build() -> None:
-    rule = policy.RebuildPolicy()
-    rule.built(1, 1, 100_000, 1.0)
-    due = []
-    for _ in range(120):
-        due.append(rule.asks_for_build(1, 2_000))
-        rule.measured(1_000, 0.01, 0)
-    assert 100 <= due.index(True) <= 100 + policy.WINDOW_CALLS
 
 
 @pytest.mark.usefixtures("interpreted")

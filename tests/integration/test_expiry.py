@@ -111,7 +111,8 @@ def test_spark_worker_drops_expired_subscriptions_and_answers_for_earlier_times(
     from pubsub_cluster.pipeline.matching import engine
     from tests.support.layout_folders import build_folder
 
-    monkeypatch.setattr(engine, "BUILD_S_PER_ROW", 0)
+    monkeypatch.setattr("pubsub_cluster.tuner.policy.BuildPolicy.price_s", 0)
+    monkeypatch.setattr("pubsub_cluster.tuner.policy.BUILD_S_MIN", 0)
     items = offers(0)
     parts = engine.PartsEngine(build_folder(tmp_path, items), (0,))
     for at, indexed in (END, COUNT // 10), (0, COUNT), (100, COUNT), (END, COUNT // 10), (300, COUNT):

@@ -38,7 +38,7 @@ from pubsub_cluster.workers.kernels._jit import FixedSignature, compile_cooperat
 from pubsub_cluster.workers.kernels.delta import bitmaps as delta_kernels
 from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
 from pubsub_cluster.workers.matching.layout_index import LayoutIndex, Observation
-from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
+from pubsub_cluster.workers.matching.single_event import SingleEventMatcher, delta_share
 from pubsub_cluster.workers.matching.warm_up import one_event, warm_up_encoder
 from pubsub_cluster.workers.spent import Spent
 from pubsub_cluster.workers.strings.words import warm_up_words
@@ -58,7 +58,7 @@ class MatchResult(NamedTuple):
     rows : int32[event_offsets[n]]
         Catalogue rows, event by event, in no particular order.
     delta_us : int
-        Time that the delta took, microseconds.
+        Time that the delta took, with its candidates' share of the checks.
     """
 
     event_offsets: I8
@@ -275,8 +275,11 @@ class MatchEngine:
         known.confirmer.meter.event_count += batch.event_count
         if not known.confirmer.is_needed(counts):
             return found
+        started_ns, delta_us = time.perf_counter_ns(), found.delta_us
         kept = known.confirmer.confirm(batch, found.event_offsets.copy(), found.rows.astype(np.int64), counts)
-        return MatchResult(kept.searchsorted(found.event_offsets), found.rows.take(kept), found.delta_us)
+        if counts.rows > known.base_rows:
+            delta_us += delta_share(time.perf_counter_ns() - started_ns, found.rows, known.base_rows) // 1_000
+        return MatchResult(kept.searchsorted(found.event_offsets), found.rows.take(kept), delta_us)
 
     def _candidates(
         self,

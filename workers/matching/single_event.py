@@ -28,13 +28,18 @@ _NO_ROWS: I4 = np.zeros(0, np.int32)
 _gather_visible = FixedSignature(gather_visible)
 
 
+def delta_share(checks_ns: int, candidates: I4 | I8, base_rows: int) -> int:
+    """Return the part of the checks' time that is charged to the candidates from the delta."""
+    return checks_ns * int(np.count_nonzero(candidates >= base_rows)) // max(len(candidates), 1)
+
+
 class SingleEventMatcher:
     """Matches against one generation; made by `MatchEngine.single_event_matcher`.
 
     Attributes
     ----------
     delta_ns : int
-        Time spent in the delta so far.
+        Time spent in the delta and on its checks so far.
     """
 
     def __init__(
@@ -112,5 +117,9 @@ class SingleEventMatcher:
             rows = rows[tenants.of(rows) == tenant_key]
         if len(rows) and self._confirmer.is_needed(counts):
             self._offsets[1] = len(rows)
-            rows = rows.take(self._confirmer.confirm(event, self._offsets, rows, counts))
+            started_ns = perf_counter_ns() if delta_count else 0
+            kept = self._confirmer.confirm(event, self._offsets, rows, counts)
+            if delta_count:
+                self.delta_ns += delta_share(perf_counter_ns() - started_ns, rows, self._base_rows)
+            rows = rows.take(kept)
         return rows if count <= ORDERED_MAX else rows.take(self._columns.handle.take(rows).argsort())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 
 import numpy as np
 import numpy.typing as npt
@@ -12,7 +12,6 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import event_handle_keys
 from pubsub_cluster.shm.catalogue.tenants import RowTenants
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching import visible as kernels
 from pubsub_cluster.workers.matching.engine import MatchResult
@@ -29,17 +28,6 @@ class Visibility:
         columns = catalogue.columns
         self._row_columns = frozen(columns.handle), frozen(columns.removed_version)
         self._windows = frozen(columns.window_row), frozen(columns.window_from), frozen(columns.window_until)
-
-    def filter_for(
-        self, events: EventBatch, counts: CatalogueCounts, version: int, now_us: int
-    ) -> Callable[[MatchResult], MatchResult]:
-        """Return the `keep` argument of `MatchEngine.match_batch`."""
-
-        def visible(found: MatchResult) -> MatchResult:
-            found = self.keep(found, counts, version, now_us, events.refused)
-            return found if events.tenants is None else self.keep_tenants(found, events.tenants)
-
-        return visible
 
     def mask(self, counts: CatalogueCounts, version: int, now_us: int) -> npt.NDArray[np.bool_]:
         """Return for every row whether `keep` would keep it."""

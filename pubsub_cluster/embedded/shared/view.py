@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 
 from pubsub_cluster.api.matches import Matches
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import prefix_of, tenant_key
-from pubsub_cluster.embedded.visible import VisibleEngine
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Payload, check_payload
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
@@ -17,6 +17,7 @@ from pubsub_cluster.shm.index.state import IndexState, read_settings
 from pubsub_cluster.shm.segments.owner import Owner, SegmentName
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.ids import RowIds
+from pubsub_cluster.workers.matching.visible import VisibleEngine
 from pubsub_cluster.workers.messages import ReaderWork
 
 
@@ -71,9 +72,14 @@ class View:
         segments, _, _, counts = self.state
         if not segments.layout:
             return None
-        events = self._engine.read_payload(payload, counts, self._key if self._has_tenants else None)
+        events = self._engine.read(payload.header, payload.buffers, counts)
+        if (keys := self._keys(payload)) is not None:
+            events.set_tenants(keys)
         seen = self._engine.observe(events, segments.layout, events.event_count)
         return ReaderWork(segments.layout, tuple((seen.work.sum(axis=0) / seen.event_count).tolist()))
+
+    def _keys(self, payload: Payload) -> I8 | None:
+        return np.full(payload.header["event_count"], self._key, np.int64) if self._has_tenants else None
 
     def match_document(self, format: str, document: bytes, now_us: int) -> list[str]:
         """Return the ids that match one event; raises `EventError` or `LimitError`."""
@@ -93,7 +99,7 @@ class View:
         """Match a checked payload; raises `LimitError` for too many matches."""
         segments, version, _, counts = self.state
         (offsets, rows, delta_us), refused = self._engine.match_payload(
-            payload, segments.layout, counts, version, now_us, self._key if self._has_tenants else None
+            payload, segments.layout, counts, version, now_us, self._keys(payload)
         )
         self._single.delta_ns += 1_000 * delta_us
         return Matches(

@@ -175,6 +175,7 @@ def build(
         handles = [one.next_handle for one in fragments] if has_handles else [version + 1]
         facts: dict[str, Any] = {"version": version, "next_handle": max(handles, default=1)}
         facts["refused"] = refused_counts
+        facts["untuned"] = events is None and statistics is None and max_bytes is None
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, schema, (), facts, origin=origin)
         made = _finish_generation(begun, reported, len(placed))
@@ -214,6 +215,7 @@ def build_on_driver(
         reported = [report for task in _tasks(place(fragments, 1), inputs) for report in task.run(work)]
         next_handle = max(one.next_handle for one in fragments) if has_handles else len(rows) + 1
         facts = {"version": len(rows), "next_handle": next_handle, "refused": {}, **(facts or {})}
+        facts["untuned"] = True  # workers may fit the layout to their events
         origin = None if isinstance(target, Path) else str(target)
         begun = LayoutGeneration(folder, number, rules.schema, (), facts, origin=origin)
         made = _finish_generation(begun, reported, 1)

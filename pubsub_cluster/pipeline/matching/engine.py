@@ -8,27 +8,25 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
-from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from pubsub_cluster.base.errors import LimitError, PubSubError
-from pubsub_cluster.base.limits import INT64_MIN, Limits
+from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.pipeline.matching.fitting import FITTED_ITEMS_MAX, GENERATION, FittedLayout
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
-from pubsub_cluster.protocol.batch.slicing import slice_payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
-from pubsub_cluster.shm.index.layout import LayoutView
-from pubsub_cluster.tuner.builder import BUILD_S_PER_ROW, build_layout
+from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.visibility import Visibility
+from pubsub_cluster.workers.matching.visible import BatchRun
 
 EVENTS_PER_CALL_MAX = 16_384
 """Larger batches are no faster, and a call holds its events and matches in memory together."""
@@ -37,9 +35,8 @@ ENGINES_KEPT = 2
 """Engines cached per worker, for jobs with different layout folders that run side by side."""
 
 LIMITS = Limits(events_per_batch_max=EVENTS_PER_CALL_MAX, batch_size_bytes_max=1 << 40)
-EXPIRED_SHARE_MAX = 0.5
-"""A worker builds a layout of its own if more of a part's rows have expired. It is then the smaller one."""
-_GENERATION = 1
+EVENT_S, MATCH_S = 2e-6, 50e-9
+"""What matching takes with a good layout too. Only time beyond it pays for a build in every worker."""
 
 
 class BatchMatches(NamedTuple):
@@ -98,7 +95,10 @@ class PartsEngine:
     def __init__(self, generation: LayoutGeneration, part_idx: tuple[int, ...]) -> None:
         paths = generation.paths
         self.schema = generation.schema
-        self.parts = [_Part(map_part(paths[idx]), self.schema) for idx in part_idx]
+        mapped = [map_part(paths[idx]) for idx in part_idx]
+        item_count = sum(one.catalogue.capacity.literals + one.catalogue.capacity.constants for one in mapped)
+        follows_events = bool(generation.facts.get("untuned")) and item_count <= FITTED_ITEMS_MAX
+        self.parts = [_Part(one, self.schema, follows_events) for one in mapped]
         self.attributes = frozenset().union(*(part.attributes for part in self.parts))
 
     def match(self, events: Payload, at_us: int) -> BatchMatches:
@@ -111,11 +111,7 @@ class PartsEngine:
         at_us : int
             Time at which validity windows are evaluated.
         """
-        for part in self.parts:
-            part.fit_to(events, at_us)
-        pieces = [
-            piece for number, part in enumerate(self.parts) for piece in part.match(events, 0, at_us, number)
-        ]
+        pieces = [part.match(events, at_us, number) for number, part in enumerate(self.parts)]
         if len(pieces) == 1:
             return pieces[0]
         if not pieces:
@@ -147,18 +143,17 @@ class PartsEngine:
 class _Part:
     """A mapped part with its engine."""
 
-    def __init__(self, mapped: MappedPart, schema: Schema) -> None:
+    def __init__(self, mapped: MappedPart, schema: Schema, follows_events: bool) -> None:
         self.catalogue = mapped.catalogue
         layout = mapped.layout
         if layout is None:
-            layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, _GENERATION)
-        self._complete = layout
-        self._since_us = INT64_MIN  # the attached layout lacks the rows that had expired by then
-        self._matched_s = 0.0
+            layout = build_layout(self.catalogue, self.catalogue.capacity, 0, None, GENERATION)
+        self._attached = layout
+        self._fitted = FittedLayout(self.catalogue, layout, PayloadSample(schema, LIMITS), follows_events)
         self.counts = layout.counts
         self.version = layout.version
         self.engine = MatchEngine(mapped.catalogue, schema, LIMITS)
-        self.engine.attach_layout(_GENERATION, layout)
+        self.engine.attach_layout(GENERATION, layout)
         self.visibility = Visibility(mapped.catalogue)
         names = [self.catalogue.owner_name(idx) for idx in range(self.catalogue.capacity.owners)]
         self._owners = pa.array([*names, None], pa.string())
@@ -174,55 +169,22 @@ class _Part:
         buffers = pa.py_buffer(offsets.tobytes()), pa.py_buffer(text)
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
-    def fit_to(self, events: Payload, at_us: int) -> None:
-        """Attach a layout that is complete at `at_us`, and that has few expired rows if that pays.
-
-        The stored layout has all rows, because a job may ask for any time.
-        """
-        if at_us < self._since_us:
-            self._attach(self._complete, INT64_MIN)
-        if self._matched_s < BUILD_S_PER_ROW * self.counts.rows:
-            return
-        self._matched_s = 0.0
-        catalogue, counts = self.catalogue, self.counts
-        if expired_share(catalogue.columns, counts, self._since_us, at_us) > EXPIRED_SHARE_MAX:
-            sample = PayloadSample(self.engine.schema, LIMITS)
-            sample.add(events.header, events.buffers)
-            known = sample.decoded(catalogue, counts)
-            layout = build_layout(catalogue, counts, self.version, known, _GENERATION, 1, now_us=at_us)
-            self._attach(layout, last_expiry_us(catalogue.columns, counts.windows, at_us))
-
-    def _attach(self, layout: LayoutView, since_us: int) -> None:
-        self.engine.attach_layout(_GENERATION, layout)
-        self._since_us, self._matched_s = since_us, 0.0
-
-    def match(self, events: Payload, first: int, at_us: int, number: int) -> list[BatchMatches]:
-        """Match events numbered from `first`, splitting the batch if it has too many matches."""
-        count = events.header["event_count"]
-        batch = self.engine.read(events.header, events.buffers, self.counts)
+    def match(self, events: Payload, at_us: int, number: int) -> BatchMatches:
+        """Match events; `number` is that of this part."""
+        if (layout := self._fitted.layout_for(events, at_us)) is not self._attached:
+            self.engine.attach_layout(GENERATION, layout)
+            self._attached = layout
+        run = BatchRun(self.engine, self.visibility, events, GENERATION, self.counts, self.version, at_us)
+        batch = run.read()
         refused: dict[int, PubSubError] = {**batch.refused, **events.refused}
-        keep = partial(
-            self.visibility.keep, counts=self.counts, version=self.version, now_us=at_us, refused=refused
-        )
-        started_s = time.thread_time()
-        try:
-            offsets, rows, _ = self.engine.match_batch(batch, _GENERATION, self.counts, keep=keep)
-        except LimitError:
-            if count == 1:
-                raise
-            half = count // 2
-            return [
-                *self.match(slice_payload(events, 0, half), first, at_us, number),
-                *self.match(slice_payload(events, half, count), first + half, at_us, number),
-            ]
-        self._matched_s += time.thread_time() - started_s
-        event = np.repeat(np.arange(first, first + count), np.diff(offsets))
+        started_s, count = time.thread_time(), batch.event_count
+        offsets, rows, _ = run.match(batch, None)
+        excess_s = time.thread_time() - started_s - EVENT_S * count - MATCH_S * len(rows)
+        self._fitted.policy.timed(count, max(excess_s, 0.0), 0.0)
+        event = np.repeat(np.arange(count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)
-        part_of = np.full(len(rows), number, np.int32)
-        return [
-            BatchMatches(event, part_of, rows, handle, {first + at: error for at, error in refused.items()})
-        ]
+        return BatchMatches(event, np.full(len(rows), number, np.int32), rows, handle, refused)
 
 
 _engines: OrderedDict[Selection, PartsEngine] = OrderedDict()

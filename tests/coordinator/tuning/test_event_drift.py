@@ -22,6 +22,7 @@ def builds(candidates: Callable[[int], int], samples_count: bool = True) -> list
     policy.sample_count = policy.built_sample_count = SAMPLE
     tuner, reports, found = TunerState(Owner("test", 1, 1), policy, ready=True), LayoutReports(), []
     for second in range(100):
+        policy.measured(10_000, 0)
         reports.observed(0, Observed(1, 1, [0, 0, candidates(second)]))
         tuner.observed(reports.cost_ratio(SUMMARY), second)
         for now_s in (second + tenth / 10 for tenth in range(10)):

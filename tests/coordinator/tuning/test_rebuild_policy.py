@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from pubsub_cluster.coordinator.tuning.rebuild_policy import DELTA_ROWS_MIN, RebuildPolicy
 
 
@@ -20,11 +22,17 @@ def reason(policy: RebuildPolicy, now_s: float) -> str | None:
     return policy.reason(now_s, lambda row: policy.rows - row)
 
 
+@pytest.fixture
+def tiny_builds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pubsub_cluster.tuner.policy.BUILD_S_MIN", 0.0)
+
+
 def test_no_rebuild_without_changes() -> None:
     assert reason(built(1_000), 1e6) is None
     assert reason(RebuildPolicy(30.0), 1e6) is None
 
 
+@pytest.mark.usefixtures("tiny_builds")
 def test_delta_is_folded_when_idle_costly_or_large() -> None:
     policy = built(10_000)
     policy.changed(10_000 + DELTA_ROWS_MIN, 10.0)
@@ -35,7 +43,7 @@ def test_delta_is_folded_when_idle_costly_or_large() -> None:
     assert reason(policy, 10.1) == "costly delta"
     policy.build_s, policy.build_cpu_s = 60.0, 0.01
     assert reason(policy, 10.1) is None, "it has not cost as much as a build"
-    for _ in range(450):
+    for _ in range(451):
         policy.measured(100, 20)
     assert reason(policy, 10.2) is None, "as many may have come before a build is there"
     assert reason(policy, 70.1) == "costly delta"
@@ -51,6 +59,7 @@ def test_delta_is_folded_when_idle_costly_or_large() -> None:
     assert reason(policy, 1e6) is None, "a rebuild of a million rows for a few is not worth it"
 
 
+@pytest.mark.usefixtures("tiny_builds")
 def test_delta_of_short_lived_rows_is_not_folded() -> None:
     """A thousand rows arrive per second; a build takes 4 s, and each row lives for 3 s or an hour."""
 
@@ -106,6 +115,7 @@ def test_dead_rows_are_reclaimed_when_numerous_or_idle() -> None:
 def test_statistics_are_refreshed_while_events_arrive() -> None:
     policy = built(1_000, sample=0)
     policy.sample_count = 500
+    policy.measured(1_000_000, 0)
     assert reason(policy, 29.0) is None
     assert reason(policy, 31.0) == "better statistics"
     policy.samples_count = False
@@ -113,12 +123,43 @@ def test_statistics_are_refreshed_while_events_arrive() -> None:
     policy.samples_count = True
     policy = built(1_000, sample=2_048)
     policy.sampled_since_build = 2_000
+    policy.measured(1_000_000, 0)
     assert reason(policy, 31.0) is None
     policy.sampled_since_build = 2_048
     assert reason(policy, 31.0) == "new statistics"
     policy.build_s = 10.0
     assert reason(policy, 31.0) is None, "building takes at most a share of the time"
     assert reason(policy, 201.0) == "new statistics"
+
+
+@pytest.mark.parametrize("task_us", [50, 400, 20_000])
+def test_builds_for_statistics_take_less_time_than_matching(task_us: int) -> None:
+    policy, build_count = built(100_000, sample=1), 0
+    policy.build_s = policy.build_cpu_s = 3.0
+    for second in range(1, 3_600):
+        for _ in range(10):
+            policy.measured(task_us, 0)
+        policy.sample_count = min(10 * second, 2_048)
+        policy.sampled_since_build += 10
+        if reason(policy, second):
+            build_count += 1
+            policy.started()
+            policy.published(policy.rows, second)
+        assert 3.0 * build_count <= 10 * second * task_us / 1e6
+    assert bool(build_count) == (task_us > 50)
+
+
+@pytest.mark.parametrize(
+    ("delta_us", "task_count", "expected"),
+    [(30_000, 20, "costly delta"), (80, 50_000, None), (9_000_000, 1, None)],
+    ids=["costly", "cheap", "one stall"],
+)
+def test_a_few_rows_are_indexed_for_their_cost(delta_us: int, task_count: int, expected: str | None) -> None:
+    policy = RebuildPolicy(30.0)
+    policy.changed(50, 0.0)
+    for _ in range(task_count):
+        policy.measured(10, delta_us)
+    assert reason(policy, 10.0) == expected
 
 
 def test_requested_rebuild_is_due_at_once() -> None:
