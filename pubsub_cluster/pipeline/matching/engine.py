@@ -35,8 +35,6 @@ ENGINES_KEPT = 2
 """Engines cached per worker, for jobs with different layout folders that run side by side."""
 
 LIMITS = Limits(events_per_batch_max=EVENTS_PER_CALL_MAX, batch_size_bytes_max=1 << 40)
-EVENT_S, MATCH_S = 2e-6, 50e-9
-"""What matching takes with a good layout too. Only time beyond it pays for a build in every worker."""
 
 
 class BatchMatches(NamedTuple):
@@ -179,8 +177,7 @@ class _Part:
         refused: dict[int, PubSubError] = {**batch.refused, **events.refused}
         started_s, count = time.thread_time(), batch.event_count
         offsets, rows, _ = run.match(batch, None)
-        excess_s = time.thread_time() - started_s - EVENT_S * count - MATCH_S * len(rows)
-        self._fitted.policy.timed(count, max(excess_s, 0.0), 0.0)
+        self._fitted.policy.timed(count, time.thread_time() - started_s, 0.0)
         event = np.repeat(np.arange(count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)
