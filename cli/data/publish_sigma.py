@@ -10,9 +10,9 @@ from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.cli.common import note
 from pubsub_cluster.cli.rules.explain_sources import sigma_form
 from pubsub_cluster.cli.rules.sigma_options import logsource_table
+from pubsub_cluster.detection.coverage import probes
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.readers.logs.exports import advice
-from pubsub_cluster.sigma_rules.detection.coverage import probes
 
 FIELD_SETS_MAX = 1_024
 _ADVICE = "Load its rules with --logsource, or rename the fields with --map."

@@ -29,10 +29,10 @@ from pubsub_cluster.cli.rules.sigma_options import sigma_options
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.explain_sources import Source, Subject
     from pubsub_cluster.client import Client
+    from pubsub_cluster.detection.event_form import EventForm
     from pubsub_cluster.language.reference.naive import Values
     from pubsub_cluster.language.schema import Schema
     from pubsub_cluster.readers import ReadOptions
-    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 
 MISSED_SHOWN_MAX = 4
 NEAREST_MAX = 1_000
@@ -206,7 +206,7 @@ def _form(
     is_sigma: bool,
 ) -> EventForm:
     from pubsub_cluster.cli.rules.explain_sources import sigma_form
-    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
+    from pubsub_cluster.detection.event_form import EventForm
 
     if source is None and is_sigma:
         return sigma_form(renamed, logsources_file, schema_in(schema_file))

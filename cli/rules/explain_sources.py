@@ -14,10 +14,10 @@ from pubsub_cluster.cli.rules.sigma_options import logsource_table
 
 if TYPE_CHECKING:
     from pubsub_cluster.client import Client
+    from pubsub_cluster.detection.event_form import EventForm
+    from pubsub_cluster.detection.rules import BookRule, RuleBook
     from pubsub_cluster.language.expression import Expression
     from pubsub_cluster.language.schema import Schema
-    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
-    from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
 
 SUGGESTIONS_MAX = 5
 OWN_DETAILS = ("owner", "valid_from", "valid_until")
@@ -65,8 +65,8 @@ def sigma_form(
     renamed: dict[str, str], logsources_file: Path | None, schema: Schema | None = None
 ) -> EventForm:
     """Return the event normalisation for Sigma rules under `schema`."""
+    from pubsub_cluster.detection.event_form import EventForm
     from pubsub_cluster.language.schema import EMPTY_SCHEMA
-    from pubsub_cluster.sigma_rules.detection.event_form import EventForm
     from pubsub_cluster.sigma_rules.events import PUBLISHED_OBJECTS, Normaliser
 
     table = logsource_table(logsources_file)
@@ -181,7 +181,7 @@ class ClusterSource:
 
     def form(self, renamed: dict[str, str], logsources_file: Path | None) -> EventForm:
         """Return the form of events as the cluster would take them."""
-        from pubsub_cluster.sigma_rules.detection.event_form import EventForm
+        from pubsub_cluster.detection.event_form import EventForm
 
         if not self._is_sigma:
             return EventForm(None, renamed, schema=self.schema)
@@ -237,7 +237,7 @@ class ClusterSource:
 
 def _subject(description: dict[str, Any]) -> Subject:
     """Convert the cluster's description of a subscription to a `Subject`."""
-    from pubsub_cluster.sigma_rules.detection.rules import is_valid_at
+    from pubsub_cluster.detection.rules import is_valid_at
 
     metadata = dict(description["metadata"] or {})
     title, level = metadata.pop("title", None), metadata.pop("level", None)

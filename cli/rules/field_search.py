@@ -10,12 +10,12 @@ from functools import cached_property
 from itertools import islice
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.detection.event_form import EventForm
+from pubsub_cluster.detection.projection import attributes_of
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.findings import cited
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
-from pubsub_cluster.sigma_rules.detection.event_form import EventForm
-from pubsub_cluster.sigma_rules.detection.projection import attributes_of
 
 NAMES_SHOWN = 5
 

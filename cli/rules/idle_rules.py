@@ -9,14 +9,14 @@ from dataclasses import replace
 from itertools import islice
 
 from pubsub_cluster.base.errors import EventError
+from pubsub_cluster.detection.event_form import EventForm
+from pubsub_cluster.detection.rules import RuleBook
 from pubsub_cluster.language.events import FlatEvent
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.mismatches import is_local_date
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
 from pubsub_cluster.readers import Block
 from pubsub_cluster.readers.reader import with_lines
-from pubsub_cluster.sigma_rules.detection.event_form import EventForm
-from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 EVENTS_MAX, RULES_MAX, SIZE_BYTES_MAX = 100, 20, 1 << 16
 DATE_RULES_MAX = 200

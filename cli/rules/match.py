@@ -38,9 +38,9 @@ from pubsub_cluster.cli.rules.sigma_options import (
 
 if TYPE_CHECKING:
     from pubsub_cluster.cli.rules.match_run import MatchRun
+    from pubsub_cluster.detection.report import RuleTotal
+    from pubsub_cluster.detection.rules import RuleBook
     from pubsub_cluster.readers import ReadOptions
-    from pubsub_cluster.sigma_rules.detection.report import RuleTotal
-    from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
 LEVELS = ("critical", "high", "medium", "low", "informational")
 ALLOCATIONS_PER_COLLECTION = 50_000
@@ -106,7 +106,7 @@ def read_rules(
 ) -> tuple[RuleBook, Any]:
     """Return the rules at some paths, and the table of log sources that holds for them."""
     from pubsub_cluster.base.errors import StartError
-    from pubsub_cluster.sigma_rules.detection.rules import is_sigma, read_book
+    from pubsub_cluster.detection.rules import is_sigma, read_book
 
     if schema_file is not None and any(map(is_sigma, paths)):
         raise click.UsageError("--schema is for subscriptions; Sigma rules compare all values as text")

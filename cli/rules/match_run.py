@@ -17,18 +17,18 @@ from pubsub_cluster.cli.output.render import counted, printable
 from pubsub_cluster.cli.rules.detections import DetectionPrinter
 from pubsub_cluster.cli.rules.field_search import FieldSearch
 from pubsub_cluster.cli.rules.idle_rules import IdleRules
+from pubsub_cluster.detection.coverage import Coverage, probes
+from pubsub_cluster.detection.detector import Detector, Matcher
+from pubsub_cluster.detection.event_form import Event
+from pubsub_cluster.detection.matching import EngineMatcher
+from pubsub_cluster.detection.report import Totals
+from pubsub_cluster.detection.rules import RuleBook
+from pubsub_cluster.detection.warm_up import WarmUpMatcher, match_parts
 from pubsub_cluster.readers import BadLine, Block, Reader, ReadOptions, parse_line
 from pubsub_cluster.readers.containers import Input
 from pubsub_cluster.readers.logs.exports import advice, omissions
 from pubsub_cluster.readers.logs.origin import has_origin
 from pubsub_cluster.readers.reader import with_lines
-from pubsub_cluster.sigma_rules.detection.coverage import Coverage, probes
-from pubsub_cluster.sigma_rules.detection.detector import Detector, Matcher
-from pubsub_cluster.sigma_rules.detection.event_form import Event
-from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
-from pubsub_cluster.sigma_rules.detection.report import Totals
-from pubsub_cluster.sigma_rules.detection.rules import RuleBook
-from pubsub_cluster.sigma_rules.detection.warm_up import WarmUpMatcher, match_parts
 from pubsub_cluster.sigma_rules.logsources import LogSources
 from pubsub_cluster.system.memory import release_code_pages, release_memory
 
@@ -188,7 +188,8 @@ def _warn(text: str) -> None:
 def _indexed(book: RuleBook) -> EngineMatcher:
     from pubsub_cluster.embedded import Engine
 
-    engine = Engine(schema=book.schema, sampling=False)
+    # For Sigma rules, a build from sampled events costs more than it saves.
+    engine = Engine(schema=book.schema, sampling=not book.is_sigma)
     release_code_pages(COMPILER)
     matcher = EngineMatcher(engine, book)
     # The loaded rules live until exit, so exclude them from garbage collection.

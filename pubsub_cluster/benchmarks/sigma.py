@@ -30,13 +30,13 @@ from pubsub_cluster.benchmarks.runner import (
 )
 from pubsub_cluster.benchmarks.sigma_naive import NaiveRules, from_text, read_events
 from pubsub_cluster.benchmarks.sigma_sqlite import GATE, SqliteRun, queries_of
+from pubsub_cluster.detection.detector import Detector
+from pubsub_cluster.detection.matching import EngineMatcher
+from pubsub_cluster.detection.rules import BookRule, RuleBook, read_book
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.readers import BadLine, Reader, parse_line
-from pubsub_cluster.sigma_rules.detection.detector import Detector
-from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
-from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook, read_book
 from pubsub_cluster.sigma_rules.rules import load_rules
 
 FROZEN = ROOT / "tests" / "data" / "sigma-matches.txt"

@@ -27,13 +27,13 @@ from pubsub_cluster.benchmarks.runner import (
     benchmark,
     option,
 )
+from pubsub_cluster.detection.rules import RuleBook, read_book
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.needles import TEXT_START, TEXT_STOP, needles_of
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers import Reader
 from pubsub_cluster.shm.index.layout import frozen
-from pubsub_cluster.sigma_rules.detection.rules import RuleBook, read_book
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.cache import TextCache
 from pubsub_cluster.workers.strings.search import TextSearch

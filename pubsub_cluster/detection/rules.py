@@ -18,6 +18,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import CallerError, ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.detection.event_form import EventForm
 from pubsub_cluster.language.dialects import dialect_of
 from pubsub_cluster.language.dialects.exports import is_filter_criteria
 from pubsub_cluster.language.expression import And, Expression
@@ -33,7 +34,6 @@ from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
 from pubsub_cluster.readers.encodings import detect_encoding
 from pubsub_cluster.readers.rules.file_kinds import YAML_SUFFIXES, is_sigma_text
-from pubsub_cluster.sigma_rules.detection.event_form import EventForm
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 
@@ -141,7 +141,7 @@ class RuleBook:
         """
         if not self.is_sigma:
             return EventForm(None, renamed, schema=self.schema)
-        from pubsub_cluster.sigma_rules.detection.projection import atoms_of
+        from pubsub_cluster.detection.projection import atoms_of
 
         read = {
             name

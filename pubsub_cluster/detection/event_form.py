@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
+from pubsub_cluster.detection.projection import (
+    roots_of,
+)
+from pubsub_cluster.detection.renaming import renamed_event
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.reference.naive import Values
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.readers.blocks import parse_line
-from pubsub_cluster.sigma_rules.detection.projection import (
-    roots_of,
-)
-from pubsub_cluster.sigma_rules.detection.renaming import renamed_event
 from pubsub_cluster.sigma_rules.events import Normaliser, foreign_names, with_sigma_names
 
 if TYPE_CHECKING:

@@ -19,17 +19,17 @@ import msgspec
 
 from pubsub_cluster.base.errors import EventError, LimitError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.language.schema import EMPTY_SCHEMA
-from pubsub_cluster.readers.blocks import Block, OnBad, parse_line
-from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
-from pubsub_cluster.sigma_rules.detection.projection import (
+from pubsub_cluster.detection.event_form import Event, EventForm
+from pubsub_cluster.detection.projection import (
     Projection,
     SourceClass,
     lines_to_take_whole,
     roots_of,
     text_of,
 )
+from pubsub_cluster.language.expression import Expression
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.readers.blocks import Block, OnBad, parse_line
 
 if TYPE_CHECKING:
     from pubsub_cluster.workers.events.line_projector import LineProjector

@@ -1,46 +1,36 @@
 """Adapts the embedded engine for `Detector`.
 
-One layout is built before the first event. Rules are separated mainly by the equalities in their gates, so
-rebuilding from sampled events would cost more than it saves.
+Subscriptions are indexed with a sample of the first block, and from then on as in any engine. Sigma rules are
+separated mainly by the equalities in their gates, so they are indexed before the first event.
 """
 
 from __future__ import annotations
 
 from itertools import pairwise
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.detection.detector import Answer
+from pubsub_cluster.detection.event_form import Event
+from pubsub_cluster.detection.rules import RuleBook
 from pubsub_cluster.language.syntax.json_form import expression_to_json
-from pubsub_cluster.sigma_rules.detection.detector import Answer
-from pubsub_cluster.sigma_rules.detection.event_form import Event
-from pubsub_cluster.sigma_rules.detection.rules import RuleBook
 
-
-class EngineLike(Protocol):
-    """What is needed of `pubsub_cluster.Engine`."""
-
-    def subscribe(self, expression: Any) -> dict[str, Any]:
-        """Make a subscription."""
-
-    def rebuild(self) -> int:
-        """Build a layout."""
-
-    def publish(self, batch: Any) -> Any:
-        """Match a batch."""
+if TYPE_CHECKING:
+    from pubsub_cluster.embedded import Engine
 
 
 class EngineMatcher:
-    """Matches events of a run; see `pubsub_cluster.sigma_rules.detection.detector.Matcher`.
+    """Matches events of a run; see `pubsub_cluster.detection.detector.Matcher`.
 
     Parameters
     ----------
-    engine : EngineLike
+    engine : Engine
         New, without subscriptions.
     book : RuleBook
         A rule that the engine refuses is moved to its refused ones.
     """
 
-    def __init__(self, engine: EngineLike, book: RuleBook) -> None:
+    def __init__(self, engine: Engine, book: RuleBook) -> None:
         self._engine = engine
         self._position: dict[int, int] = {}
         position = 0
@@ -52,7 +42,8 @@ class EngineMatcher:
                 continue
             self._position[int(made["handle"])] = position
             position += 1
-        engine.rebuild()
+        if book.is_sigma:
+            engine.rebuild()
 
     def __call__(self, events: list[Event]) -> Answer:
         """Return the matches of each event."""

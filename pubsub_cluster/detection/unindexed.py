@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache
 
+from pubsub_cluster.detection.projection import CLASSES_MAX, conjuncts, reads_only
 from pubsub_cluster.language.expression import And, Atom, Expression, Operator, Or
 from pubsub_cluster.language.reference.naive import Test, Values, compile_expression
 from pubsub_cluster.language.values import fold
-from pubsub_cluster.sigma_rules.detection.projection import CLASSES_MAX, conjuncts, reads_only
 
 _GATE_NAMES = frozenset({"Channel", "EventID"})
 _LITERAL = frozenset({Operator.EQ, Operator.IN, Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS})

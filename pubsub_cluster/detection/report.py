@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from pubsub_cluster.sigma_rules.detection.rules import BookRule, level_rank
+from pubsub_cluster.detection.rules import BookRule, level_rank
 
 
 class RuleTotal(NamedTuple):

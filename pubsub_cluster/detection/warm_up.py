@@ -9,12 +9,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.detection.detector import Answer, Matcher
+from pubsub_cluster.detection.event_form import Event
+from pubsub_cluster.detection.rules import BookRule, RuleBook
+from pubsub_cluster.detection.unindexed import UnindexedRules
 from pubsub_cluster.language.events import EventReader
 from pubsub_cluster.language.expression import Expression
-from pubsub_cluster.sigma_rules.detection.detector import Answer, Matcher
-from pubsub_cluster.sigma_rules.detection.event_form import Event
-from pubsub_cluster.sigma_rules.detection.rules import BookRule, RuleBook
-from pubsub_cluster.sigma_rules.detection.unindexed import UnindexedRules
 
 INTERPRETED_S_PER_RULE = 0.001
 """About what indexing a rule takes, so interpreting first at most doubles the time to an index."""

@@ -13,6 +13,10 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import check_limit
+from pubsub_cluster.detection import projection as projection_module
+from pubsub_cluster.detection.detector import Answer, Detector
+from pubsub_cluster.detection.event_form import Event, EventForm
+from pubsub_cluster.detection.projection import Projection
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import Atom, Expression, Operator
 from pubsub_cluster.language.reference.naive import NaiveMatcher, Test, compile_expression
@@ -21,10 +25,6 @@ from pubsub_cluster.language.syntax.json_form import expression_from_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.values import fold
 from pubsub_cluster.readers import BadLine, Block, parse_line
-from pubsub_cluster.sigma_rules.detection import projection as projection_module
-from pubsub_cluster.sigma_rules.detection.detector import Answer, Detector
-from pubsub_cluster.sigma_rules.detection.event_form import Event, EventForm
-from pubsub_cluster.sigma_rules.detection.projection import Projection
 from pubsub_cluster.sigma_rules.events import Normaliser, normalise
 from tests.support.vectors import load_vectors
 
@@ -306,7 +306,7 @@ def test_classes_with_many_candidates_use_up_the_budget(gate_tests: list[Express
 
 
 def test_projection_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pubsub_cluster.sigma_rules.detection.detector.REMEMBERED_MAX", 2)
+    monkeypatch.setattr("pubsub_cluster.detection.detector.REMEMBERED_MAX", 2)
     events = [{"channel": "p", "n": n} for n in (1, 2, 3, 4, 5, 6, 1, 6)]
     found, _, naive, detector = run(RULES, lines_of(*events), per_block=1)
     assert [line for line, _ in found] == [6, 8]

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.detection.matching import EngineMatcher
+from pubsub_cluster.detection.rules import RuleBook
+from pubsub_cluster.detection.warm_up import WarmUpMatcher
 from pubsub_cluster.embedded import Engine
 from pubsub_cluster.language.syntax.text_form import parse_text
-from pubsub_cluster.sigma_rules.detection.matching import EngineMatcher
-from pubsub_cluster.sigma_rules.detection.rules import RuleBook
-from pubsub_cluster.sigma_rules.detection.warm_up import WarmUpMatcher
 
 
 @pytest.mark.parametrize("refuses", [False, True])
