@@ -369,6 +369,7 @@ class Components:
             "not_remembered": sum(one["not_remembered"] for one in self.durable.memory.totals.values()),
             "dead_letters": self.durable.outbox.died_count,
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,
+            "no_room": self.resources.own_counters()["changes_without_room"],
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,
             "long_turns": self.turn.long_count,

@@ -73,6 +73,7 @@ COORDINATOR_COUNTERS = (
     "worker_restarts",
     "tuner_restarts",
     "generations",
+    "changes_without_room",
 )
 _lives = itertools.count(1)  # incarnations in this process; a restore starts a new one
 WORKER_COUNTERS = ("tasks", "events", "busy_us", "fallback_events")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, check_label, qualified, tenant_of
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
@@ -101,13 +102,19 @@ class ChangeHandler:
         errors = [result["error"] for result in fields["results"] if not result["ok"]]
         for error in errors:
             self.refusals.add("changes", error["code"], error["condition"])
+            self._count_if_full(error)
         self.resources.count.add("changes_applied", len(fields["results"]) - len(errors))
         self.frontend.send(identity, reply.frames(request))
+
+    def _count_if_full(self, error: dict[str, Any]) -> None:
+        if error["code"] == SegmentError.code or "pool" in error:
+            self.resources.count.add("changes_without_room", 1)
 
     def _answer_apply(self, key: Key, fields: dict[str, Any]) -> None:
         self.resources.count.add("changes_applied", fields.pop("applied_count"))
         if (error := fields.pop("error")) is not None:
             self.refusals.add("requests", error.code, error.condition)
+            self._count_if_full(error.to_dict())
         reply = Reply(fields, error=error)
         identity, request = self.reply_cache.finish(key, reply, keep=error is None)
         self.frontend.send(identity, reply.frames(request))

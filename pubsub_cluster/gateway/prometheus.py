@@ -90,6 +90,7 @@ METRICS = (
             ("matches", "Pairs of an event and a subscription that it satisfies"),
             ("messages_refused", "Malformed client messages"),
             ("changes_applied", "Subscriptions added, updated and removed"),
+            ("changes_without_room", "Changes refused because shared memory or the catalogue was full"),
             ("notifications_sent", "Notifications sent to owners"),
             ("notifications_dropped", "Notifications dropped for slow receivers"),
             ("worker_restarts", "Worker restarts"),

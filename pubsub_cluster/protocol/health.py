@@ -21,6 +21,7 @@ INCIDENTS = {
     "not_remembered": "matches that queues could not remember at remembered_max, and will repeat",
     "dead_letters": "new dead letters",
     "write_failures": "failed writes",
+    "no_room": "changes refused because shared memory or the catalogue is full",
     "retained_lost": "retained events lost",
     "unresponsive_children": "unresponsive processes killed",
     "long_turns": "long turns of the coordinator, which held up all clients",

@@ -15,6 +15,7 @@ from pathlib import Path
 from pubsub_cluster import Client, Cluster
 from pubsub_cluster.base.errors import PubSubError, StartError
 from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.protocol.health import health
 from pubsub_cluster.shm.segments.lease import sweep_dead
 
 SHM = Path("/dev/shm")
@@ -60,6 +61,7 @@ def main() -> None:
                 break
         else:
             raise AssertionError("nothing was refused")
+        assert any("shared memory" in problem for problem in health(client.status()).problems)
         print("refused")
         assert matched(client, MOST) == good
         print("matched")
