@@ -1,12 +1,13 @@
 """Recovery at start-up, and scheduling of maintenance jobs.
 
-A snapshot is due when changes pause, or when replaying them would slow a restart. Clients request backups,
-restores and verifications and poll them with `job`. Jobs run one at a time in a child process, so they do not
-block the event loop.
+A snapshot is due when changes pause, when replaying them would slow a restart, or when large ones have filled
+the log with dead data. Clients request backups, restores and verifications and poll them with `job`. Jobs run
+one at a time in a child process, so they do not block the event loop.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import random
@@ -60,6 +61,7 @@ from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODU
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS
+from pubsub_cluster.tuner.dead_bytes import USUAL_ROW_BYTES, is_worth_reclaiming
 
 REST_S = 2.0
 TAIL_WHILE_CHANGING = 10
@@ -68,6 +70,9 @@ TAIL_WHILE_CHANGING = 10
 WORK_SHARE = 10
 """Minimum interval between snapshots, as a multiple of the last one's duration. It is waived when the
 catalogue grows by the snapshot threshold, as in a bulk load, because replay is far slower than loading."""
+
+HURRY_FACTOR = 2
+"""`WORK_SHARE` is also waived when the log has this many times the dead bytes that call for a snapshot."""
 
 CACHE_SHARE = 1 / 20
 """A snapshot is also due if the layout covers this share of the live rows more than the cached one.
@@ -139,6 +144,8 @@ class MaintenanceService:
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
         self._needs_check = False
+        self._snapshot_rows = 0
+        self._snapshot_log_bytes = self._job_log_bytes = 0  # the log's `passed_bytes` when they began
         self._cached_version = self._cached_rows = (
             0  # of the layout that the last snapshot was asked to cache
         )
@@ -193,7 +200,7 @@ class MaintenanceService:
                 if isinstance(error, SegmentError)
                 else "Start with limits at least as large as those the subscriptions were created with.",
             ) from error
-        self.snapshot_version = snapshot.facts.version
+        self.snapshot_version, self._snapshot_rows = snapshot.facts.version, self.registry.live_count
 
     def _cache_of(self, snapshot: Snapshot | None) -> CachedIndex | None:
         data_dir = self.resources.data_dir
@@ -311,8 +318,18 @@ class MaintenanceService:
         elif self._check_at_s is not None and now_s >= self._check_at_s:
             self._check_at_s = None
             self._start(Job(0, "check"), now_s)
-        elif self._snapshot_is_due(now_s):
+        elif self._snapshot_is_due(now_s) or self._log_has_dead_bytes(now_s):
             self._start(Job(0, "snapshot"), now_s)
+
+    def _log_has_dead_bytes(self, now_s: float) -> bool:
+        """Return whether few but large changes call for a snapshot, which lets the log be compacted."""
+        tail = self.registry.version - self.snapshot_version
+        if now_s < self._not_before_s or tail <= self.registry.live_count - self._snapshot_rows:
+            return False  # a change that adds a subscription supersedes nothing
+        dead_bytes = self.store.passed_bytes - self._snapshot_log_bytes - USUAL_ROW_BYTES * tail
+        if now_s < self._rests_until_s:
+            dead_bytes //= HURRY_FACTOR
+        return is_worth_reclaiming(dead_bytes, dead_bytes + self.snapshot.get("size_bytes", 0))
 
     def _snapshot_is_due(self, now_s: float) -> bool:
         registry = self.registry
@@ -355,6 +372,7 @@ class MaintenanceService:
     def _task(self, job: Job) -> MaintenanceTask:
         catalogue, generation = self.resources.catalogue, self.scheduler.generations[self.scheduler.current]
         is_cached = job.kind == "snapshot" and self._layout_to_cache() is not None
+        self._job_log_bytes = self.store.passed_bytes
         if is_cached:
             self._cached_version, self._cached_rows = generation.version, generation.base_counts[0]
         return MaintenanceTask(
@@ -419,6 +437,7 @@ class MaintenanceService:
             self._check_at_s = now_s  # brings the damage into the status
         if job.kind == "snapshot":
             self.snapshot_version, self.snapshot = answer["version"], {**answer, "seconds": job.seconds}
+            self._snapshot_rows, self._snapshot_log_bytes = answer["subscriptions"], self._job_log_bytes
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
         if job.kind == "restore":
             self.restoring = job  # continued by `exchange`
@@ -447,9 +466,6 @@ class MaintenanceService:
             self._not_before_s = now_s + FAILURE_PAUSE_S
 
     def _failed(self, job: Job, error: dict[str, Any], now_s: float) -> None:
-        if error["code"] == SegmentError.code and job.attempts < ATTEMPTS_MAX:  # the layout was swapped
-            self._again(job)
-            return
         job.state, job.error = "failed", error
         if job.kind != "check" and error["condition"] == UNREADABLE_LOG:
             self._check_at_s = now_s  # counts the damage
@@ -513,7 +529,14 @@ def _anonymous_file() -> IO[bytes]:
 
 def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a maintenance process; raises `OSError` on failure."""
-    with _anonymous_file() as file:  # a pipe could block
+    with _anonymous_file() as file, contextlib.ExitStack() as opened:  # a pipe could block
+        descriptors = {}
+        if kind in ("snapshot", "verify"):
+            # Opened here, because compactions can replace them faster than a process starts.
+            for name in filter(None, (task.catalogue, task.layout)):
+                with contextlib.suppress(FileNotFoundError):  # the process reports it
+                    descriptors[name] = opened.enter_context(Path(SHM_DIRECTORY, name).open("rb")).fileno()
+            task = msgspec.structs.replace(task, descriptors=descriptors)
         file.write(msgspec.json.encode(task))
         file.seek(0)
         module = VERIFIER_MODULE if kind == "verify" else MAINTENANCE_MODULE
@@ -523,6 +546,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
             stdout=subprocess.PIPE,
             env=child_environment(),
             process_group=0,
+            pass_fds=tuple(descriptors.values()),
         )
     lower_child_priority(process.pid, MAINTENANCE_NICENESS)
     return process

@@ -34,6 +34,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
 from pubsub_cluster.shm.index.layout import attach_layout
+from pubsub_cluster.shm.segments.segment import inherited_segments
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, leave, lower_priority, tie_to_parent
@@ -148,6 +149,7 @@ def main(do: Callable[[MaintenanceTask], dict[str, Any]] = do, argv: list[str] |
     configure_logging("maintenance")
     try:
         task = msgspec.json.decode(sys.stdin.buffer.read(), type=MaintenanceTask)
+        inherited_segments.update(task.descriptors)
         answer = do(task)
         body = {"ok": True, "done": _with_damage(answer, task) if task.kind == "verify" else answer}
     except PubSubError as error:

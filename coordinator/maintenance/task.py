@@ -41,6 +41,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         Whether a backup gets accounts and webhook secrets, or a restore may take accounts.
     layout_summary : dict or None
         The tuner's summary of `layout`, if a snapshot is to cache that.
+    descriptors : dict of str to int
+        Of the segments, by name; the process inherits them.
     """
 
     kind: str
@@ -62,6 +64,7 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     credentials: bool = True
     queues_max: int = INT64_MAX
     layout_summary: dict[str, Any] | None = None
+    descriptors: dict[str, int] = {}
 
     @property
     def store_path(self) -> Path:

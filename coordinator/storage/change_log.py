@@ -154,6 +154,8 @@ class ChangeLog:
         The end of the log when it was opened.
     marks : Watermarks
     health : StoreHealth
+    passed_bytes : int
+        The size of the changes that were replayed or committed since it was opened.
     was_interrupted : bool
         The previous run did not close the log.
     """
@@ -164,6 +166,7 @@ class ChangeLog:
         self.was_interrupted = self._file.has_wal()
         self.health = self._file.health
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread
+        self.passed_bytes = self._replayed_version = 0
         self._next_group_id = 1
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         with self._file.explained("opened"), contextlib.closing(self._connect()) as connection:
@@ -199,6 +202,8 @@ class ChangeLog:
                     change for change in decode_changes(row.body, self.path) if change.version > after
                 ]
                 reached = row.last_version
+                if reached > max(after, self._replayed_version):  # a start may read the log twice
+                    self.passed_bytes, self._replayed_version = self.passed_bytes + len(row.body), reached
             if reached < expected:
                 raise DamagedError(f"the versions {reached + 1} to {expected} are missing")
 
@@ -327,6 +332,7 @@ class ChangeLog:
                     self._file.admit(self._connection, size_bytes)
                     _write(self._connection, rows)
                 self._last_version = rows[-1].last_version
+                self.passed_bytes += size_bytes
                 self.marks.committed(self._last_version)
             except StoreError as error:
                 self._failure = error

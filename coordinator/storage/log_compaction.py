@@ -46,7 +46,9 @@ from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.system.fault_points import fault_point
 
 DEAD_SHARE_MIN = 0.2
-DEAD_MIN = 1_000
+DEAD_MIN, DEAD_BYTES_MIN = 1_000, 1 << 19
+MERGED_BYTES = 1 << 20
+"""Rows are merged only up to this size, because reading one change reads its whole row."""
 PAUSE_S = 0.01
 
 
@@ -68,6 +70,8 @@ class LiveChanges(NamedTuple):
         Of the live subscriptions.
     damage : list of Damage
         Records that could not be read. If there are any, the other fields are incomplete.
+    total_bytes, live_bytes : int
+        Of the expressions and metadata of all changes, and of the live ones.
     """
 
     version: int
@@ -77,6 +81,8 @@ class LiveChanges(NamedTuple):
     next_handle: int
     details: Details
     damage: list[Damage]
+    total_bytes: int
+    live_bytes: int
 
     def check(self) -> None:
         """Raise `DamagedError` unless every record was read."""
@@ -116,10 +122,11 @@ def _rows_until(connection: sqlite3.Connection, version: int) -> Iterator[Row | 
 def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> LiveChanges:
     """Scan the log up to `version` and return its live changes."""
     damage: list[Damage] = []
-    facts = array("q")
+    facts, sizes = array("q"), array("I")
     details = Details()
     for _, changes in groups(connection, path, version, damage):
         facts.extend([fact for one in changes for fact in (one.handle, one.version, one.operation)])
+        sizes.extend(map(_size_bytes, changes))
         details.follow(changes)
     handle, number, operation = np.array(facts, np.int64).reshape(-1, 3).T
     order = np.lexsort((number, handle))
@@ -134,7 +141,13 @@ def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> Li
         max(int(handle.max(initial=0)), read_state(connection, LogState).handle) + 1,
         details,
         damage,
+        sum(sizes),
+        int(np.asarray(sizes)[live].sum()),
     )
+
+
+def _size_bytes(change: Change) -> int:
+    return len(change.expression or b"") + len(change.metadata or b"")
 
 
 def kept_groups(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> Iterator[list[Change]]:
@@ -158,7 +171,7 @@ def _kept(changes: list[Change], found: LiveChanges) -> list[Change]:
 
 
 def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> int:
-    """Delete superseded changes if there are enough of them; return the number deleted.
+    """Delete superseded changes if they are many or large; return the number deleted.
 
     Raises
     ------
@@ -167,7 +180,10 @@ def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> i
     """
     found.check()
     dead = found.total - len(found.live)
-    if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total):
+    are_large = found.total_bytes - found.live_bytes >= max(
+        DEAD_BYTES_MIN, DEAD_SHARE_MIN * found.total_bytes
+    )
+    if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total) and not are_large:
         return 0
     connection.execute("PRAGMA synchronous = NORMAL")  # only write order matters here
     for row in _merged_rows(connection, path, found):
@@ -179,7 +195,7 @@ def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> i
 
 def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> Iterator[Row]:
     """Yield rows that each replace a run of adjacent rows, and cover the same versions."""
-    first = reached = run_count = 0
+    first = reached = run_count = waiting_bytes = 0
     waiting: list[Change] = []
     # One query per row, so that the log can be modified meanwhile.
     while row := next(map(intact, select_rows(connection, "WHERE first_version = ?", reached + 1)), None):
@@ -187,9 +203,8 @@ def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges)
             break
         changes = decode_changes(row.body, path)
         kept = _kept(changes, found)
-        if (
-            len(kept) == len(changes) and not waiting and len(kept) >= GROUP_CHANGES // 2
-        ):  # nothing to compact
+        is_full = len(kept) >= GROUP_CHANGES // 2 or len(row.body) >= MERGED_BYTES // 2
+        if len(kept) == len(changes) and not waiting and is_full:  # nothing to compact
             if run_count:
                 yield Row(first, reached, encode_changes(waiting))
             reached, run_count = row.last_version, 0
@@ -197,9 +212,10 @@ def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges)
         first = first if run_count else row.first_version
         reached, run_count = row.last_version, run_count + 1
         waiting += kept
-        if len(waiting) >= GROUP_CHANGES or run_count >= GROUP_CHANGES:
+        waiting_bytes += sum(map(_size_bytes, kept))
+        if max(len(waiting), run_count) >= GROUP_CHANGES or waiting_bytes >= MERGED_BYTES:
             yield Row(first, reached, encode_changes(waiting))
-            waiting, run_count = [], 0
+            waiting, run_count, waiting_bytes = [], 0, 0
     if run_count:
         yield Row(first, reached, encode_changes(waiting))
 

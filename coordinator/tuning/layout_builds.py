@@ -30,10 +30,12 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.expiry import expired_share
 from pubsub_cluster.shm.index.layout import LAYOUT_INFO, layout_lengths, move_layout
+from pubsub_cluster.shm.segments.owner import free_shared_bytes
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
+from pubsub_cluster.tuner.dead_bytes import catalogue_bytes
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -204,8 +206,14 @@ class LayoutBuildService:
         """Report applied changes to the rebuild policy."""
         registry = self.registry
         newly, self._removed_seen = registry.removed_in_base - self._removed_seen, registry.removed_in_base
-        rows = registry.catalogue.counts().rows
-        self.tuner.policy.changed(rows, time.monotonic(), newly, registry.dead_count)
+        counts, policy = registry.catalogue.counts(), self.tuner.policy
+        policy.changed(counts.rows, time.monotonic(), newly, registry.dead_count)
+        if not registry.dead_count:
+            policy.dead_bytes.all_live()
+            return
+        policy.dead_bytes.grown(catalogue_bytes(counts), counts.rows)
+        if policy.dead_bytes.estimate and (free_bytes := free_shared_bytes()) is not None:
+            policy.free_bytes = free_bytes
 
     @fault_point("epoch.built")
     def _built(self, message: wire.Built) -> None:

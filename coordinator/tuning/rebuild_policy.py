@@ -10,11 +10,13 @@ built eventually, because recurring constants then enter the layout.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from pubsub_cluster.coordinator.tuning.event_drift import EventDrift
+from pubsub_cluster.tuner.dead_bytes import DeadBytes, is_worth_reclaiming
 from pubsub_cluster.tuner.policy import DOUBTFUL_BUILDS, BuildPolicy
 
 DELTA_COST_SHARE_MAX = 0.10
@@ -84,6 +86,8 @@ class RebuildPolicy(BuildPolicy):
     build_s: float = 0.0
     removed_since_build: int = 0
     dead_rows: int = 0
+    dead_bytes: DeadBytes = field(default_factory=DeadBytes)
+    free_bytes: float = math.inf  # of shared memory
     expired_share: float = 0.0
     reclaim_from_s: float = 0.0
     asked: bool = False
@@ -118,6 +122,7 @@ class RebuildPolicy(BuildPolicy):
         """A build has begun."""
         self.asked = False
         self.drift.build_started()
+        self.dead_bytes.copy_started()
         self.built_sample_count = self.sample_count
         self.sampled_since_build = 0
         self.removed_since_build = 0
@@ -134,6 +139,8 @@ class RebuildPolicy(BuildPolicy):
             return False
         if self.asked:
             return self.dead_rows > 0
+        if is_worth_reclaiming(self.dead_bytes.estimate, self.dead_bytes.size_bytes, self.free_bytes):
+            return True
         is_at_rest = now_s - self.changed_at_s >= RECLAIM_REST_S
         share = RECLAIM_REST_SHARE if is_at_rest else RECLAIM_SHARE
         return self.dead_rows >= max(RECLAIM_ROWS_MIN, share * self.rows)

@@ -177,6 +177,7 @@ class TunerState:
     def moved(self) -> None:
         """A new epoch is active."""
         self.epoch_failures = 0
+        self.policy.dead_bytes.moved()
 
     def _pause_epochs(self, now_s: float) -> None:
         self.epoch_failures += 1

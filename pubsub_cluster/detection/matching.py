@@ -48,6 +48,7 @@ class EngineMatcher:
     def __call__(self, events: list[Event]) -> Answer:
         """Return the matches of each event."""
         found = self._engine.publish(events)
+        assert found.offsets is not None and found.handles is not None
         offsets, positions = found.offsets.tolist(), self._position
         handles = found.handles.tolist()
         matches = [[positions[handle] for handle in handles[first:stop]] for first, stop in pairwise(offsets)]

@@ -18,9 +18,10 @@ _decode = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 class Sources:
-    """An append-only list of expressions, each as JSON bytes."""
+    """An append-only list of expressions, each as JSON bytes; `size_bytes` is what they take."""
 
     def __init__(self, expressions: Iterable[bytes] = ()) -> None:
+        self.size_bytes = 0
         self._blocks: list[bytes] = []
         self._tail: list[bytes] = []
         for expression in expressions:
@@ -30,8 +31,10 @@ class Sources:
         """Add the expression of the next row."""
         if len(self._tail) == BLOCK_ROWS:
             self._blocks += [zlib.compress(msgspec.msgpack.encode(self._tail), 1)]
+            self.size_bytes += len(self._blocks[-1]) - sum(map(len, self._tail))
             self._tail = []
         self._tail.append(expression)
+        self.size_bytes += len(expression)
 
     def __len__(self) -> int:
         return BLOCK_ROWS * len(self._blocks) + len(self._tail)
@@ -56,6 +59,7 @@ class Sources:
         """Return a copy that another thread may read while this one grows; it shares the blocks."""
         copied = Sources()
         copied._blocks, copied._tail = list(self._blocks), list(self._tail)
+        copied.size_bytes = self.size_bytes
         return copied
 
     def encoded(self) -> bytes:
@@ -67,6 +71,7 @@ class Sources:
         """Return the sources that were `encoded`."""
         made = Sources()
         made._blocks, made._tail = msgspec.msgpack.decode(data, type=tuple[list[bytes], list[bytes]])
+        made.size_bytes = len(data)
         return made
 
     def _block(self, number: int) -> list[bytes]:

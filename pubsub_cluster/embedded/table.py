@@ -35,6 +35,7 @@ from pubsub_cluster.shm.catalogue.store import CatalogueStore, capacity_for, row
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.system.memory import collection_paused
+from pubsub_cluster.tuner.dead_bytes import DeadBytes, catalogue_bytes, is_worth_reclaiming
 
 DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
@@ -95,6 +96,7 @@ class SubscriptionTable:
         self.upkeep = Upkeep(locks)
         self.next_index: Callable[[], NextIndex | None] = lambda: None
         self._compact_from = 0  # a version; keeps a failed compaction from being repeated at once
+        self._dead_bytes = DeadBytes()
         self.live_max = min(rows_max, limits.subscriptions_max)
         self._room_rows = ROOM_ROWS_FIRST
         catalogue = CatalogueWriter(self._new_store(self._room_rows))
@@ -241,7 +243,14 @@ class SubscriptionTable:
             upkeep.advance(steps_s)
         live = self.registry.live_count
         dead = self._row_count - live
-        if dead < DEAD_ROWS_MIN or dead < DEAD_SHARE_MAX * live:
+        dead_bytes = self._dead_bytes
+        if not dead:
+            dead_bytes.all_live()
+            return
+        size_bytes = catalogue_bytes(self.registry.catalogue.counts()) + self.sources.size_bytes
+        dead_bytes.grown(size_bytes, self._row_count)
+        are_many = dead >= DEAD_ROWS_MIN and dead >= DEAD_SHARE_MAX * live
+        if not are_many and not is_worth_reclaiming(dead_bytes.estimate, size_bytes):
             return
         if upkeep.is_busy:
             if dead >= DEAD_SHARE_SLOWED * live:
@@ -253,6 +262,7 @@ class SubscriptionTable:
             upkeep.start(self._compaction(self._copy(), self.next_index()), self.reader)
 
     def _copy(self) -> TableCopy:
+        self._dead_bytes.copy_started()
         return TableCopy(self.registry, self.ids, self.sources, self._new_store(self._room_rows))
 
     def _compaction(self, copy: TableCopy, index: NextIndex | None) -> Job:
@@ -290,6 +300,7 @@ class SubscriptionTable:
             # No call from here to the epoch, so no signal handler can run in between.
             self.reader, self.ids, self.sources = copy.reader, copy.ids, copy.sources
             self._row_count, self.epoch = copy.counts.rows, epoch + 1
+            self._dead_bytes.moved()
             if index is not None:
                 replaced += index.install()
             yield

@@ -84,6 +84,10 @@ else:
     )
 
 
+inherited_segments: dict[str, int] = {}
+"""Descriptors from the parent process, by name. These segments can be attached even after their unlinking."""
+
+
 class _Memory(shared_memory.SharedMemory):
     """`SharedMemory` without a tracker, whose map outlives it as long as there are views."""
 
@@ -94,7 +98,12 @@ class _Memory(shared_memory.SharedMemory):
 
     def __init__(self, name: str, *, create: bool = False, size: int = 0) -> None:
         self._creates = create
-        _construct(self, name, create, size)
+        if name not in inherited_segments:
+            _construct(self, name, create, size)
+            return
+        self._name, self._fd = f"/{name}", os.dup(inherited_segments[name])
+        self._size = os.fstat(self._fd).st_size
+        self.protect()
 
     @property
     def descriptor(self) -> int:

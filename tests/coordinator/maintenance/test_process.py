@@ -12,7 +12,7 @@ from pubsub_cluster import _verification as verification
 from pubsub_cluster import attr, point, search
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.coordinator.maintenance import process
+from pubsub_cluster.coordinator.maintenance import jobs, process
 from pubsub_cluster.coordinator.maintenance.backup import prepare_restore, write_backup
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, live_changes
@@ -57,6 +57,22 @@ def test_maintenance_task_completes_on_a_replaced_catalogue(
         assert contents(replayed(tmp_path, with_snapshot=True)) == expected
     else:
         assert done["in_catalogue"] == len(expected) and not done["differences"]
+
+
+def test_a_catalogue_may_be_replaced_while_the_process_starts(tmp_path: Path) -> None:
+    writer = CatalogueWriter.create(current_owner("4d2a5c13"), Limits(subscriptions_max=1 << 14))
+    registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")
+    store.start()
+    change_at_random(registry, store, 50, 1)
+    store.close()
+    task = task_for(
+        tmp_path, registry, tmp_path, kind="snapshot", catalogue=writer.name, counts=tuple(writer.counts())
+    )
+    with jobs._spawned(task, task.kind) as child:
+        writer.unlink()
+        assert orjson.loads(child.communicate(timeout=100)[0])["ok"]
+    assert contents(replayed(tmp_path, with_snapshot=True)) == contents(registry)
+    writer.close()
 
 
 @pytest.mark.parametrize(("held", "is_intact"), [("red bike", True), ("red", False)])
