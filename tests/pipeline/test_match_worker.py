@@ -287,3 +287,19 @@ def test_the_plan_bundles_parts_that_fit(tmp_path: Path) -> None:
 def test_missing_layout_is_reported(tmp_path: Path) -> None:
     with pytest.raises(StoreError):
         engines.engine_of(Selection(str(tmp_path), 7, 0, (0,)))
+
+
+def test_answers_stay_the_same_when_the_layout_is_fitted_within_a_batch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pubsub_cluster.tuner.policy.BuildPolicy.price_s", 1e-9)
+    tuned = write_folder(tmp_path, SUBSCRIPTIONS, parts=2)
+    events = json_events([{"price": n % 200} if n % 701 else "no event" for n in range(5_500)])
+    answers = []
+    for is_untuned in (False, True):
+        engine = PartsEngine(tuned._replace(facts={"untuned": is_untuned}), (0, 1))
+        stored = engine.parts[0].engine.layout(1)
+        found = engine.match(events, 0)
+        assert (engine.parts[0].engine.layout(1) is not stored) == is_untuned
+        answers.append((found.event.tolist(), found.handle.tolist(), sorted(found.refused)))
+    assert answers[0] == answers[1] and len(answers[0][2]) == 8

@@ -20,6 +20,7 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.pipeline.matching.fitting import FITTED_ITEMS_MAX, GENERATION, FittedLayout
 from pubsub_cluster.pipeline.storage.shipping import Selection, received
 from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.files.layout_folder import LayoutGeneration, MappedPart, map_part
 from pubsub_cluster.tuner.builder import build_layout
@@ -30,6 +31,9 @@ from pubsub_cluster.workers.matching.visible import BatchRun
 
 EVENTS_PER_CALL_MAX = 16_384
 """Larger batches are no faster, and a call holds its events and matches in memory together."""
+
+TRIAL_EVENTS = 1_000
+"""The first large batch is matched in pieces of this size, so that a poor layout is replaced within it."""
 
 ENGINES_KEPT = 2
 """Engines cached per worker, for jobs with different layout folders that run side by side."""
@@ -96,6 +100,7 @@ class PartsEngine:
         mapped = [map_part(paths[idx]) for idx in part_idx]
         item_count = sum(one.catalogue.capacity.literals + one.catalogue.capacity.constants for one in mapped)
         follows_events = bool(generation.facts.get("untuned")) and item_count <= FITTED_ITEMS_MAX
+        self._is_on_trial = follows_events
         self.parts = [_Part(one, self.schema, follows_events) for one in mapped]
         self.attributes = frozenset().union(*(part.attributes for part in self.parts))
 
@@ -109,7 +114,14 @@ class PartsEngine:
         at_us : int
             Time at which validity windows are evaluated.
         """
-        pieces = [part.match(events, at_us, number) for number, part in enumerate(self.parts)]
+        slices = [(0, events)]
+        if self._is_on_trial and events.header["event_count"] > TRIAL_EVENTS:
+            self._is_on_trial, slices = False, list(pieces_of(events, TRIAL_EVENTS))
+        pieces = [
+            part.match(some, first, at_us, number)
+            for number, part in enumerate(self.parts)
+            for first, some in slices
+        ]
         if len(pieces) == 1:
             return pieces[0]
         if not pieces:
@@ -167,18 +179,20 @@ class _Part:
         buffers = pa.py_buffer(offsets.tobytes()), pa.py_buffer(text)
         return pa.LargeStringArray.from_buffers(len(rows), *buffers).cast(pa.string())
 
-    def match(self, events: Payload, at_us: int, number: int) -> BatchMatches:
-        """Match events; `number` is that of this part."""
+    def match(self, events: Payload, first: int, at_us: int, number: int) -> BatchMatches:
+        """Match events numbered from `first`; `number` is that of this part."""
         if (layout := self._fitted.layout_for(events, at_us)) is not self._attached:
             self.engine.attach_layout(GENERATION, layout)
             self._attached = layout
         run = BatchRun(self.engine, self.visibility, events, GENERATION, self.counts, self.version, at_us)
         batch = run.read()
-        refused: dict[int, PubSubError] = {**batch.refused, **events.refused}
+        refused: dict[int, PubSubError] = {
+            first + at: error for at, error in (batch.refused | events.refused).items()
+        }
         started_s, count = time.thread_time(), batch.event_count
         offsets, rows, _ = run.match(batch, None)
         self._fitted.policy.timed(count, time.thread_time() - started_s, 0.0)
-        event = np.repeat(np.arange(count), np.diff(offsets))
+        event = np.repeat(np.arange(first, first + count), np.diff(offsets))
         rows = rows.copy()  # the engine's own memory
         handle = self.catalogue.columns.handle[rows].astype(np.int64)
         return BatchMatches(event, np.full(len(rows), number, np.int32), rows, handle, refused)
