@@ -17,12 +17,14 @@ from dataclasses import dataclass, field
 
 from pubsub_cluster.coordinator.tuning.event_drift import EventDrift
 from pubsub_cluster.tuner.dead_bytes import DeadBytes, is_worth_reclaiming
-from pubsub_cluster.tuner.policy import DOUBTFUL_BUILDS, BuildPolicy
+from pubsub_cluster.tuner.policy import BuildPolicy
 
 DELTA_COST_SHARE_MAX = 0.10
 DELTA_ROWS_MIN = 256  # fewer changes get a build only for what they cost
 TASK_US = 100
 """A task this short is mostly overhead, which neither statistics nor indexing a few rows would save."""
+SAVED_SHARE = 0.25
+"""What pays for statistics, of the rest. As wall time, that includes waiting for a core and first uses."""
 SMALL_DELTA_S = 0.5
 SMALL_DELTA_TASK_US_MAX = 100_000
 """What a few rows must waste, and how much one task counts: its wall time may include a stalled worker."""
@@ -102,7 +104,7 @@ class RebuildPolicy(BuildPolicy):
         self.delta_us += SMOOTHING * (delta_us - self.delta_us)
         is_small = self.rows - self.base_rows < DELTA_ROWS_MIN
         wasted_us = min(max(delta_us - TASK_US, 0), SMALL_DELTA_TASK_US_MAX) if is_small else delta_us
-        self.spent(max(base_us + delta_us - TASK_US, 0) / 1e6, wasted_us / 1e6)
+        self.spent(SAVED_SHARE * max(base_us + delta_us - TASK_US, 0) / 1e6, wasted_us / 1e6)
 
     def changed(self, rows: int, now_s: float, removed: int = 0, dead_rows: int = 0) -> None:
         """Record the total and dead row counts, and the rows newly `removed` from the layout."""
@@ -186,7 +188,7 @@ class RebuildPolicy(BuildPolicy):
         if self.has_better_statistics():
             return "better statistics"
         is_new = self.sampled_since_build >= max(1, self.sample_count)  # the whole sample
-        if is_new and self.has_paid(DOUBTFUL_BUILDS) and age_s >= BUILD_TIME_FACTOR * self.build_s:
+        if is_new and self.has_paid() and age_s >= BUILD_TIME_FACTOR * self.build_s:
             return "new statistics"
         return None
 

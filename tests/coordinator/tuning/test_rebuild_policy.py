@@ -132,8 +132,8 @@ def test_statistics_are_refreshed_while_events_arrive() -> None:
     assert reason(policy, 201.0) == "new statistics"
 
 
-@pytest.mark.parametrize("task_us", [50, 400, 20_000])
-def test_builds_for_statistics_take_less_time_than_matching(task_us: int) -> None:
+@pytest.mark.parametrize("task_us", [50, 800, 20_000])
+def test_builds_for_statistics_take_a_fraction_of_matching_time(task_us: int) -> None:
     policy, build_count = built(100_000, sample=1), 0
     policy.build_s = policy.build_cpu_s = 3.0
     for second in range(1, 3_600):
@@ -145,7 +145,7 @@ def test_builds_for_statistics_take_less_time_than_matching(task_us: int) -> Non
             build_count += 1
             policy.started()
             policy.published(policy.rows, second)
-        assert 3.0 * build_count <= 10 * second * task_us / 1e6
+        assert 3.0 * build_count <= 10 * second * task_us / 1e6 / 4
     assert bool(build_count) == (task_us > 50)
 
 
