@@ -263,7 +263,7 @@ class Coordinator:
         parts.announcer.tick(now_s)
         parts.reader_reports.tick(now_s)
         self._spawn_due(now_s)
-        parts.building.fold(parts.batches.clock_us, now_s)
+        parts.building.fold(parts.batches.clock, now_s)
         parts.building.form_groups(now_s)
         parts.maintenance.tick(now_s)
         parts.refusals.tick(now_s)

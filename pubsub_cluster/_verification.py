@@ -102,7 +102,9 @@ class _Verification:
         removed = is_removed(columns, slice(0, base_rows), version)
         covered = np.zeros(base_rows, np.bool_)
         covered[self._layout.row_catalogue] = True
-        missing = np.flatnonzero(~removed & ~covered).astype(np.int32)
+        windows = slice(self._counts.windows)
+        distant = columns.window_row[windows][columns.window_from[windows] >= self._layout.complete_until_us]
+        missing = np.setdiff1d(np.flatnonzero(~removed & ~covered), distant).astype(np.int32)
         for title, rows in (
             ("not in the layout", unexpired(columns, self._counts.windows, missing, self._task.clock_us)),
             ("removed but still in the layout", np.flatnonzero(removed & covered)),
@@ -165,6 +167,8 @@ class _Verification:
         candidates: list[tuple[str, dict[str, Any]]] = []
         clock_us = self._task.clock_us
         changes = [c for c in changes if c.valid_until is None or c.valid_until > clock_us]
+        if self._layout is not None:
+            changes = [c for c in changes if (c.valid_from or 0) < self._layout.complete_until_us]
         for change in changes:
             expression = self._expression(change)
             if change.enabled:

@@ -17,8 +17,10 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
-from pubsub_cluster.base.limits import INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.expiry import unexpired, without_distant
+from pubsub_cluster.shm.catalogue.rows import live_rows
 from pubsub_cluster.shm.index.blob import MANY_CLAUSES, MANY_KEYS
 from pubsub_cluster.shm.index.layout import LayoutArrays, freeze_layout, layout_info
 from pubsub_cluster.system.memory import release_memory
@@ -68,6 +70,7 @@ def build_layout(
     constants: CostConstants | None = None,
     max_bytes: int | None = None,
     now_us: int = INT64_MIN,
+    horizon_us: int = INT64_MAX,
 ) -> LayoutArrays:
     """Build a layout of all rows below ``counts.rows`` that are not removed at `version`.
 
@@ -92,13 +95,19 @@ def build_layout(
         Size limit for the tables and clusters that the greedy algorithm chooses.
     now_us : int, optional
         Rows that have expired by then are left out, so the layout must not be used for an earlier time.
+    horizon_us : int, optional
+        Rows whose validity begins then or later may be left out; see `LayoutView.complete_until_us`.
 
     Returns
     -------
     LayoutArrays
         Read-only arrays in private memory.
     """
-    work = prepare(catalogue, counts, version, sample, now_us)
+    rows = unexpired(
+        catalogue.columns, counts.windows, live_rows(catalogue.columns, counts.rows, version), now_us
+    )
+    rows, complete_until_us = without_distant(catalogue.columns, counts.windows, rows, horizon_us)
+    work = prepare(catalogue, counts, version, sample, rows)
     source, spaces, tests, predicates = work.source, work.spaces, work.tests, work.predicates
     chosen = _choose(work, configuration, constants, max_bytes)
     indexed = _index(work, chosen, partition_count)
@@ -115,6 +124,7 @@ def build_layout(
                 indexed.entry_count_max,
                 predicates.flag_count,
                 indexed.has_fronts,
+                complete_until_us,
             ),
             attribute_catalogue=work.attribute_id,
             **spaces._asdict(),

@@ -146,6 +146,7 @@ class BuildLayout(msgspec.Struct, tag="fold", frozen=True):
     now_us: int = INT64_MIN
     can_wait: bool = False
     has_drifted: bool = False
+    horizon_us: int = INT64_MAX  # as for `build_layout`
 
 
 class Built(msgspec.Struct, tag="built", frozen=True):

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from statistics import median
 
+from pubsub_cluster.base.limits import INT64_MAX
+
 BUILD_S_MIN = 0.05
 BUILD_S_PER_ROW = 2e-6
 """The assumed cost of a layout that was loaded, not built."""
@@ -34,6 +36,9 @@ DOUBTFUL_BUILDS = 4.0
 MATCHED_BUILDS = 50.0
 """Any change is indexed after matching for this many build times."""
 BACKOFF = 4.0
+
+LEAD_US = 3_600_000_000
+"""Rows are indexed so long before their validity begins. A build takes those of twice that time."""
 
 WINDOW_CALLS, WINDOW_CALLS_MIN = 7, 3
 NOISE_FACTOR = 1.5
@@ -70,6 +75,7 @@ class BuildPolicy:
     wasted_s: float = 0.0
     _drift_builds: float = WASTED_BUILDS * BACKOFF
     _expiry_builds: float = 1.0
+    _lead_factor: int = 2
     _count_expired_at_s: float = 0.0
     # By order of magnitude of the batch size, on which the time per event depends.
     _windows: dict[int, list[tuple[float, float, int]]] = field(default_factory=dict)
@@ -113,6 +119,18 @@ class BuildPolicy:
     def looked_back(self) -> None:
         """Record that expired rows were needed again; they are then left out ever more rarely."""
         self._expiry_builds *= BACKOFF
+
+    def horizon_us(self, now_us: int) -> int:
+        """Return from when on a build may leave out the rows that are not valid yet."""
+        if now_us < 0:  # an injected clock before its first event; and a layout stores 0 for "never"
+            return INT64_MAX
+        return min(now_us + self._lead_factor * LEAD_US, INT64_MAX)
+
+    def reached_horizon(self) -> None:
+        """Record that left-out rows are due. If time runs faster than matching pays, builds look further."""
+        self._lead_factor = (
+            max(2, self._lead_factor // 2) if self.has_paid() else self._lead_factor * int(BACKOFF)
+        )
 
     def has_paid(self, builds: float = 1.0) -> bool:
         """Return whether matching has taken as long as so many builds."""

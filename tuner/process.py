@@ -21,7 +21,7 @@ import zmq
 
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError
-from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch import Payload, check_payload, decode_payload
@@ -241,6 +241,7 @@ class TunerLoop:
                 configuration=functools.partial(self._live.configure, has_drifted=request.has_drifted),
                 constants=self._constants,
                 now_us=request.now_us,
+                horizon_us=request.horizon_us,
             )
             if is_worth_preparing(arrays, catalogue):
                 # Imported only now, because it loads Numba.
@@ -251,6 +252,8 @@ class TunerLoop:
             cost: list[float] = arrays.partition_cost.tolist()
             constants = self._constants or DEFAULT_CONSTANTS
             summary = summarise(arrays, catalogue.attribute_name)
+            if arrays.complete_until_us < INT64_MAX:
+                summary["complete_until_us"] = arrays.complete_until_us
             columns, lengths = list(arrays), layout_lengths(arrays)
             del arrays
             segment = move_layout(columns, lengths, request.generation, self._owner)

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from pubsub_cluster.base.errors import SegmentError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MIN
@@ -25,6 +28,7 @@ from pubsub_cluster.coordinator.tuning.rebuild_policy import LOOK_INTERVAL_S
 from pubsub_cluster.coordinator.tuning.self_check import SelfCheck
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import BUILD_KEYS, Build, TunerState
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.index_cache import CachedIndex
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
@@ -36,6 +40,7 @@ from pubsub_cluster.system.log_setup import event
 from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 from pubsub_cluster.tuner.dead_bytes import catalogue_bytes
+from pubsub_cluster.tuner.policy import LEAD_US
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -59,6 +64,7 @@ class LayoutBuildService:
     def __post_init__(self) -> None:
         self._removed_seen = 0
         self._built_us = INT64_MIN  # the newest layout lacks the rows that had expired by then
+        self._complete_until_us = math.inf  # of the active layout
         self._count_expired_at_s = 0.0
         self.epochs = CatalogueCompactor(
             self.registry, self.scheduler, self._moved, self._failed, self.is_publishing
@@ -141,12 +147,14 @@ class LayoutBuildService:
         self.carry_out(self.scheduler.activate_pending())
         return True
 
-    def fold(self, clock_us: int, now_s: float) -> None:
+    def fold(self, clock: Clock, now_s: float) -> None:
         """Ask for a generation if one is due."""
         if self.epochs.busy:  # one after the other
             return
         if self.resources.config.engine != LAYOUT_ENGINE:  # it has no generations
             return
+        clock_us, policy = clock.last_us, self.tuner.policy
+        policy.has_rows_starting = self._complete_until_us <= clock.peek_us() + LEAD_US
         layout = self.scheduler.generations[self.scheduler.current]
         if layout.number and now_s >= self._count_expired_at_s:
             self._count_expired_at_s = now_s + LOOK_INTERVAL_S
@@ -158,6 +166,8 @@ class LayoutBuildService:
         request = self.tuner.fold(self.registry.catalogue, *moment, pending, now_s)
         if request is not None:
             self._built_us = clock_us
+            if not clock.is_injected:  # that one may jump at any batch, with no time for a build
+                request = msgspec.structs.replace(request, horizon_us=policy.horizon_us(clock.peek_us()))
             self.backend.send_tuner(request)
 
     def form_groups(self, now_s: float) -> None:
@@ -184,6 +194,7 @@ class LayoutBuildService:
         self.resources.count.add("generations", 1)
         base_rows = self.scheduler.generations[generation].base_counts[0]
         self.registry.base_rows = base_rows
+        self._complete_until_us = self.tuner.summary.get("complete_until_us", math.inf)
         self.tuner.policy.published(base_rows, time.monotonic())
         extra = event("swapped", generation=generation, rows=base_rows)
         log.info("swapped to index generation %d: rows=%d", generation, base_rows, extra=extra)

@@ -91,6 +91,7 @@ class RebuildPolicy(BuildPolicy):
     dead_bytes: DeadBytes = field(default_factory=DeadBytes)
     free_bytes: float = math.inf  # of shared memory
     expired_share: float = 0.0
+    has_rows_starting: bool = False  # soon, and the layout lacks them
     reclaim_from_s: float = 0.0
     asked: bool = False
     samples_count: bool = True
@@ -158,6 +159,8 @@ class RebuildPolicy(BuildPolicy):
         """
         if self.asked:
             return "asked for"
+        if self.has_rows_starting:
+            return "rows starting"
         if self.reclaims(now_s):
             return "dead rows to reclaim"
         delta_rows = self.rows - self.base_rows

@@ -19,7 +19,7 @@ from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
 from pubsub_cluster.shm.index.layout import LayoutView, empty_layout
 from pubsub_cluster.system.memory import collection_paused
 from pubsub_cluster.tuner.builder import build_layout
-from pubsub_cluster.tuner.policy import BUILD_S_PER_ROW, BuildPolicy
+from pubsub_cluster.tuner.policy import BUILD_S_PER_ROW, LEAD_US, BuildPolicy
 from pubsub_cluster.tuner.statistics.payload_sample import PayloadSample
 from pubsub_cluster.workers.delta.pairs import too_many_matches
 from pubsub_cluster.workers.matching.plain import MatchedRows
@@ -71,6 +71,7 @@ class Index:
         self._policy = BuildPolicy()
         self._build_version = 0  # of the last build that was started
         self._built: _Built | None = None
+        self._renew_at_us = INT64_MAX  # rows that the layout lacks then begin soon
         self._reader: CatalogueReader | None = None
         self._counts, self._version = table.registry.catalogue.counts(), -1
         if loaded is not None and table.epoch == 0:
@@ -91,6 +92,16 @@ class Index:
     def _now_us(self) -> int:
         """Return the time from which the next calls are expected to ask."""
         return min(self._clock.last_us, self._asked_us)  # a new reading would be too late for this call
+
+    def _latest_us(self) -> int:
+        return max(self._clock.peek_us(), INT64_MIN if self._asked_us == INT64_MAX else self._asked_us)
+
+    def _renew(self, now_us: int) -> None:
+        """Index the rows that are about to begin; at once, if they have begun."""
+        is_late = now_us >= self._renew_at_us + LEAD_US
+        if is_late or not self._table.upkeep.is_busy:
+            self._policy.reached_horizon()
+            (self._try_to_rebuild if is_late else self._build_soon)()
 
     def _expired_share(self) -> float:
         built = self._built
@@ -133,6 +144,8 @@ class Index:
         """Match a checked payload; raises `LimitError` for too many matches."""
         self._asked_us = INT64_MAX if now_us == self._clock.last_us else now_us
         self._refresh()
+        if now_us >= self._renew_at_us:
+            self._renew(now_us)
         if self._built is not None and now_us < self._built.since_us:
             self._policy.looked_back()
             # With all expired rows, because the next call may look further back.
@@ -150,6 +163,8 @@ class Index:
         table = self._table
         if self._version != table.registry.version or self._reader is not table.reader:
             self._refresh()
+        if now_us >= self._renew_at_us:
+            self._renew(now_us)
         event = self._matcher.read_one(document, format, self._counts)
         try:
             rows = self._single.match(event, self._counts, self._version, now_us)
@@ -231,9 +246,10 @@ class _Build:
         self._now_us = index._now_us() if now_us is None else now_us
         self._index, self._sample, self._partition_count = index, sample, partition_count
         self._removed_count = registry.removed_count
+        self._horizon_us = index._policy.horizon_us(index._latest_us())
         self._indexed = sample.taken_count, registry.live_count
         # Now already, so that a failed build is not repeated at once.
-        index._build_version = registry.version
+        index._build_version, index._renew_at_us = registry.version, INT64_MAX
         index._policy.built(*self._indexed, index._policy.build_cpu_s)
 
     def prepare(self, reader: CatalogueReader, counts: CatalogueCounts, version: int) -> None:
@@ -241,7 +257,14 @@ class _Build:
         with collection_paused():  # its short-lived objects could set off a full one, which stops callers
             events = self._sample.decoded(reader, counts)
         self._layout = build_layout(
-            reader, counts, version, events, ATTACHED, self._partition_count, now_us=self._now_us
+            reader,
+            counts,
+            version,
+            events,
+            ATTACHED,
+            self._partition_count,
+            now_us=self._now_us,
+            horizon_us=self._horizon_us,
         )
         self._since_us = last_expiry_us(reader.columns, counts.windows, self._now_us)
         self._matcher = _attached(table, reader, self._layout)
@@ -261,6 +284,8 @@ class _Build:
         index._use(built, self._matcher)
         index._policy.built(*self._indexed, self._build_s)
         index.generation += 1
+        if (until_us := self._layout.complete_until_us) < INT64_MAX:
+            index._renew_at_us = until_us - LEAD_US
         log.debug("indexed %d subscriptions in %.3f s", self._indexed[1], self._build_s)
         return replaced
 

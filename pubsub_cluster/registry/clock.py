@@ -36,7 +36,7 @@ class Clock:
     """
 
     def __init__(self, injected: bool, marks: Watermarks | None = None) -> None:
-        self._injected = injected
+        self.is_injected = injected
         self._marks = marks
         self.on_injected: Callable[[], None] | None = None
         self.last_us = INT64_MIN if injected else 0 if marks is None else marks.clock_us
@@ -45,15 +45,15 @@ class Clock:
 
     def peek_us(self) -> int:
         """Return the time that a batch without `at` would get now."""
-        return self.last_us if self._injected else max(self.last_us, _now_us())
+        return self.last_us if self.is_injected else max(self.last_us, _now_us())
 
     def certain_us(self) -> int:
         """Return the time by which to delete expired rules. After a wrong jump, `peek_us` stays ahead."""
-        return self.last_us if self._injected else _now_us()
+        return self.last_us if self.is_injected else _now_us()
 
     def ahead_us(self) -> int:
         """Return how long this clock will stand still, because the system clock has stepped back."""
-        ahead_us = 0 if self._injected else self.last_us - _now_us()
+        ahead_us = 0 if self.is_injected else self.last_us - _now_us()
         return ahead_us if ahead_us > AHEAD_US_MAX else 0
 
     def warn_if_ahead(self) -> None:
@@ -71,18 +71,18 @@ class Clock:
     def at(self, given: int | None) -> int:
         """Return the time of acceptance of a batch whose checked `at` field is `given`."""
         if given is None:
-            given = self.last_us if self._injected else time.time_ns() // 1_000
+            given = self.last_us if self.is_injected else time.time_ns() // 1_000
         if given > self.last_us:
             self.last_us = given
-            if self._injected and self.on_injected is not None:
+            if self.is_injected and self.on_injected is not None:
                 self.on_injected()
-        if self._marks is not None and not self._injected:
+        if self._marks is not None and not self.is_injected:
             self._marks.clock_us = self.last_us
         return self.last_us
 
     def check(self, given: Any) -> None:
         """Raise `ProtocolError` unless `given` is a valid `at` field."""
-        if given is not None and not self._injected:
+        if given is not None and not self.is_injected:
             raise ProtocolError(
                 "`at` is not allowed: this cluster uses its own clock",
                 seen=given,

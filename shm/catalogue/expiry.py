@@ -1,22 +1,46 @@
-"""Finds expired rows, which a layout leaves out although they keep their ids."""
+"""Finds the rows that a layout leaves out although they keep their ids: expired ones, and distant ones.
+
+A row is *distant* if its validity begins at or after the *horizon* of a build.
+"""
 
 from __future__ import annotations
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.limits import INT64_MIN
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 
 WINDOWS_SAMPLED = 16_384
 EXPIRED_ROWS_MIN = 256
 """Fewer expired rows are not worth a build."""
+DISTANT_SHARE_MIN = 0.1
 
 
 def unexpired(columns: CatalogueColumns, window_count: int, rows: I4, now_us: int) -> I4:
     """Return those of `rows` whose validity has not ended by `now_us`, in the same order."""
     expired = columns.window_row[:window_count][columns.window_until[:window_count] <= now_us]
     return rows[~np.isin(rows, expired)] if len(expired) else rows
+
+
+def without_distant(
+    columns: CatalogueColumns, window_count: int, rows: I4, horizon_us: int
+) -> tuple[I4, int]:
+    """Return `rows` without the distant ones, if those are many, and when the first of them begins."""
+    begin, row = columns.window_from[:window_count], columns.window_row[:window_count]
+    distant = np.flatnonzero(begin >= horizon_us)
+    if len(distant):
+        distant = distant[np.isin(row[distant], rows)]
+    if len(distant) < max(EXPIRED_ROWS_MIN, DISTANT_SHARE_MIN * len(rows)):
+        return rows, INT64_MAX
+    return rows[~np.isin(rows, row[distant])], int(begin[distant].min())
+
+
+def distant_share(columns: CatalogueColumns, counts: CatalogueCounts, horizon_us: int) -> float:
+    """Estimate the share of the rows that are distant, as `expired_share` does."""
+    step = counts.windows // WINDOWS_SAMPLED | 1
+    count = step * int(np.count_nonzero(columns.window_from[: counts.windows : step] >= horizon_us))
+    return count / counts.rows if count >= EXPIRED_ROWS_MIN else 0.0
 
 
 def expired_among(columns: CatalogueColumns, window_count: int, rows: I8, now_us: int) -> I8:

@@ -22,6 +22,7 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import F8, I4, I8, U1, U8
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.language.predicate import PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import TEST_WIDTH, CodeSpaces
@@ -36,6 +37,7 @@ LAYOUT_INFO = (
     "flag_count",
     "has_fronts",
     *CatalogueCounts._fields,
+    "complete_until_us",
 )
 INFO_SIZE = 16
 
@@ -132,6 +134,11 @@ class LayoutView(NamedTuple):
         return CatalogueCounts(*(self._info(name) for name in CatalogueCounts._fields))
 
     @property
+    def complete_until_us(self) -> int:
+        """When the validity begins of the first row that was left out as distant."""
+        return self._info("complete_until_us") or INT64_MAX
+
+    @property
     def spaces(self) -> CodeSpaces:
         """The code spaces that the labels belong to."""
         return CodeSpaces(*(getattr(self, name) for name in CodeSpaces._fields))
@@ -193,10 +200,12 @@ def layout_info(
     cluster_entries_max: int,
     flag_count: int,
     has_fronts: bool = False,
+    complete_until_us: int = INT64_MAX,
 ) -> I8:
     """Return the column `info`."""
     info = np.zeros(INFO_SIZE, np.int64)
-    values = (generation, version, cluster_entries_max, flag_count, has_fronts, *counts)
+    until_us = 0 if complete_until_us == INT64_MAX else complete_until_us  # as in older layouts
+    values = (generation, version, cluster_entries_max, flag_count, has_fronts, *counts, until_us)
     info[: len(values)] = values
     return info
 

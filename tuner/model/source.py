@@ -14,10 +14,8 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, expand_slices
-from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.codec import CARRIER_NUMBERS
-from pubsub_cluster.shm.catalogue.expiry import unexpired
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, first_clauses, literal_ranges, live_rows
 
 BLOCK_CLAUSES = 1 << 17
@@ -90,9 +88,9 @@ class Clauses(NamedTuple):
     owner: I4
 
 
-def collect_source(columns: Any, counts: CatalogueCounts, version: int, now_us: int = INT64_MIN) -> Source:
-    """Collect the clauses and programs of rows that are live at `version` and not expired, by handle."""
-    rows = unexpired(columns, counts.windows, live_rows(columns, counts.rows, version), now_us)
+def collect_source(columns: Any, counts: CatalogueCounts, version: int, rows: I4 | None = None) -> Source:
+    """Collect the clauses and programs of `rows`; by default of all that are live at `version`, by handle."""
+    rows = live_rows(columns, counts.rows, version) if rows is None else rows
     carriers = np.isin(columns.predicate_operator[: counts.predicates], CARRIER_NUMBERS)
     is_left_out = carriers if carriers.any() else None
     blocks = [slice(first, first + BLOCK_CLAUSES) for first in range(0, len(rows), BLOCK_CLAUSES)]

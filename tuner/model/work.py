@@ -11,7 +11,6 @@ from collections.abc import Callable
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.index.code_space import build_code_spaces, gather_predicates
 from pubsub_cluster.tuner.model.access import find_access_paths
@@ -32,11 +31,11 @@ def prepare(
     counts: CatalogueCounts,
     version: int,
     sample: EventStatistics | None,
-    now_us: int = INT64_MIN,
+    rows: I4 | None = None,
 ) -> BuildInput:
     """Collect live clauses, number their predicates and estimate probabilities; see `build_layout`."""
     events = EventSample() if sample is None else sample
-    source = collect_source(catalogue.columns, counts, version, now_us)
+    source = collect_source(catalogue.columns, counts, version, rows)
     computed = ComputedAttributes(counts.predicates)
 
     def estimate(bits: I4) -> BitEstimates:

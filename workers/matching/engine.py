@@ -100,7 +100,7 @@ class MatchEngine:
         self._one_catalogue: CatalogueReader | None = None
         self._one_batch: EventBatch | None = None
         self._generations: dict[int, _Generation] = {}
-        self._attach(EMPTY_GENERATION, empty_layout(), 0, None)
+        self._attach(catalogue, EMPTY_GENERATION, empty_layout(), 0, None)
 
     def attach_layout(
         self,
@@ -117,16 +117,30 @@ class MatchEngine:
         one attached.
         """
         self._catalogue, self._one_counts = catalogue or self._catalogue, None
-        self._attach(generation, layout, (base_counts or layout.counts).rows, partition_mine)
+        self._attach(self._catalogue, generation, layout, (base_counts or layout.counts).rows, partition_mine)
 
     def layout(self, generation: int) -> LayoutView | None:
         """Return an attached layout; None for an unknown generation."""
         known = self._generations.get(generation)
         return None if known is None else known.base.layout
 
+    def generation_at(self, generation: int, now_us: int) -> int:
+        """Return the generation to match with at some time: as a rule, the given one.
+
+        A layout that lacks distant rows is replaced long before they begin. If that has not happened, as
+        after a jump of the clock, all rows are matched as a delta.
+        """
+        known = self._generations.get(generation)
+        if known is None or now_us < known.base.complete_until_us:
+            return generation
+        if ~generation not in self._generations:
+            self._attach(known.confirmer.checker.catalogue, ~generation, empty_layout(), 0, None)
+        return ~generation
+
     def drop_layout(self, generation: int) -> None:
         """Detach a layout, if it is attached."""
         self._generations.pop(generation, None)
+        self._generations.pop(~generation, None)
         self._one_counts = self._one_catalogue = None  # the catalogue may be unmapped next
 
     def prepare(
@@ -312,7 +326,11 @@ class MatchEngine:
     def single_event_matcher(self, generation: int, shard: tuple[int, int] = (0, 1)) -> SingleEventMatcher:
         """Return the quickest matcher of single events for an attached layout; `shard` is (index, count)."""
         known = self._generations[generation]
-        return SingleEventMatcher(known.confirmer.checker.catalogue, *known, self._limits, shard)
+
+        def substitute(now_us: int) -> SingleEventMatcher:
+            return self.single_event_matcher(self.generation_at(generation, now_us), shard)
+
+        return SingleEventMatcher(known.confirmer.checker.catalogue, *known, self._limits, shard, substitute)
 
     def observe(self, batch: EventBatch, generation: int, event_count: int) -> Observation:
         """Count the layout's work for the first `event_count` events of a batch."""
@@ -371,15 +389,22 @@ class MatchEngine:
             }
         )
 
-    def _attach(self, generation: int, layout: LayoutView, base_rows: int, partition_mine: U1 | None) -> None:
+    def _attach(
+        self,
+        catalogue: CatalogueReader,
+        generation: int,
+        layout: LayoutView,
+        base_rows: int,
+        partition_mine: U1 | None,
+    ) -> None:
         mine = np.ones(len(layout.partition_cost), np.uint8) if partition_mine is None else partition_mine
-        base = LayoutIndex(self._catalogue, layout, mine)
-        keyed = KeyedRows(self._catalogue, layout, base.lookup) if can_be_keyed(layout) else None
+        base = LayoutIndex(catalogue, layout, mine)
+        keyed = KeyedRows(catalogue, layout, base.lookup) if can_be_keyed(layout) else None
         confirmers = (each.confirmer for each in self._generations.values())
-        previous = next((each for each in confirmers if each.checker.catalogue is self._catalogue), None)
-        checker = previous.checker if previous else Checker(self._catalogue)
+        previous = next((each for each in confirmers if each.checker.catalogue is catalogue), None)
+        checker = previous.checker if previous else Checker(catalogue)
         confirmer = Confirmer(checker, base.deferred, base_rows, previous)
-        delta = DeltaIndex(self._catalogue, base_rows, self._limits, base.shared_bits, keyed, confirmer.defer)
+        delta = DeltaIndex(catalogue, base_rows, self._limits, base.shared_bits, keyed, confirmer.defer)
         self._generations[generation] = _Generation(base, delta, base_rows, confirmer)
 
     @staticmethod

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from typing import NamedTuple
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -155,6 +156,9 @@ class LayoutIndex:
         self._scratch = match_scratch(layout)
         self._entries_max = ENTRIES_MIN
         self._stamp = 1
+        self.complete_until_us = (
+            math.inf if layout.complete_until_us == INT64_MAX else layout.complete_until_us
+        )
         self._out = np.empty(ROWS_MIN, np.int32)
         self._one_start = np.zeros(2, np.int64)
         self._one_encoded: EncodedBatch | None = None

@@ -6,6 +6,7 @@ merging and `Visibility.keep`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from time import perf_counter_ns
 
 import numpy as np
@@ -51,7 +52,9 @@ class SingleEventMatcher:
         confirmer: Confirmer,
         limits: Limits,
         shard: tuple[int, int],
+        substitute: Callable[[int], SingleEventMatcher],
     ) -> None:
+        self._complete_until_us, self._substitute = base.complete_until_us, substitute
         self.delta_ns = 0
         self._base = base if len(base.row_catalogue) else None
         self._delta, self._base_rows, self._shard = delta, base_rows, shard
@@ -89,6 +92,8 @@ class SingleEventMatcher:
         LimitError
             More matches than ``limits.matches_per_batch_max``.
         """
+        if now_us >= self._complete_until_us:
+            return self._substitute(now_us).match(event, counts, version, now_us, tenants, tenant_key)
         if event.refused:
             raise event.refused.pop(0)  # the batch is kept, and the traceback would keep the caller's frames
         if tenant_key:

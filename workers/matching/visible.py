@@ -112,7 +112,8 @@ class BatchRun(msgspec.Struct, gc=False):
             found = self.visibility.keep(found, self.counts, self.version, self.now_us, refused)
             return found if events.tenants is None else self.visibility.keep_tenants(found, events.tenants)
 
-        return self.engine.match_batch(events, self.generation, self.counts, *self.shard, self.version, keep)
+        generation = self.engine.generation_at(self.generation, self.now_us)
+        return self.engine.match_batch(events, generation, self.counts, *self.shard, self.version, keep)
 
 
 def _smaller(size: int, error: LimitError, matches_max: int | None) -> int:

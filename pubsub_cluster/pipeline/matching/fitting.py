@@ -7,7 +7,7 @@ import time
 from pubsub_cluster.base.limits import INT64_MIN
 from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.shm.catalogue import CatalogueReader
-from pubsub_cluster.shm.catalogue.expiry import expired_share, last_expiry_us
+from pubsub_cluster.shm.catalogue.expiry import distant_share, expired_share, last_expiry_us
 from pubsub_cluster.shm.index.layout import LayoutView
 from pubsub_cluster.tuner.builder import build_layout
 from pubsub_cluster.tuner.policy import BUILD_S_PER_ROW, BuildPolicy, calls_per_sample
@@ -33,7 +33,7 @@ class FittedLayout:
     sample : PayloadSample
         Empty.
     follows_events : bool
-        Whether to build for the events' sake, and not only to leave out expired rows.
+        Whether to build for the events' sake, and not only to leave out rows that are not valid.
 
     Attributes
     ----------
@@ -55,25 +55,40 @@ class FittedLayout:
     def layout_for(self, events: Payload, at_us: int) -> LayoutView:
         """Return a layout that is complete at `at_us`; usually the same as before."""
         policy, sample = self.policy, self._sample
-        if at_us < self._since_us:
+        if at_us < self._since_us or (
+            at_us >= self._layout.complete_until_us and self._layout is not self._stored
+        ):
+            (policy.looked_back if at_us < self._since_us else policy.reached_horizon)()
             self._layout, self._since_us = self._stored, INT64_MIN
-            policy.looked_back()
             policy.built(0, self._stored.counts.rows, policy.build_cpu_s)
         self._call_count += 1
         if self._follows_events and self._call_count % calls_per_sample(sample.taken_count) == 0:
             policy.sample_count += sample.add(events.header, events.buffers)
-        if policy.reason_in_process(0, lambda: self._expired_share(at_us)):
+        if policy.reason_in_process(0, lambda: self._invalid_share(at_us)):
             sample.add(events.header, events.buffers)
             self._build(at_us)
         return self._layout
 
-    def _expired_share(self, at_us: int) -> float:
+    def _invalid_share(self, at_us: int) -> float:
         share = expired_share(self._catalogue.columns, self._stored.counts, self._since_us, at_us)
+        if self._layout is self._stored:
+            share += distant_share(
+                self._catalogue.columns, self._stored.counts, self.policy.horizon_us(at_us)
+            )
         return share if share > EXPIRED_SHARE_MIN else 0.0
 
     def _build(self, at_us: int) -> None:
         started_s, catalogue, counts = time.thread_time(), self._catalogue, self._stored.counts
         events = self._sample.decoded(catalogue, counts)
-        layout = build_layout(catalogue, counts, self._stored.version, events, GENERATION, 1, now_us=at_us)
+        layout = build_layout(
+            catalogue,
+            counts,
+            self._stored.version,
+            events,
+            GENERATION,
+            1,
+            now_us=at_us,
+            horizon_us=self.policy.horizon_us(at_us),
+        )
         self._layout, self._since_us = layout, last_expiry_us(catalogue.columns, counts.windows, at_us)
         self.policy.built(self.policy.sample_count, counts.rows, time.thread_time() - started_s)
