@@ -6,6 +6,7 @@ expression. Negations are pushed down first: the negation of a necessary conditi
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -40,7 +41,8 @@ from pubsub_cluster.language.values import fold
 
 ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
-ABSENCES_MAX = 2
+ABSENCE_GROWTH_MAX = 4
+"""A catalogue has room for so many clauses per row."""
 
 _OfAtom = Callable[[Atom, str | None], Expression]
 _BoxOf = Callable[[Within], Box]
@@ -77,20 +79,25 @@ def necessary_condition(
 def expansion_limits(expression: Expression, limits: Limits) -> Limits:
     """Return the limits for expanding an expression's necessary condition.
 
-    Each ``x = v OR x IS NULL`` doubles the clauses. Releases up to 0.2.0 stored one clause for a rule made of
-    those, and a catalogue that fitted then must still fit, so such a rule becomes a program early.
+    Releases up to 0.2.0 left an OR with ``x IS NULL`` out of the clauses, which it now multiplies by its
+    width. A rule that would so take far more of the catalogue than it did then becomes a program.
     """
-    if _absence_count(expression, False) <= ABSENCES_MAX:
+    without_absences, with_absences = _clause_counts(expression, False)
+    if with_absences <= ABSENCE_GROWTH_MAX * max(without_absences, 1):
         return limits
-    return replace(limits, clauses_max=min(limits.clauses_max, 1 << ABSENCES_MAX))
+    return replace(limits, clauses_max=min(limits.clauses_max, ABSENCE_GROWTH_MAX))
 
 
-def _absence_count(node: Expression, negated: bool) -> int:
+def _clause_counts(node: Expression, negated: bool) -> tuple[int, int]:
+    """Estimate the clauses if absences are taken to hold (0 if the node then does too), and if not."""
     if isinstance(node, Not):
-        return _absence_count(node.child, not negated)
-    if isinstance(node, And | Or):
-        return sum([_absence_count(child, negated) for child in node.children if type(child) is not Atom])
-    return negated and isinstance(node, Is) and node.presence in _OF_EVERY_VALUE
+        return _clause_counts(node.child, not negated)
+    if not isinstance(node, And | Or) or not node.children:
+        return int(not (negated and isinstance(node, Is) and node.presence in _OF_EVERY_VALUE)), 1
+    without, counts = zip(*[_clause_counts(child, negated) for child in node.children], strict=True)
+    if isinstance(node, Or) is not negated:
+        return sum(without) if all(without) else 0, sum(counts)
+    return math.prod(filter(None, without)) if any(without) else 0, math.prod(counts)
 
 
 def undecided(expression: Expression, schema: Schema, of_atom: _OfAtom) -> Expression:

@@ -8,6 +8,8 @@ from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.text_form import parse_text
+from pubsub_cluster.shm.catalogue.draft import forms_capacity
+from pubsub_cluster.shm.catalogue.store import CAPACITY_PER_ROW
 
 
 def test_an_object_of_a_closed_schema_can_be_tested_for_null():
@@ -25,3 +27,32 @@ def test_alternatives_for_null_become_a_program_before_they_multiply(field_count
         assert len(form.clauses or ()) == clause_count
         assert reader.form_of(msgspec.json.encode(text)) == form
         assert len(normalise(parse_text(text), is_compact=False).clauses) == 1
+
+
+def one_of(name, count):
+    return " OR ".join(f"{name}{at} = 1" for at in range(count))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"({one_of('a', 7)} OR a IS NULL) AND ({one_of('b', 7)} OR b IS NULL)",
+        f"a IS NULL AND b IS NOT PRESENT OR ({one_of('a', 7)}) AND ({one_of('b', 7)})",
+        f"NOT (a IS PRESENT AND NOT ({one_of('a', 7)}))",
+    ],
+)
+def test_a_rule_that_a_release_stored_as_one_clause_still_fits_its_row(text):
+    for is_compact in (False, True):
+        form = normalise(parse_text(text), is_compact=is_compact)
+        assert forms_capacity([form]).clauses <= CAPACITY_PER_ROW.clauses
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"a IS NULL AND b IS NULL AND c IS NULL AND ({one_of('d', 5)})",
+        " OR ".join(f"kind = {at} AND a{at} IS NULL" for at in range(5)),
+    ],
+)
+def test_a_null_that_adds_no_clause_makes_no_program(text):
+    assert len(normalise(parse_text(text)).clauses or ()) == 5
