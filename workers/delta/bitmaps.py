@@ -29,7 +29,7 @@ from pubsub_cluster.shm.index.code_space import (
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.delta.pairs import PairArrays, Pairs, Step
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch, Encoder
-from pubsub_cluster.workers.encoding.gate import Gate, LayoutBits, plan_gate
+from pubsub_cluster.workers.encoding.gate import Gate, LayoutBits, plan_gate, tenants_of_bits
 from pubsub_cluster.workers.encoding.needs import positions_in
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
@@ -182,7 +182,8 @@ class BitmapPart:
         self._shared_bit, self._shared_row = shared_bit.astype(np.int32), tests.bit_predicate[is_shared] + 1
         self._bit_catalogue, self._bit_row = bit_catalogue[~is_shared], tests.bit_predicate[~is_shared] + 1
         own = list(map(catalogue.predicate, self._bit_catalogue.tolist()))
-        plan = plan_bits(own)
+        tenants = tenants_of_bits(catalogue, rows, self._bit_catalogue, predicates.attribute_id)
+        plan = plan_bits(own, None, tenants)
         gate = Gate(plan_gate(catalogue, rows, self._bit_catalogue, plan.sources)) if plan.searches else None
         self._bits = bits = TextBits(own, plan, CACHE_BYTES_MAX, gate)
         names = [catalogue.attribute_name(int(i)) for i in predicates.attribute_id]

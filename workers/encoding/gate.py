@@ -24,7 +24,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings.gate import NO_SLOT, SLOT_BITS, GateTable, mark_needed
-from pubsub_cluster.workers.strings.bits import TextBits
+from pubsub_cluster.workers.strings.bits import SHARED, TextBits
 from pubsub_cluster.workers.strings.sources import Needed, Sources
 
 OPEN_EVENTS = 32
@@ -79,6 +79,22 @@ class LayoutBits(NamedTuple):
             )
             is_shared[bit >= 0] = ~np.isin(source, self.needs.uncovered(wanted))
         return is_shared, bit[is_shared]
+
+
+def tenants_of_bits(catalogue: CatalogueReader, rows: I4, predicates: I4, attributes: I4) -> list[int]:
+    """Return the `tenants` of `plan_bits`. `attributes` are those of the rows; the rest as in `plan_gate`."""
+    count, names = len(predicates), map(catalogue.attribute_name, attributes[attributes >= 0].tolist())
+    if not count or TENANT_ATTRIBUTE not in names:
+        return []
+    needs = needs_of(catalogue, rows, predicates, np.arange(count, dtype=np.int32), np.zeros(count, np.bool_))
+    bit, equality, _ = needs.columns()
+    # The catalogue may have one tenant's equality several times.
+    key = np.where(equality == NONE, 0, catalogue.columns.predicate_lo_whole[equality.clip(0)])
+    tenant, of_bit = np.unique(key, return_inverse=True)[1], np.full(count, SHARED)
+    of_bit[bit] = tenant
+    of_bit[bit[of_bit[bit] != tenant]] = SHARED
+    tenants: list[int] = of_bit.tolist()
+    return tenants
 
 
 def plan_gate(catalogue: CatalogueReader, rows: I4, predicates: I4, sources: Sources) -> GatePlan:

@@ -26,7 +26,7 @@ from pubsub_cluster.shm.index.blob import HEAD_DIRECTORY
 from pubsub_cluster.shm.index.layout import LayoutView, frozen
 from pubsub_cluster.workers.checks.answers import ReadyScreens
 from pubsub_cluster.workers.checks.deferred import DeferredPlan, plan_deferred
-from pubsub_cluster.workers.encoding.gate import GatePlan, plan_gate
+from pubsub_cluster.workers.encoding.gate import GatePlan, plan_gate, tenants_of_bits
 from pubsub_cluster.workers.encoding.lookups import LookupTables, lookup_tables
 from pubsub_cluster.workers.kernels._sources import imported_sources, source_digest
 from pubsub_cluster.workers.strings.bits import BitsPlan, plan_bits
@@ -57,7 +57,10 @@ def with_prepared(catalogue: CatalogueReader, layout: LayoutView) -> LayoutView:
 
 
 def _derived(catalogue: CatalogueReader, layout: LayoutView) -> Prepared:
-    bits = plan_bits(map(catalogue.predicate, layout.bit_catalogue.tolist()), layout.triggers)
+    tenants = tenants_of_bits(
+        catalogue, layout.row_catalogue, layout.bit_catalogue, layout.attribute_catalogue
+    )
+    bits = plan_bits(map(catalogue.predicate, layout.bit_catalogue.tolist()), layout.triggers, tenants)
     return Prepared(
         bits,
         plan_gate(catalogue, layout.row_catalogue, layout.bit_catalogue, bits.sources),

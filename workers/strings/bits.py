@@ -7,6 +7,7 @@ A bit is set if any value satisfies the predicate. A negated literal reads its c
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -28,12 +29,17 @@ from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
 
+SHARED = -1
+"""In place of a tenant: several use the predicate."""
+OWN_SEARCH_PATTERNS_MIN, OWN_SEARCHES_MAX = 4, 8
+"""Each search has a cache, and takes a call in a batch of several tenants, so their number is limited."""
+
 _BITS_KEPT = 256
 _arrange_bits = FixedSignature(kernels.arrange_bits)
 
 
 class BitsPlan(NamedTuple):
-    """The searches for the string predicates, one for each reading, and the bits that are comparisons."""
+    """The searches for the string predicates, by reading and tenant, and the bits that are comparisons."""
 
     searches: list[SearchPlan]
     compared: list[int]
@@ -46,16 +52,29 @@ class BitsPlan(NamedTuple):
         return cls(list(map(SearchPlan.from_lists, searches)), compared, Sources(*sources))
 
 
-def plan_bits(predicates: Iterable[Predicate], triggers: Mapping[int, int] | None = None) -> BitsPlan:
-    """Return the plan of `TextBits`; `triggers` as for `plan_search`."""
-    texts: dict[Reading, list[tuple[int, Predicate]]] = {}
+def plan_bits(
+    predicates: Iterable[Predicate], triggers: Mapping[int, int] | None = None, tenants: Sequence[int] = ()
+) -> BitsPlan:
+    """Return the plan of `TextBits`; `triggers` as for `plan_search`.
+
+    `tenants` has a number for the tenant of each bit, or `SHARED`. Those with the most patterns get searches
+    of their own, which the gate closes to the events of others. Any division gives the same matches.
+    """
+    texts: dict[tuple[Reading, int], list[tuple[int, Predicate]]] = {}
+    pattern_counts: Counter[tuple[Reading, int]] = Counter()
     compared = []
     for bit, predicate in enumerate(predicates):
         if predicate.kind == PredicateKind.COMPARE:
             compared.append(bit)
-        else:
-            texts.setdefault(reading_of(predicate), []).append((bit, predicate))
-    searches = [plan_search(each, triggers) for each in texts.values()]
+            continue
+        key = reading_of(predicate), tenants[bit] if tenants else SHARED
+        texts.setdefault(key, []).append((bit, predicate))
+        if key[1] != SHARED:
+            pattern_counts[key] += predicate.text_operator in ("matches", "like")
+    for rank, (key, count) in enumerate(pattern_counts.most_common()):
+        if rank >= OWN_SEARCHES_MAX or count < OWN_SEARCH_PATTERNS_MIN:
+            texts.setdefault((key[0], SHARED), []).extend(texts.pop(key))
+    searches = [plan_search(sorted(each), triggers) for each in texts.values()]
     bit_count = len(compared) + sum(map(len, texts.values()))
     return BitsPlan(searches, compared, number_sources(searches, texts.values(), bit_count))
 

@@ -18,13 +18,16 @@ from pubsub_cluster.protocol.batch.payload import payload_from_columns, payload_
 from pubsub_cluster.shm.catalogue import CatalogueReader, CatalogueWriter
 from pubsub_cluster.shm.index.layout import PREPARED_FROM_LITERALS, is_worth_preparing
 from pubsub_cluster.tuner.builder import build_layout
+from pubsub_cluster.tuner.model import deferral
+from pubsub_cluster.workers.delta import bitmaps
 from pubsub_cluster.workers.delta import index as delta
+from pubsub_cluster.workers.delta.bitmaps import compile_rows
 from pubsub_cluster.workers.encoding import gate
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.engine import MatchEngine
 from pubsub_cluster.workers.matching.prepared import with_prepared
 from pubsub_cluster.workers.matching.visibility import Visibility
-from pubsub_cluster.workers.strings import search, sources
+from pubsub_cluster.workers.strings import bits, search, sources
 from tests.support.matching_cases import Case, rows_of_events
 
 TENANTS = "default", "shop", "logs"
@@ -106,6 +109,7 @@ def test_the_matches_are_those_of_the_naive_matcher(seed, monkeypatch):
     if seed % 3 == 0:
         monkeypatch.undo()
     monkeypatch.setattr(sources, "NAMED_PLACES_MAX", r.choice([2, 512]))
+    monkeypatch.setattr(bits, "OWN_SEARCH_PATTERNS_MIN", seed % 2)
     texts, known = [random_text_test(r) for _ in range(r.randint(1, 6))], TENANTS[: r.randint(1, 3)]
     rules = [(r.choice(known), random_rule(r, texts)) for _ in range(r.randint(2, 9))]
     for row, (_, rule) in enumerate(rules):
@@ -207,3 +211,33 @@ def test_the_builder_prepares_the_gate_of_one_search_among_many_rules():
     wide = parse_text(" AND ".join(f"(a{at} = 1 OR b{at} = 1)" for at in range(6)))
     case = Case([parse_text(f"a {BIKE}"), *[wide] * (PREPARED_FROM_LITERALS // (6 * 64) + 1)])
     assert is_worth_preparing(build_layout(case.reader, case.writer.counts(), 0, None, 1), case.reader)
+
+
+def patterns_of(tenant, count):
+    return [(tenant, f"a MATCHES '(?P<{tenant}>road).*[0-9]{{{at + 1}}}'") for at in range(count)]
+
+
+@pytest.fixture
+def without_deferring(monkeypatch):
+    monkeypatch.setattr(deferral, "CANDIDATE_NS", 1e12)
+    monkeypatch.setattr(bitmaps, "compile_rows", lambda *given: compile_rows(*given[:2], False))
+
+
+@pytest.mark.usefixtures("without_deferring")
+@pytest.mark.parametrize("is_built", [True, False], ids=["layout", "delta"])
+@pytest.mark.parametrize("neighbour", ["shop", "default"])
+def test_a_text_does_not_reach_a_neighbours_patterns_on_the_same_attribute(neighbour, is_built):
+    rules = patterns_of("logs", 1) + patterns_of(neighbour, 20)
+    matcher = Rules(rules, len(rules) * is_built)
+    assert matcher.match(["logs"], [{"a": "road 12"}]) == [[0]]
+    assert matcher.engine.costs(matcher.generation, matcher.counts, 0).test_count == 1
+    for form in FORMS:
+        assert matcher.match(["logs", neighbour], [{"a": "road 12"}] * 2, form) == [[0], [1, 2]]
+
+
+@pytest.mark.usefixtures("without_deferring")
+def test_only_the_tenants_with_the_most_patterns_get_searches_of_their_own(monkeypatch):
+    monkeypatch.setattr(bits, "OWN_SEARCHES_MAX", 2)
+    rules = [rule for count in (5, 8, 6, 7) for rule in patterns_of(f"t{count}", count)]
+    searches = Rules(rules, len(rules)).engine._generations[1].base.bits._searches
+    assert sorted(len(one._bits) for one in searches) == [7, 8, 5 + 6]
