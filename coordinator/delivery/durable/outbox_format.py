@@ -5,7 +5,7 @@ a small publication takes one row. The state row has counts, so that a missing r
 are not counted: without one, notifications are only delivered again.
 
 A storm's chunks are written before its record. Meanwhile it has a progress row for the queue `NO_QUEUE`.
-That protects them from `delete_orphans`, and makes a start, of any release, look for them after a crash.
+That protects them from `delete_orphans`, and makes a start look for them after a crash.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
 
-OUTBOX_FORMAT = "4"
+OUTBOX_FORMAT = "5"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
 TABLES = {
     "meta": META_TABLE,

@@ -2,7 +2,8 @@
 
 Format 1 has plain columns, and format 2 checksummed values. In both, a record has one body with the entries
 of each owner. Records move in small transactions, which need little free space, and the next start resumes
-after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields.
+after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields. Format 4 is a subset of 5,
+which may have pairs that were written ahead, and blank rows.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 )
 from pubsub_cluster.protocol.blocks import Block, Row
 
-READABLE_FORMATS = ("1", "2", "3", OUTBOX_FORMAT)
+READABLE_FORMATS = ("1", "2", "3", "4", OUTBOX_FORMAT)
 MIGRATION_STEP_SIZE_BYTES = 4 << 20
 _OLDEST_OF_1 = """
 SELECT record, publisher, batch_id, crc, CAST(shares AS BLOB), CAST(body AS BLOB) FROM old_records
@@ -72,7 +73,7 @@ def last_commit(connection: sqlite3.Connection) -> int:
     """Return the number of the last commit, in any of `READABLE_FORMATS`; 0 if there is none."""
     if not table_definitions(connection):
         return 0
-    if (found := _format(connection)) == OUTBOX_FORMAT:
+    if (found := _format(connection)) in ("4", OUTBOX_FORMAT):
         check_tables(connection, TABLES)
     elif found == "3":
         check_tables(connection, {name: sql for name, sql in TABLES.items() if name != "pair_log"})
@@ -84,9 +85,10 @@ def prepare(connection: sqlite3.Connection) -> None:
     if not table_definitions(connection):
         with transaction(connection):
             create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
-    elif (found := _format(connection)) == "3":
+    elif (found := _format(connection)) in ("3", "4"):
         with transaction(connection):
-            connection.execute(TABLES["pair_log"])
+            if found == "3":
+                connection.execute(TABLES["pair_log"])
             write_meta(connection, "format", OUTBOX_FORMAT)
     elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage

@@ -19,7 +19,6 @@ import numpy as np
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import DTYPES, Pairs
 
 TABLE = "CREATE TABLE pair_log (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL)"
-_NAMING_COLUMNS = Pairs._fields.index("seen")
 _STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES]
 
 
@@ -38,17 +37,6 @@ class Withdrawal(msgspec.Struct, array_like=True, gc=False):
     sequence: int
     successor: int
     is_update: bool
-
-
-class Ahead(msgspec.Struct, array_like=True):
-    """The part of an entry that waits for the end of a storm, which a random number identifies.
-
-    Without it the entry's pairs are blank, so a release that does not know it repeats, but misses nothing.
-    """
-
-    storm: int
-    columns: list[bytes]
-    withdrawals: list[Withdrawal]
 
 
 class Entry(msgspec.Struct, array_like=True):
@@ -70,13 +58,12 @@ class Entry(msgspec.Struct, array_like=True):
     begins_rewrite: bool = False
     ends_rewrite: bool = False
     passed: list[int] = []
-    ahead: Ahead | None = None
+    ahead: int = 0  # the random number of the storm whose end it waits for
     completes: int = 0
 
     def ahead_of(self, storm: int) -> Entry:
         """Return the form in which its pairs and withdrawals are written ahead."""
-        names, states = self.columns[:_NAMING_COLUMNS], self.columns[_NAMING_COLUMNS:]
-        return Entry(names + [b""] * len(states), ahead=Ahead(storm, states, self.withdrawals))
+        return Entry(self.columns, withdrawals=self.withdrawals, ahead=storm)
 
     @property
     def pair_count(self) -> int:
@@ -135,9 +122,8 @@ def scan(connection: sqlite3.Connection, stored: LogRange) -> Iterator[Entry | N
     for entry in _scan_rows(connection, stored):
         if entry is None:
             yield None
-        elif (ahead := entry.ahead) is not None:
-            columns = entry.columns[:_NAMING_COLUMNS] + ahead.columns
-            waiting.setdefault(ahead.storm, []).append(Entry(columns, withdrawals=ahead.withdrawals))
+        elif entry.ahead:
+            waiting.setdefault(entry.ahead, []).append(entry)
         else:
             yield from waiting.pop(entry.completes, ())
             yield entry

@@ -266,3 +266,16 @@ def test_large_texts_cost_only_their_owners_queue(tmp_path, monkeypatch):
         site.driver.until(lambda: queues[-1].is_open)
         site.driver.run(steps_of(site, STORM))
         assert [(queue.waiting_count, queue.dropped) for queue in queues] == [(0, 10), (10, 0)]
+
+
+def test_an_outbox_of_format_4_is_kept_and_then_refused_by_releases_without_storms(tmp_path, monkeypatch):
+    with site_with(tmp_path, ["keyed"]) as site:
+        site.publish([event(0, "x", 0)])
+    with contextlib.closing(sqlite3.connect(site.driver.store.path)) as connection, connection:
+        connection.execute("UPDATE meta SET value = '4' WHERE key = 'format'")
+    with Site(tmp_path) as site:
+        site.driver.run(steps_of(site, [event(1, "x", 0), event(2, "y", 0)]))
+        assert site.drain("keyed") == [(0, 0), (2, 0)]
+    monkeypatch.setattr(outbox_store.outbox_migration, "READABLE_FORMATS", ("1", "2", "3", "4"))
+    with pytest.raises(StoreError, match="unsupported format"):
+        outbox_store.check_outbox(tmp_path, "full")
