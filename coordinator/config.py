@@ -37,7 +37,7 @@ MINIMUMS: dict[str, float] = {
     "durable_receivers_max": 0,
     "queues_max": 0,
     "remembered_max": 0,
-    "routing_bytes_max": 1 << 20,
+    "routing_bytes_max": 0,
 }
 MAXIMUMS: dict[str, float] = {"self_check_rows": 10_000}  # checks delay the tuner's other work
 DURABILITIES = ("full", "normal")
@@ -107,6 +107,7 @@ class ClusterConfig:
         Pairs of a key and a subscription that all queues remember. Beyond it they repeat notifications.
     routing_bytes_max : int
         Memory in bytes for routing large batches to queues. A batch that needs more is refused.
+        0 means half of the host's memory, or of the container's limit.
     broadcast_ring_bytes : int
         Size in bytes of the shared-memory ring for multicast. A listener that falls further behind than this
         loses notifications.
@@ -168,7 +169,7 @@ class ClusterConfig:
     webhook_allow: Sequence[str] = ()
     cors_allow: Sequence[str] = ()
     remembered_max: int = 50_000_000
-    routing_bytes_max: int = 512 << 20
+    routing_bytes_max: int = 0
 
     def __post_init__(self) -> None:
         if self.shards < 1 or self.replicas < 1 or self.shards * self.replicas > WORKERS_MAX:

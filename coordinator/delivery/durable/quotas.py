@@ -20,6 +20,7 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.shares import Share
+from pubsub_cluster.system.memory_limit import usable_memory_bytes
 
 FULL_RETRY_AFTER_S = 0.5
 QUEUES_PER_CHOICE = 64
@@ -64,7 +65,7 @@ class OutboxQuotas(NamedTuple):
             all_size_bytes_max=config.durable_all_bytes_max,
             queues_max=config.queues_max,
             remembered_max=config.remembered_max,
-            routing_bytes_max=config.routing_bytes_max,
+            routing_bytes_max=config.routing_bytes_max or usable_memory_bytes() // 2,
         )
 
     def check_new(self, queues: Queues, queue: Queue) -> None:
