@@ -129,7 +129,8 @@ class RequestRouter:
             case Op.HELLO:
                 parts.frontend.allow_multipart(identity, header.get("replies") is True)
                 is_compiling = parts.compilation.status() is not None
-                return Reply(greeting(parts.resources, parts.registry.schema, is_compiling))
+                is_working = parts.publishing.has_long_work(who.scope.tenant)
+                return Reply(greeting(parts.resources, parts.registry.schema, is_compiling, is_working))
             case Op.PING if len(header) > 2:
                 return parts.listen_handler.ping(header, who)
             case Op.SAMPLE:

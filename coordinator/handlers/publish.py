@@ -85,6 +85,11 @@ class PublishHandler:
         """Return whether a publication is in flight or was accepted recently."""
         return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
 
+    def has_long_work(self, tenant: str) -> bool:
+        """Return whether a batch of this tenant is taking longer so that others need not wait."""
+        parked = (self.batches.open[number].group[0].tenant for number in self.scheduler.slow_batches)
+        return tenant in self.lines or tenant in parked
+
     def submit(self, identity: bytes, request: PublishRequest, now_s: float, scope: Scope) -> Reply | None:
         """Accept a request; return a finished retry's cached reply, or None if the reply comes later.
 

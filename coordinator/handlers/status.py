@@ -22,7 +22,7 @@ from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, pars
 from pubsub_cluster.system.process import pid_namespace
 
 
-def greeting(resources: Resources, schema: Schema, is_compiling: bool) -> dict[str, Any]:
+def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_working: bool) -> dict[str, Any]:
     """Return the reply to `hello`."""
     limits = asdict(resources.config.limits)
     return {
@@ -33,6 +33,7 @@ def greeting(resources: Resources, schema: Schema, is_compiling: bool) -> dict[s
         "bulk": True,
         "unopened": True,
         "compiling": is_compiling,
+        "working": is_working,
         # Outside `limits`, where released clients accept no new key.
         "values_per_event_max": limits.pop("values_per_event_max"),
         "limits": limits,

@@ -157,6 +157,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
             "bulk",
             "unopened",
             "compiling",
+            "working",
         }
     ),
     Op.PING: frozenset({"position"}),

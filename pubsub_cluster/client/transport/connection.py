@@ -84,7 +84,8 @@ class Request(msgspec.Struct, eq=False):
     refusal : PubSubError or None
         The latest error after which it was resent.
     may_renew : bool
-        The cluster has said that it compiles, so the deadline moves by `timeout_s` when it is reached.
+        The cluster has said that it compiles, or works on a long batch of this tenant. So the deadline moves
+        by `timeout_s` when it is reached.
     """
 
     request_id: str
@@ -285,6 +286,8 @@ class Connection:
         for request in self._pending.values():
             if request.resend_at_s is not None:
                 if now_s >= request.resend_at_s and not self._greeting_new_socket:
+                    # Refusals are no silence, but only a greeting can give the request more time.
+                    silent |= now_s >= max(request.submitted_s, self._probed_at_s) + self._silence_s
                     request.resend_at_s = None
                     self._await_answer(request, now_s)
                     instructions.send.append(request.frames)
@@ -402,9 +405,9 @@ class Connection:
         else:
             self._unregistered.extend(self._after_hello)
         self._after_hello.clear()
-        resent = []
+        resent, is_delayed = [], is_compiling or message.header.get("working") is True
         for request in self._pending.values():
-            request.may_renew |= is_compiling and now_s < request.submitted_s + WORKER_START_S_MAX
+            request.may_renew |= is_delayed and now_s < request.submitted_s + WORKER_START_S_MAX
             request.crossed_restart |= new_life and request.is_sent
             waits_on_purpose = request.resend_at_s is not None and not new_place
             may_resend = request.resend_count < RESENDS_MAX or request.deadline_s == math.inf
@@ -442,12 +445,12 @@ class Connection:
         self._due(request.check_at_s)
 
     def _renew(self, now_s: float) -> bool:
-        """Give overdue requests more time if they may wait for kernels; return whether there were any."""
+        """Give overdue requests more time if they may have it; return whether there were any."""
         overdue = [one for one in self._pending.values() if one.may_renew and now_s >= one.deadline_s]
         for request in overdue:
             request.deadline_s = now_s + request.timeout_s
             request.may_renew, request.is_renewed = False, True
-        if overdue and not self._has_warned_of_compiling:
+        if overdue and now_s < self._compiles_until_s and not self._has_warned_of_compiling:
             self._has_warned_of_compiling = True
             log.warning("waiting for the cluster to compile its kernels (first use only)")
         return bool(overdue)
