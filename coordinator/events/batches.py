@@ -44,6 +44,7 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.system.fault_points import fault_point
 
 LIVE_MATCHES_MAX = 1 << 17  # in one step; each step sends every listener a push of its own
+COUNTED_MATCHES_MAX = 1 << 20  # even counting more takes steps
 GROUP_S_MAX = 0.02  # then the other publications of a group wait for another turn
 _BODY_KINDS = {
     (Answer.NONE, False): results.NO_BODY,
@@ -158,7 +159,8 @@ class BatchService:
         """
         try:
             answered, later = _replies(batch), []
-            if self._delivery.unmatched or self._delivery.active or self._durable.active:
+            is_heard = self._delivery.unmatched or self._delivery.active or self._durable.active
+            if is_heard or batch.match_count > COUNTED_MATCHES_MAX:
                 later = self._notify_all(batch, answered, waiting)
                 self._delivery.multicast.flush()
         except Exception as error:
@@ -175,7 +177,8 @@ class BatchService:
                 continue
             tenant = publication.tenant
             try:
-                if tenant in waiting or tenant in behind or (at and time.monotonic() > end_s):
+                is_long = batch.match_count > COUNTED_MATCHES_MAX or (at and time.monotonic() > end_s)
+                if is_long or tenant in waiting or tenant in behind:
                     raise NeedsStepsError
                 answered[at] = publication, self._notify(batch, publication, reply, span)
             except NeedsStepsError:

@@ -21,6 +21,7 @@ explore any interleaving. The invariants:
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import cast
 
 import msgspec
 
@@ -368,11 +369,12 @@ class Scheduler(Generations):
         """A page of an attempt from `run_of` was read from its slot; `more` follow."""
         worker, batch = self.workers[worker_idx], self.batches[run.batch_no]
         worker.heard_at_s = now_s
-        run.pages.append(page)
+        if more or run.pages:
+            run.pages += page  # joining them at the end would take one long turn, and twice the memory
         if more:
             return [SendWorker(worker_idx, wire.Continue(run.task_id))]
         self._end_run(worker, run)
-        batch.results.append(b"".join(run.pages))
+        batch.results.append(cast("bytes", run.pages) or page)
         if batch.pool.shards > 1:
             self._start_followers(batch, False)
             if len(batch.results) == batch.pool.shards:

@@ -26,7 +26,7 @@ class TaskAttempt(msgspec.Struct):
     task_id: int
     batch_no: int
     slot_idx: int
-    pages: list[bytes] = []  # read so far
+    pages: bytearray = msgspec.field(default_factory=bytearray)  # of a long result, as far as it is read
 
 
 @dataclass(slots=True, eq=False)
