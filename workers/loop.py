@@ -8,13 +8,14 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 import numpy as np
 import zmq
 
-from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
+from pubsub_cluster.base.arrays import U1
+from pubsub_cluster.base.deadline import OutOfTime, Storm, TimeSlice
 from pubsub_cluster.base.errors import ClusterError, PubSubError, error_from_dict
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.shm.buffers.counters import CounterWriter
@@ -32,7 +33,7 @@ from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.interpreter import TaskInterpreter
 from pubsub_cluster.workers.kernels._compiler import runs_from_cache
 from pubsub_cluster.workers.results import ResultPages
-from pubsub_cluster.workers.slow_task import SlowTask
+from pubsub_cluster.workers.slow_task import SlowTask, as_storm
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SwapWork
 from pubsub_cluster.workers.tasks import Matched, TaskMatcher
@@ -42,6 +43,9 @@ COUNT_INTERVAL_S = 0.01
 HEARTBEAT_S = 1.0
 SLICE_S, SHARED_SLICE_S = 0.5, 0.02
 """Time in pattern tests after which a task is parked: with one publisher, and with several."""
+SHARED_MATCHES_MAX = 1 << 20
+"""With several publishers, a task is also parked at so many matches."""
+_FORK_OUTPUT = msgspec.msgpack.Decoder(dict[str, Any] | tuple[memoryview, memoryview, list[Any]])
 T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.worker")
 
@@ -73,6 +77,7 @@ class WorkerLoop:
         self._socket.connect(endpoint)
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
+        self._storm_lock = os.memfd_create("storm-lock")
         self._swap = SwapWork()
         self._costs = CostReports()
         self._running = True
@@ -100,6 +105,7 @@ class WorkerLoop:
                 self._send(attached)
         for slow in (self._parked | self._finished).values():
             slow.kill()
+        os.close(self._storm_lock)
         self._context.destroy(linger=0)
         return 0
 
@@ -246,12 +252,15 @@ class WorkerLoop:
         task_id, counters = task.task_id, self._counters
         try:
             catalogue = self._matcher.catalogues.of(task.generation)
-            slow = self._finished.pop(task_id, None)
-            matched = self._match_or_park(task, catalogue) if slow is None else self._collect(slow)
-            if matched is None:
+            if (slow := self._finished.pop(task_id, None)) is not None:
+                matched, result = self._collect(slow)
+                size_bytes, more = self._pages.begin(task, result)
+            elif (found := self._match_or_park(task, catalogue)) is not None:
+                matched = found
+                size_bytes, more = self._pages.write_first(task, catalogue.results, found.offsets, found.rows)
+            else:
                 self._send(wire.TaskParked(task_id))
                 return
-            size_bytes, more = self._pages.write_first(task, catalogue.results, matched.offsets, matched.rows)
         except Exception as error:  # fail the batch, not the worker
             if not isinstance(error, PubSubError):
                 log.exception("task %d failed", task_id)
@@ -269,13 +278,16 @@ class WorkerLoop:
             self._report_costs()  # a worker that is never idle reports too
 
     def _match_or_park(self, task: wire.Task, catalogue: Catalogue) -> Matched | None:
+        is_alone = task.sharing is wire.Sharing.NOBODY
         try:
-            with TimeSlice(SLICE_S if task.sharing is wire.Sharing.NOBODY else SHARED_SLICE_S):
+            with TimeSlice(SLICE_S) if is_alone else TimeSlice(SHARED_SLICE_S, SHARED_MATCHES_MAX):
                 return self._matcher.match(task, catalogue)
         except OutOfTime as step:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
             work = partial(self._match_in_fork, task, catalogue)
+            if isinstance(step, Storm):
+                work = partial(as_storm, work, self._storm_lock, SLICE_S)
             deadline_s = self._setup.batch_deadline_s
             cause = DeadlineCause(self._matcher, task, str(step), deadline_s)
             self._parked[task.task_id] = SlowTask(work, cause, deadline_s)
@@ -292,14 +304,17 @@ class WorkerLoop:
         except PubSubError as error:
             return msgspec.msgpack.encode(error.to_dict())
         offsets, rows, *rest = msgspec.structs.astuple(found)
-        return msgspec.msgpack.encode([offsets.tobytes(), rows.astype(np.int32).tobytes(), *rest])
+        result = catalogue.results.whole(offsets, rows, task.plan)
+        return msgspec.msgpack.encode([offsets.tobytes(), result.data, rest])
 
-    def _collect(self, slow: SlowTask) -> Matched:
-        found = msgspec.msgpack.decode(slow.result())
+    def _collect(self, slow: SlowTask) -> tuple[Matched, U1]:
+        """Return what a fork has found, without the rows, and its finished result. Nothing is copied."""
+        found = _FORK_OUTPUT.decode(slow.result())
         if isinstance(found, dict):
             raise error_from_dict(found)
-        offsets, rows, *rest = found
-        return Matched(np.frombuffer(offsets, np.int64).copy(), np.frombuffer(rows, np.int32).copy(), *rest)
+        offsets, result, rest = found
+        matched = Matched(np.frombuffer(offsets, np.int64), np.zeros(0, np.int32), *rest)
+        return matched, np.frombuffer(result, np.uint8)
 
     def _report_costs(self) -> None:
         if (report := self._costs.step()) is not None:

@@ -61,6 +61,13 @@ class ResultWriter:
         size: int = write(offsets, rows, self._plan_words, self._columns, REPLY_FRAME_SIZE_BYTES_MAX, out)
         return size
 
+    def whole(self, offsets: I8, rows: I4 | I8, plan: bytes, size_bytes: int = 0) -> U1:
+        """Return a result in memory of its own. Giving its size saves measuring it."""
+        size_bytes = size_bytes or self.write(offsets, rows, plan, output_over(np.empty(0, np.uint8)))
+        result = np.zeros(size_bytes, np.uint8)
+        self.write(offsets, rows, plan, output_over(result))
+        return result
+
     def warm_up(self) -> None:
         """Compile or load the kernels."""
         offsets, rows = self.merge([bytes(16)], 0)
@@ -70,7 +77,7 @@ class ResultWriter:
 
 
 class ResultPages:
-    """Writes results to a worker's slots. Both methods return a page's size and whether more follows."""
+    """Writes results to a worker's slots. All methods return a page's size and whether more follows."""
 
     def __init__(self, slots: ResultSlots) -> None:
         self._slots = slots
@@ -83,8 +90,10 @@ class ResultPages:
         size_bytes = int(writer.write(offsets, rows, task.plan, slot))
         if size_bytes <= len(slot.text):
             return size_bytes, False
-        whole = np.zeros(size_bytes, np.uint8)
-        writer.write(offsets, rows, task.plan, output_over(whole))
+        return self.begin(task, writer.whole(offsets, rows, task.plan, size_bytes))
+
+    def begin(self, task: Task, whole: U1) -> tuple[int, bool]:
+        """Write the first page of a finished result."""
         self._unsent[task.task_id] = task.slot_idx, whole
         return self.write_next(task.task_id)
 

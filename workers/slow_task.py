@@ -6,18 +6,36 @@ fork needs no set-up, and the memory that its searches take goes with it.
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import logging
 import os
 import signal
 from collections.abc import Callable
 from typing import NoReturn
 
+from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import BusyError, ClusterError
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
 
 READ_BYTES = 1 << 20
+STORM_S_MAX = 60.0  # of CPU time; it only ends a fork that is stuck
 log = logging.getLogger("pubsub_cluster.worker")
+
+
+def as_storm(work: Callable[[], bytes], lock: int, slice_s: float) -> bytes:
+    """Do a fork's work on very many matches. The deadline applies only if its patterns are slow too.
+
+    Forks take turns at the file `lock`, so that together they need the memory of one. The exit releases it.
+    """
+    fcntl.lockf(lock, fcntl.LOCK_EX)
+    left_s, _ = signal.getitimer(signal.ITIMER_PROF)
+    signal.setitimer(signal.ITIMER_PROF, max(left_s, STORM_S_MAX))
+    with contextlib.suppress(OutOfTime), TimeSlice(slice_s):
+        return work()
+    signal.setitimer(signal.ITIMER_PROF, left_s)
+    return work()
 
 
 class SlowTask:
@@ -33,10 +51,12 @@ class SlowTask:
 
     def __init__(self, work: Callable[[], bytes], cause: DeadlineCause, deadline_s: float) -> None:
         self._deadline_s = deadline_s
-        self._parts: list[bytes] = []
+        self._output = bytearray()
         self._cause = cause
         parent_pid = os.getpid()
         self.descriptor, writer = os.pipe()
+        with contextlib.suppress(OSError):  # a busy worker reads only once between two tasks
+            fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, READ_BYTES)
         try:
             self._pid = os.fork()
             if not self._pid:
@@ -53,10 +73,10 @@ class SlowTask:
 
     def read(self) -> bool:
         """Read some of the output; return whether it is complete."""
-        self._parts.append(os.read(self.descriptor, READ_BYTES))
-        return not self._parts[-1]
+        self._output += (part := os.read(self.descriptor, READ_BYTES))
+        return not part
 
-    def result(self) -> bytes:
+    def result(self) -> bytearray:
         """Collect the process and return what `work` returned.
 
         Raises
@@ -73,7 +93,7 @@ class SlowTask:
         if status:
             remedy = "See the log, and publish the batch again under a new id."
             raise ClusterError("the process for a slow batch failed", seen=status, remedy=remedy)
-        return b"".join(self._parts)
+        return self._output
 
     def kill(self) -> None:
         """End and collect the process."""

@@ -30,12 +30,29 @@ def check_deadline(name: str, worst_s: float = 0.0) -> None:
         watch.step(name, worst_s)
 
 
+def matches_in_slice() -> int | None:
+    """Return how many matches a kernel may write before `check_matches` is due; None for any number."""
+    return None if (watch := _active.get()) is None else watch.matches_max
+
+
+def check_matches(count: int) -> None:
+    """Announce that a batch has more than `count` matches. May raise `Storm`."""
+    if (limit := matches_in_slice()) is not None and count >= limit:
+        raise Storm("a very large number of matches")
+
+
 class OutOfTime(Exception):
     """A `TimeSlice` has ended; the argument is the name of the next step."""
 
 
+class Storm(OutOfTime):
+    """A batch has too many matches for its `TimeSlice`."""
+
+
 class Watch(ABC):
     """Sees the steps announced within its ``with`` block."""
+
+    matches_max: int | None = None
 
     def __enter__(self) -> None:
         self._token = _active.set(self)
@@ -51,8 +68,8 @@ class Watch(ABC):
 class TimeSlice(Watch):
     """Raises `OutOfTime` after `slice_s` of CPU time from the first step, or before a longer step."""
 
-    def __init__(self, slice_s: float) -> None:
-        self._slice_s = slice_s
+    def __init__(self, slice_s: float, matches_max: int | None = None) -> None:
+        self._slice_s, self.matches_max = slice_s, matches_max
         self._risk_s = max(slice_s, RISK_S_MIN)
         self._end_s = self._look_at_s = 0.0
 

@@ -8,6 +8,7 @@ from typing import TypeAlias
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.deadline import check_matches
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.shm.index.layout import frozen
@@ -70,6 +71,7 @@ class Pairs:
 
     def grow(self) -> None:
         """Double the capacity of `out`."""
+        check_matches(len(self.out[0]))
         event, row = (np.concatenate((column, np.empty_like(column))) for column in self.out)
         self.out = event, row
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.deadline import check_matches, matches_in_slice
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
@@ -225,7 +226,7 @@ class LayoutIndex:
                 events,
                 self._scratch,
                 (event, stamp, prefetch, self._all_mine),
-                self._out,
+                self._out[: matches_in_slice()],
                 start,
             )
             if status == OK:
@@ -233,6 +234,7 @@ class LayoutIndex:
                 if count > rows_max:
                     raise too_many_matches(count, rows_max)
                 return count
+            check_matches(len(self._out))
             if len(self._out) > rows_max:
                 raise too_many_matches(len(self._out), rows_max)
             self._out = np.concatenate((self._out, np.empty_like(self._out)))

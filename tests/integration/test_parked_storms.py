@@ -1,0 +1,56 @@
+"""A worker leaves a batch with very many matches to a fork, and goes on serving other publishers."""
+
+import contextlib
+import fcntl
+from pathlib import Path
+
+import numpy as np
+import psutil
+import pytest
+
+from pubsub_cluster import Cluster
+from pubsub_cluster.benchmarks.cluster_level import index_for_timing
+from tests.support.clusters import wait_until
+
+RULE_COUNT = 200  # too few for an index, unless one is asked for
+STORM = [{"n": 150 + n % 100} for n in range(12_000)]
+
+
+@contextlib.contextmanager
+def storms_held(worker):
+    (lock,) = [one for one in Path(f"/proc/{worker.pid}/fd").iterdir() if "storm-lock" in str(one.readlink())]
+    with lock.open("wb") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        yield
+
+
+def is_working(cluster, tenant):
+    with cluster.client(tenant=tenant) as client:
+        client.sets()
+        return client._session.connection.hello["working"]
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
+def test_others_are_served_while_a_storm_is_matched(is_indexed):
+    with (
+        Cluster(shards=1, replicas=1, batch_deadline_s=0.1) as cluster,
+        cluster.client(tenant="loud", timeout_s=120) as loud,
+        cluster.client(timeout_s=120) as quiet,
+    ):
+        loud.subscribe_many({"id": f"s{n}", "expr": f"n >= {n}"} for n in range(RULE_COUNT))
+        if is_indexed:
+            loud.publish(STORM[:100])
+            index_for_timing(quiet)
+        alone = loud.publish(STORM, ids=True)  # the worker's buffers are large from now on
+        assert alone.counts.tolist() == [min(one["n"] + 1, RULE_COUNT) for one in STORM]
+        quiet.publish([{"n": 1}])
+        worker = psutil.Process(cluster.pids()["workers"][0])
+        with storms_held(worker):
+            pending = [loud.publish_soon(STORM, ids=True) for _ in range(2)]
+            wait_until(lambda: len(worker.children()) == 2, "both storms are parked")
+            assert quiet.publish([{"n": 1}]).match_count == 0
+            assert is_working(cluster, "loud") and not is_working(cluster, "other")
+        for found in (one.result() for one in pending):
+            assert np.array_equal(found.handles, alone.handles)
+            assert found.ids_of(len(STORM) - 1) == alone.ids_of(len(STORM) - 1)
+        assert not worker.children() and not is_working(cluster, "loud")
