@@ -1,0 +1,139 @@
+"""What one tenant's long work costs another: ``python -m benchmarks.bystander``.
+
+A bystander publishes single events to a queue of its own, on a cluster with one worker. Meanwhile another
+tenant causes a storm of matches, has a digest retested or commits a set, at a usual size and ten times that.
+Extra memory is the peak of the coordinator's resident size, less that before the operation's first round.
+"""
+
+from __future__ import annotations
+
+import itertools
+import multiprocessing
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+import psutil
+
+from pubsub_cluster import Client, Cluster
+from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, note, option
+
+TIMEOUT_S, PAUSE_S, AFTERMATH_S = 300.0, 0.002, 0.3
+ALERTS = 3_900
+RATIO = "longest wait, ten times the size / usual"
+Rounds = Iterator[Callable[[], bool]]
+"""Prepares each round and yields its operation, which returns whether its result is right."""
+
+
+def storm(client: Client, event_count: int) -> Rounds:
+    """Every event matches every alert, and a keyed queue takes the first of each."""
+    client.subscribe_many({"id": f"s{n}", "owner": f"o{n}", "expr": f"price > {n}"} for n in range(ALERTS))
+    client.queue_put("alerts", key="symbol")
+
+    def publish(number: int) -> bool:
+        found = client.publish([{"symbol": number, "price": ALERTS}] * event_count, answer="none")
+        backlog = client.queue_get("alerts")["backlog"]
+        return (found.match_count, backlog) == (event_count * ALERTS, number * ALERTS)
+
+    return (partial(publish, number) for number in itertools.count(1))
+
+
+def retest(client: Client, event_count: int) -> Rounds:
+    """A rule is edited so that it matches only the last event that waits in its digest."""
+    for name in map("digest{}".format, itertools.count()):
+        client.subscribe("n >= 0", id="rule", replace=True)
+        client.queue_put(name, key="n", digest_s=1e-3)
+        client.publish([{"n": n} for n in range(event_count)])
+        client.update("rule", f"n >= {event_count - 1}")
+
+        def receive(name: str = name) -> bool:
+            return [one.event for one in client.queue_receive(name, wait_s=30)] == [{"n": event_count - 1}]
+
+        yield receive
+        client.queue_delete(name)
+
+
+def commit(client: Client, rule_count: int) -> Rounds:
+    """Every rule of a set is new or changed."""
+
+    def apply(number: int) -> bool:
+        client.apply("rules", ({"id": f"r{n}", "expr": f"a = {n + number}"} for n in range(rule_count)))
+        return client.publish([{"a": number}], ids=True).ids == ["r0"]
+
+    return (partial(apply, number) for number in itertools.count())
+
+
+OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
+    "storm": (storm, 400),
+    "retest": (retest, 1_000),
+    "set": (commit, 5_000),
+}
+
+
+def stand_by(data_dir: Path, pipe: Connection) -> None:
+    """Publish, and answer each message with the longest wait and the coordinator's peak since the last."""
+    with Client(data_dir, timeout_s=TIMEOUT_S) as client:
+        coordinator = psutil.Process(client.status()["pid"])
+        client.subscribe("quiet = 1")
+        client.queue_put("quiet", on_full="drop_oldest")
+        longest_s, peak_bytes = 0.0, 0
+        while True:
+            start_s = time.perf_counter()
+            if client.publish([{"quiet": 1}]).match_count != 1:
+                raise AssertionError("the bystander's matches are wrong")
+            longest_s = max(longest_s, time.perf_counter() - start_s)
+            peak_bytes = max(peak_bytes, coordinator.memory_info().rss)
+            if pipe.poll(PAUSE_S):
+                pipe.recv()
+                pipe.send((longest_s, peak_bytes))
+                longest_s, peak_bytes = 0.0, 0
+
+
+def measure(rounds_of: Callable[[Client, int], Rounds], size: int, count: int) -> tuple[list[float], int]:
+    """Return each round's longest wait and the extra bytes, in a new cluster, which has no freed memory."""
+    context = multiprocessing.get_context("spawn")  # a thread would also wait for this process's GIL
+    pipe, theirs = context.Pipe()
+
+    def reading() -> tuple[float, int]:
+        time.sleep(AFTERMATH_S)
+        pipe.send(None)
+        found: tuple[float, int] = pipe.recv()
+        return found
+
+    with Cluster(shards=1, replicas=1) as cluster, cluster.client(tenant="loud", timeout_s=TIMEOUT_S) as loud:
+        bystander = context.Process(target=stand_by, args=(cluster.config.data_dir, theirs))
+        bystander.start()
+        theirs.close()
+        before, during = [], []
+        try:
+            for operation in itertools.islice(rounds_of(loud, size), count):
+                before.append(reading())
+                if not operation():
+                    raise AssertionError("the operation's result is wrong")
+                during.append(reading())
+        finally:
+            bystander.kill()
+            bystander.join()
+        with cluster.client() as client:
+            note(f"size {size:,}: the longest turn, with the set-up, was {client.status()['longest_turn']}")
+    return [wait_s for wait_s, _ in during], max(peak for _, peak in during) - before[0][1]
+
+
+@benchmark("bystander", option("--operations", nargs="+", choices=OPERATIONS, default=OPERATIONS), rounds=3)
+def main(options: Options) -> Iterator[Results]:
+    """Measure each operation at both sizes."""
+    for name in options.operations:
+        (rounds_of, usual), results, waits = OPERATIONS[name], Results(name, targets={RATIO: "<= 2"}), []
+        for size in (usual, 10 * usual):
+            waits_s, extra_bytes = measure(rounds_of, size, options.rounds)
+            results.add(f"longest wait, size {size:,}", "ms", *(1_000 * one for one in waits_s))
+            results.add(f"coordinator's extra memory, size {size:,}", "MiB", extra_bytes / 2**20)
+            waits.append(waits_s)
+        results.add_ratio(RATIO, waits[1], waits[0])
+        yield results
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
