@@ -16,10 +16,10 @@ from pubsub_cluster.protocol.messages import Message, parse_message
 def test_a_reply_that_cannot_be_encoded_becomes_an_error(value: Any) -> None:
     sent: list[Any] = []
     frontend = SimpleNamespace(send=lambda identity, frames: sent.append((identity, frames)))
-    router: Any = SimpleNamespace(
-        _route=lambda *_: Reply({"items": [value]}), parts=SimpleNamespace(frontend=frontend)
-    )
-    RequestRouter.handle(router, b"me", Message("stats", "r", {}, []), 0.0)
+    parts: Any = SimpleNamespace(frontend=frontend, publishing=SimpleNamespace(is_in_use=bool))
+    router: Any = RequestRouter(parts, lambda: None)
+    router._route = lambda *_: Reply({"items": [value]})
+    router.handle(b"me", Message("stats", "r", {}, []), 0.0)
     [(identity, frames)] = sent
     reply = parse_message(frames)
     assert (identity, reply.op, reply.request) == (b"me", "error", "r")
