@@ -131,7 +131,7 @@ def test_oversized_results_are_refused_before_anyone_is_notified(client: Client)
         client.listen("many", durable="absent").close()
         with pytest.raises(LimitError, match="durable") as caught:
             client.publish(batch, answer="counts")
-        assert caught.value.seen == 300_000 * 1_002  # the estimate: no record was built
+        assert caught.value.seen == pytest.approx(300_000 * 1_002, rel=0.01)  # of the whole batch
         client.forget("many", "absent")
         for _ in range(2):  # this reply is too large for the cache
             assert client.publish(batch[:51], ids=True, batch_id="large").match_count == 5_001

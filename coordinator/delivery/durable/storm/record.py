@@ -84,8 +84,8 @@ class StormRecord:
             size_bytes, counts = intake.measure(matched, piece.plain, piece.news)
             self.size_bytes_min += size_bytes
             self.counts.update(counts)
-            check_record_size(self.size_bytes_min)
             yield None
+        check_record_size(self.size_bytes_min)  # the whole size tells the publisher how far to split
 
     def _divide(self, places: I8) -> Steps[None]:
         matched, matches, news = self._matched, self._matched.matches, self._news
