@@ -44,7 +44,13 @@ def needs_room(outbox: Outbox, queue: Queue, leaving_count: int, refused: Refuse
     size_bytes, share_count = (
         one * count / queue.waiting_count for one in (queue.size_bytes, len(queue.shares))
     )
-    if _exceeds_quota(outbox, queue, count, size_bytes):
+    # The tenant's other queues may grow as this one does, as far as their backlog suggests.
+    alike_count = min(
+        staying_count * len(outbox.queues.of_tenant(queue.tenant)),
+        staying_count + queue.tenant_backlog.count - queue.held_count,
+    )
+    tenant_count = EARLY_GROWTH * alike_count - leaving_count
+    if _exceeds_quota(outbox, queue, tenant_count, queue.size_bytes * tenant_count / queue.waiting_count):
         return True
     if now_s - refused.at_s < REFUSED_S:
         count, size_bytes = count + refused.added_count, size_bytes + refused.size_bytes

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pubsub_cluster.base.errors import BusyError, LimitError, QuotaError
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
+from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, needs_room
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -73,6 +74,16 @@ def test_unread_personal_queues_drop_at_the_quota_and_cost_others_nothing(limit,
     with pytest.raises(QuotaError):
         quotas.check("acme", 1, 0.0)
     assert quotas.blocked_count() == 1
+
+
+@pytest.mark.parametrize("queue_count", [1, 2, 20])
+def test_digests_that_share_a_quota_make_room_at_nine_tenths_of_it(queue_count):
+    outbox = Outbox(OutboxQuotas())
+    outbox.quotas_of = lambda _: {"durable_backlog": 1_000}
+    queues = [make(outbox, None, "refuse") for _ in range(queue_count)]
+    for added, expected in ((880, False), (40, True)):
+        publish(outbox, queues, added // queue_count)
+        assert needs_room(outbox, queues[0], 0, Refused(), 0.0) is expected
 
 
 def test_a_receiver_stays_personal_after_a_restart(tmp_path):
