@@ -89,6 +89,7 @@ class TextSearch:
         self, plan: SearchPlan, predicate_of: Callable[[int], Predicate], cache_bytes_max: int | None = None
     ) -> None:
         self._reading, self.names, self.looks_at_all, groups, self._automata, self._networks, _ = plan
+        self._is_rewritten = self._reading != AS_WRITTEN
         self._bits, self._rewriting_ns = plan.bits, 0
         self._predicate_of, pattern_stop = predicate_of, len(groups.like_start)
         self._groups = groups._replace(work=np.zeros(2 * pattern_stop, np.int64))
@@ -149,7 +150,9 @@ class TextSearch:
         if not count:
             return NO_BITS
         rows = buffers.rows(count, flat.data)
-        if self._reading != AS_WRITTEN:
+        if self._is_rewritten and selection is None and batch.event_count == 1:
+            rows = self._rewritten(rows)  # keeping it for the delta would add a tenth to every event
+        elif self._is_rewritten:
             batch.rewritten = batch.rewritten or {}
             rows = self._rewritten_once(rows, selection, batch.rewritten)
         elif selection is not None:
@@ -179,7 +182,7 @@ class TextSearch:
         return found
 
     def _rewritten(self, rows: TextRows) -> TextRows:
-        if self._reading == AS_WRITTEN or not len(rows.event):
+        if not self._is_rewritten or not len(rows.event):
             return rows
         started_ns = perf_counter_ns()
         try:
