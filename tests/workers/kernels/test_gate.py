@@ -68,7 +68,11 @@ class Rules:
             batch = EventBatch.of_raw(batch.raw, batch.names)
         if set(tenants) != {"default"}:
             batch.set_tenants(np.array(list(map(tenant_key, tenants))))
-        keep = self.visibility.filter_for(batch, self.counts, 0, 0)
+
+        def keep(found):
+            found = self.visibility.keep(found, self.counts, 0, 0, batch.refused)
+            return found if batch.tenants is None else self.visibility.keep_tenants(found, batch.tenants)
+
         return rows_of_events(self.engine.match_batch(batch, self.generation, self.counts, keep=keep))
 
 
