@@ -79,7 +79,10 @@ def open_port_warning(status: dict[str, Any]) -> list[str]:
 
 def summary(status: dict[str, Any]) -> str:
     """Return at most `LINES_MAX` lines, none wider than the terminal."""
-    head, overview = headline(status), fields(_overview(status)).splitlines()
+    head, shown = headline(status), _overview(status)
+    if len(head) > LINES_MAX - len(shown) - 7:  # a problem matters more
+        shown.pop("longest_turn", None)
+    overview = fields(shown).splitlines()
     if len(head) > (room := LINES_MAX - len(overview) - 7):  # keep room for one worker
         head[room - 1 :] = [f"  ! and {len(head) - room + 1} more"]
     lines = [*head, "", *overview, ""]

@@ -304,7 +304,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
-    others += (*["delivery/durable/service"] * 3, "delivery/durable/webhook_feed")
+    others += (*["delivery/durable/service"] * 4, "delivery/durable/webhook_feed")
     # Recent commands are recognised after a restart, too.
     others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
     expected += [f"coordinator/{module}.py: time.time" for module in others]
