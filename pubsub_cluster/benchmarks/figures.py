@@ -74,6 +74,8 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "steady: delay p99": "p99 delay, ms",
             "edited: delay p99": "p99 delay with edits, ms",
             "rebuilt: delay max": "longest delay with edits and a rebuild, ms",
+            "rebuilt: bare sync max": "meanwhile, longest disk sync outside the cluster, ms",
+            "rebuilt: longest turn": "meanwhile, longest turn of the coordinator, ms",
             "edited: edit p99": "p99 time of an edit, ms",
             "workers' CPU per batched event": "matching in batches, CPU µs per event",
             "coordinator's CPU per notification": "coordinator, CPU µs per notification",
