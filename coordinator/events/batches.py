@@ -94,11 +94,6 @@ class BatchService:
         self.clock = clock
         self.open: dict[int, OpenBatch] = {}
 
-    @property
-    def clock_us(self) -> int:
-        """The time of the last batch, microseconds since the epoch: none is accepted at an earlier one."""
-        return self.clock.last_us
-
     def now_us(self) -> int:
         """Return the time, microseconds since the epoch; it never runs backwards."""
         return self.clock.at(None)
