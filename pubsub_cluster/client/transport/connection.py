@@ -392,7 +392,8 @@ class Connection:
             return NOTHING
         previous, self.hello = self.hello, message.header
         self.greeted_at_s = now_s
-        is_compiling = message.header.get("compiling") is True
+        is_working = message.header.get("working") is True
+        is_compiling = message.header.get("compiling") is True and not is_working
         self._compiles_until_s = now_s + WORKER_START_S_MAX if is_compiling else -math.inf
         new_life = previous is not None and incarnation_of(previous) != incarnation_of(message.header)
         new_place = new_life or self._greeting_new_socket
@@ -405,7 +406,7 @@ class Connection:
         else:
             self._unregistered.extend(self._after_hello)
         self._after_hello.clear()
-        resent, is_delayed = [], is_compiling or message.header.get("working") is True
+        resent, is_delayed = [], is_compiling or is_working
         for request in self._pending.values():
             request.may_renew |= is_delayed and now_s < request.submitted_s + WORKER_START_S_MAX
             request.crossed_restart |= new_life and request.is_sent
