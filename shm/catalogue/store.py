@@ -62,6 +62,8 @@ CAPACITY_PER_ROW = CatalogueCounts(
     attributes=1,
     owners=1,
 )
+_LIMIT_PER_ROW = CAPACITY_PER_ROW._replace(clauses=16, literals=128)
+"""``x = v OR x IS NULL`` can take four times as many clauses as in 0.2.0, whose rules must still fit."""
 CAPACITY_MIN = CatalogueCounts(
     rows=1,
     windows=1,
@@ -121,7 +123,7 @@ assert CatalogueColumns._fields == tuple(_SYMBOLS), "CatalogueColumns and the ta
 def capacity_for(rows_max: int) -> CatalogueCounts:
     """Return the capacity of every pool for `rows_max` rows."""
     room = (
-        max(rows_max * per_row, least) for per_row, least in zip(CAPACITY_PER_ROW, CAPACITY_MIN, strict=True)
+        max(rows_max * per_row, least) for per_row, least in zip(_LIMIT_PER_ROW, CAPACITY_MIN, strict=True)
     )
     capacity: dict[str, int] = CatalogueCounts(*room)._asdict()
     if rows_max > np.iinfo(np.int32).max:

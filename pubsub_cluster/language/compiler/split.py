@@ -42,7 +42,7 @@ from pubsub_cluster.language.values import fold
 ADDED_LEVELS = 4
 """A necessary condition is nested at most this much deeper than its expression."""
 ABSENCE_GROWTH_MAX = 4
-"""A catalogue has room for so many clauses per row."""
+"""A catalogue has so many times the room for clauses that it had in 0.2.0."""
 
 _OfAtom = Callable[[Atom, str | None], Expression]
 _BoxOf = Callable[[Within], Box]

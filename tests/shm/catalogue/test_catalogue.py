@@ -281,6 +281,7 @@ def test_allocation_failure_changes_nothing(owner: Owner, monkeypatch: pytest.Mo
 
 def test_full_pool_refuses_rows_that_need_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "CAPACITY_MIN", CatalogueCounts(*[64] * 10))
+    monkeypatch.setattr(store, "_LIMIT_PER_ROW", store.CAPACITY_PER_ROW)
     writer = CatalogueWriter.in_memory(5)
     clause = tuple(range(0, 2 * 52, 2))
     form = NormalForm(tuple(Predicate(PredicateKind.EXISTS, str(n)) for n in range(52)), (clause,))
