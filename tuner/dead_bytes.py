@@ -3,6 +3,9 @@
 Rows share predicates, so only a scan could tell what a dead one holds. But what is replaced again and again
 is also added again and again, so unusual growth beside dead rows stands in for dead data. If that growth was
 live after all, the useless copies take linear time in total, because each waits for a share of the whole.
+
+Removals add nothing. So when fewer rows are live than when the store reached its size, the missing ones are
+taken to be of average size. If they were small, the next useless copy waits for a share of the rest to go.
 """
 
 from __future__ import annotations
@@ -47,12 +50,21 @@ class DeadBytes:
     size_bytes: int = 0
     _rows: int | None = None  # None while there is nothing to compare with
     _left_behind: int = 0
+    _filled_bytes: int = 0
+    _filled_rows: int = 0  # when the store reached about that size
+    _live_rows: int = 0
+    _copied_rows: int = 0
 
-    def grown(self, size_bytes: int, rows: int) -> None:
+    def grown(self, size_bytes: int, rows: int, dead_rows: int = 0) -> None:
         """Record the size of a store that has dead rows."""
         if self._rows is not None:
             unusual_bytes = size_bytes - self.size_bytes - USUAL_ROW_BYTES * (rows - self._rows)
             self.estimate = max(self.estimate + unusual_bytes, 0)
+        if size_bytes > (1 + DEAD_SHARE) * self._filled_bytes:
+            self._filled_bytes, self._filled_rows = size_bytes, rows
+        self._filled_bytes, self._live_rows = min(self._filled_bytes, size_bytes), rows - dead_rows
+        if (missing := min(self._filled_rows - self._live_rows, dead_rows)) > 0:
+            self.estimate = max(self.estimate, missing * (size_bytes // rows - USUAL_ROW_BYTES))
         self.size_bytes, self._rows = size_bytes, rows
 
     def all_live(self) -> None:
@@ -61,8 +73,9 @@ class DeadBytes:
 
     def copy_started(self) -> None:
         """Record that a compaction has begun. What dies from now on may be in the copy too."""
-        self._left_behind = self.estimate
+        self._left_behind, self._copied_rows = self.estimate, self._live_rows
 
     def moved(self) -> None:
         """Record that the copy has replaced the store."""
+        self._filled_rows = min(self._filled_rows, self._copied_rows)
         self.estimate, self._rows = max(self.estimate - self._left_behind, 0), None

@@ -222,7 +222,7 @@ class LayoutBuildService:
         if not registry.dead_count:
             policy.dead_bytes.all_live()
             return
-        policy.dead_bytes.grown(catalogue_bytes(counts), counts.rows)
+        policy.dead_bytes.grown(catalogue_bytes(counts), counts.rows, registry.dead_count)
         if policy.dead_bytes.estimate and (free_bytes := free_shared_bytes()) is not None:
             policy.free_bytes = free_bytes
 

@@ -248,7 +248,7 @@ class SubscriptionTable:
             dead_bytes.all_live()
             return
         size_bytes = catalogue_bytes(self.registry.catalogue.counts()) + self.sources.size_bytes
-        dead_bytes.grown(size_bytes, self._row_count)
+        dead_bytes.grown(size_bytes, self._row_count, dead)
         are_many = dead >= DEAD_ROWS_MIN and dead >= DEAD_SHARE_MAX * live
         if not are_many and not is_worth_reclaiming(dead_bytes.estimate, size_bytes):
             return

@@ -35,6 +35,16 @@ def test_engine(changes_rule):
         )
 
 
+def test_removing_large_rules_frees_their_space():
+    engine = Engine()
+    for turn in range(30):
+        engine.subscribe(block_list(turn), id=str(turn))
+    for turn in range(29):
+        engine.unsubscribe(str(turn))
+    assert engine.match({"host": host(29)}) == ["29"]
+    assert catalogue_bytes(engine._table.registry.catalogue.counts()) < 2 * DEAD_BYTES_MIN
+
+
 @pytest.mark.cluster
 @pytest.mark.long
 def test_cluster(tmp_data_dir):
