@@ -24,7 +24,7 @@ from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
 
-INDEXED_PER_TURN = 20_000
+INDEXED_PER_TURN = 4_000
 RETEST_S = 0.0025  # per turn, for checking a keyed digest against the present subscriptions
 INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
 WAITERS_MAX = 10_000  # per queue

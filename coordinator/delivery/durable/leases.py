@@ -409,6 +409,8 @@ class Leases:
             lane.leased += 1
             if is_digest and not is_whole:
                 break
+            if is_digest and sizes.total < bytes_max:
+                _take_rest_of_chunk(lane, items, digest_end)
         return count_max
 
     def _retries_max(self, attempt: int) -> int:
@@ -529,9 +531,11 @@ class Leases:
 
     def move_deadline(self, number: int, deadline_s: float) -> float:
         """Move the deadline of a whole lease, and return the one that it had."""
-        items = self._leases.get(number, {})
-        before_s = min((item.deadline_s for item in items.values()), default=0.0)
-        self.extend([(number, sequence) for sequence in items], deadline_s)
+        items = self._leases.get(number, {}).values()
+        before_s = min(map(attrgetter("deadline_s"), items), default=0.0)
+        for item in items:
+            item.deadline_s = deadline_s
+        self._add_deadline(number, deadline_s)
         return before_s
 
     def _unlease(self, number: int, sequence: int) -> Item | None:
@@ -726,6 +730,21 @@ class _Sizes:
         self.total += share.record.chunk_sizes[chunk] if self._seen else 0
         self._seen.add(key)
         return True
+
+
+def _take_rest_of_chunk(lane: Lane, items: list[Item], count_max: int) -> None:
+    """Add a digest's next notifications while they are new and in the last item's chunk, as most are."""
+    last, pending, at = items[-1], lane.pending, lane.start
+    share, chunk, deadline_s = last.share, last.chunk, last.deadline_s
+    states, places, base, end = share.own_states(), share.rows(), share.first, share.record.chunk_ends[chunk]
+    first, count, stop = last.sequence - base, len(states), min(len(pending), at + count_max - len(items))
+    start = places[first] - last.row
+    while at < stop and first < (own := pending[at] - base) < count and not states[own] and places[own] < end:
+        states[own] = 1
+        items.append(Item(base + own, share, chunk, places[own] - start, 1, lane, deadline_s))
+        at += 1
+    lane.leased += at - lane.start
+    lane.start = at
 
 
 def _page(notifications: Iterable[tuple[Share, int]]) -> list[Item]:
