@@ -18,6 +18,8 @@ DEFAULT_TENANT = "default"
 MARK = "\x1e\x1f"
 """Starts a qualified name. Clients cannot use names that start with it."""
 TENANT_ATTRIBUTE = f"{MARK}tenant"
+SHARED = -1
+"""In place of a tenant's key: several tenants use something."""
 _LABEL = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}")
 _PREFIX = re.compile(f"{MARK}({_LABEL.pattern})/")
 _Name = TypeVar("_Name")

@@ -57,3 +57,14 @@ class RowTenants:
             for offset, byte in enumerate(prefix):
                 is_own &= columns.heap[offset:].take(start, mode="clip") == byte
             self._keys[owners[is_own]] = tenant_key(tenant)
+
+
+def tenants_of(catalogue: CatalogueReader, rows: I4 | I8) -> I8:
+    """Return the tenant key of each of a few rows. Unlike `RowTenants`, it looks at no other owner."""
+    columns = catalogue.columns
+    owners, at = np.unique(columns.owner[rows], return_inverse=True)
+    is_marked = owners >= 0
+    is_marked[is_marked] = columns.heap[columns.owner_name_start[owners[is_marked]]] == ord(MARK[0])
+    keys = np.zeros(len(owners), np.int64)
+    keys[is_marked] = [tenant_key(tenant_of(catalogue.owner_name(one))) for one in owners[is_marked].tolist()]
+    return keys[at]

@@ -44,7 +44,8 @@ INFO_SIZE = 16
 COMPUTED = -1
 """In `attribute_catalogue`: a computed attribute (`tuner.model.computed`). These come last."""
 COMPUTED_WORDS = 4
-"""An item of `computed`: the attribute, a row with the check, the number of its part, and 1 for a term."""
+"""An item of `computed`: the attribute, a row with the check, the number of its part, and these flags."""
+IS_TERM, OF_ONE_TENANT = 1, 2
 
 PREPARED_FROM_TEXTS, PREPARED_FROM_CONSTANTS, PREPARED_FROM_LITERALS = 256, 65_536, 32_768
 

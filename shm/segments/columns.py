@@ -243,7 +243,7 @@ _LAYOUT = _columns(
         "i4",
         "4 * computed",
         "",
-        "attribute, catalogue row, part of its check, 1 for the part's term",
+        "attribute, catalogue row, part of its check, flags: 1 the part's term, 2 only the row's tenant",
     ),
     ("prepared", "u1", "prepared_bytes", "byte", "optional, see workers.matching.prepared"),
 )

@@ -15,7 +15,7 @@ from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.blob import HEAD_DIRECTORY
-from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, LayoutView
+from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, IS_TERM, LayoutView
 
 SERVICES, USERS, LIST_SIZE = 40, 2_000, 40
 WORDS = ["timeout", "refused", "ошибка", "straße"]
@@ -82,7 +82,7 @@ def assert_has_every_method(catalogue: CatalogueReader, layout: LayoutView) -> N
     """Fail if the builder no longer gives these rules what they are meant to test."""
     without_bit = np.delete(np.arange(layout.counts.predicates), layout.bit_catalogue)
     assert {PredicateKind.TEXT, PredicateKind.COMPARE} <= set(catalogue.columns.predicate_kind[without_bit])
-    is_term = layout.computed[COMPUTED_WORDS - 1 :: COMPUTED_WORDS]
+    is_term = layout.computed[COMPUTED_WORDS - 1 :: COMPUTED_WORDS] & IS_TERM
     assert is_term.any() and not is_term.all(), "a computed term and a shared part"
     assert HEAD_DIRECTORY in layout.cluster_blob
     lists = [row for row in layout.row_catalogue.tolist() if "list-" in catalogue.subscription_id(row)]

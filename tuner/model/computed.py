@@ -40,9 +40,9 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import decode_constant
 from pubsub_cluster.shm.catalogue.rows import check_carriers
 from pubsub_cluster.tuner.model.build_input import BuildInput
-from pubsub_cluster.tuner.model.candidates import clause_chances, literal_chances, program_chance
+from pubsub_cluster.tuner.model.candidates import row_chances
 from pubsub_cluster.tuner.model.computed_attributes import ComputedAttributes, Item
-from pubsub_cluster.tuner.model.source import BLOCK_CLAUSES, Source, gather, with_added
+from pubsub_cluster.tuner.model.source import Source, gather, with_added
 
 CANDIDATES_MIN = 2.0
 """Per event: from this many, computing one thing first is cheaper than confirming them."""
@@ -63,38 +63,36 @@ class _Alternative(NamedTuple):
     parts: tuple[int, ...] = ()
 
 
-def choose_computed(catalogue: CatalogueReader, work: BuildInput, computed: ComputedAttributes) -> Source:
-    """Choose the attributes of `computed`; return the source with the predicates on them."""
+def choose_computed(
+    catalogue: CatalogueReader, work: BuildInput, computed: ComputedAttributes, tenants: I8 | None
+) -> Source:
+    """Choose the attributes of `computed`; return the source with the predicates on them.
+
+    `tenants` is from `row_tenants`.
+    """
     source = work.source
     if source.is_left_out is None:
         return source
-    shapes = _likeliest_shapes(catalogue, source, _row_chances(work))
+    shapes = _likeliest_shapes(catalogue, source, row_chances(work))
     candidates: Counter[Hashable] = Counter()
     rows: Counter[Hashable] = Counter()
     items: dict[Hashable, Item] = {}
+    users: dict[Hashable, set[int]] = {}
     for shape in shapes:
         for part, groups in enumerate(shape.groups):
             for key, at in groups.items():
                 candidates[key] += shape.chance[at].sum()
                 rows[key] += len(at)
+                if tenants is not None:
+                    users.setdefault(key, set()).update(tenants[shape.rows[at]].tolist())
                 items.setdefault(key, Item(int(source.row_catalogue[shape.rows[at[0]]]), part, None))
     chosen = [key for key in items if candidates[key] >= CANDIDATES_MIN and rows[key] > 1]
     if not chosen or sum(candidates[key] for key in chosen) < TOTAL_CANDIDATES_MIN:
         return source
+    for key in chosen if users else ():
+        items[key] = items[key]._replace(is_of_one_tenant=len(users[key]) == 1)
     computed.choose({key: _with_term(catalogue, items[key]) for key in chosen})
     return _with_predicates(catalogue, source, shapes, computed, set(chosen))
-
-
-def _row_chances(work: BuildInput) -> F8:
-    """Return how often each layout row is a candidate."""
-    source, chance = work.source, literal_chances(work.ways.probability)
-    found = np.zeros(len(source.row_catalogue))
-    for first in range(0, source.clause_count, BLOCK_CLAUSES):
-        block = slice(first, first + BLOCK_CLAUSES)
-        np.add.at(found, source.rows_of(block), clause_chances(work.clauses(block), chance))
-    codes, bounds = work.program_code.tolist(), itertools.pairwise(source.program_start.tolist())
-    found[source.program_row] = [program_chance(codes[first:stop], chance) for first, stop in bounds]
-    return np.minimum(found, 1.0)
 
 
 def _likeliest_shapes(catalogue: CatalogueReader, source: Source, chance: F8) -> list[_Shape]:

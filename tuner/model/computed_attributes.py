@@ -1,7 +1,7 @@
 """Collects the computed attributes of one build, and the predicates on them. `computed` chooses them.
 
 Each term is one attribute. All shared parts are one more, whose values are the parts that hold for an event.
-Their predicates are numbered after those of the catalogue.
+Their predicates are numbered after those of the catalogue, and so is the default tenant's equality.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import F8, I4, I8
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.expression import Operator, Term
 from pubsub_cluster.language.predicate import PredicateKind, ValueKind
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
@@ -24,13 +25,14 @@ from pubsub_cluster.shm.index.code_space import (
     CodeSpaces,
     PredicateColumns,
 )
-from pubsub_cluster.shm.index.layout import COMPUTED, computed_name
+from pubsub_cluster.shm.index.layout import COMPUTED, IS_TERM, OF_ONE_TENANT, computed_name
 from pubsub_cluster.tuner.statistics.selectivity import EventStatistics, LabelStatistics, label_statistics
 from pubsub_cluster.tuner.statistics.terms import term_entries
 
 SHARED_PROBABILITY = 0.1
 """That a shared part holds. The sample has no arrays and objects to evaluate it on."""
 
+_TENANT = -1  # in place of a computed attribute
 _FLAGS = {
     Operator.EQ: HAS_LO | HAS_HI,
     Operator.GT: HAS_LO | LO_OPEN,
@@ -46,6 +48,7 @@ class Item(NamedTuple):
     row: int
     part: int
     term: Term | None
+    is_of_one_tenant: bool = False
 
 
 class ComputedAttributes:
@@ -91,6 +94,10 @@ class ComputedAttributes:
             for bound in zip(whole.tolist(), part.tolist(), strict=True)
         ]
 
+    def default_tenant_literal(self) -> int:
+        """Return the literal that an event is of the default tenant. Some row must have a named one."""
+        return self._literal((_TENANT, _FLAGS[Operator.EQ], 0, 0.0))
+
     def _literal(self, predicate: tuple[int, int, int, float]) -> int:
         return 2 * self._predicates.setdefault(predicate, self.predicate_stop)
 
@@ -98,14 +105,14 @@ class ComputedAttributes:
         """Return the layout's column ``computed``."""
         items = zip(self._attribute, self._items, strict=True)
         rows = [
-            (attribute_first + attribute, row, part, term is not None)
-            for attribute, (row, part, term) in items
+            (attribute_first + attribute, row, part, IS_TERM * (term is not None) | OF_ONE_TENANT * is_own)
+            for attribute, (row, part, term, is_own) in items
         ]
         return np.array(rows, np.int32).reshape(-1)
 
-    def added_to(self, gathered: PredicateColumns, used: I4) -> PredicateColumns:
-        """Append the attributes, and those of their predicates that are in `used`."""
-        if not self.names:
+    def added_to(self, gathered: PredicateColumns, names: Sequence[str], used: I4) -> PredicateColumns:
+        """Append the attributes after `names`, and those of the predicates that are in `used`."""
+        if not (self.names or self._predicates):
             return gathered
         known = list(self._predicates)
         mine = [known[at] for at in (used[used >= self.predicate_first] - self.predicate_first).tolist()]
@@ -113,7 +120,9 @@ class ComputedAttributes:
         added = {
             "predicate_id": -1,
             "kind": PredicateKind.RANGE,
-            "attribute": np.array(attribute, np.int64) + len(gathered.attribute_id),
+            "attribute": [
+                names.index(TENANT_ATTRIBUTE) if one == _TENANT else len(names) + one for one in attribute
+            ],
             "value_kind": ValueKind.NUMBER,
             "flags": flags,
             **{"lo_whole": whole, "lo_part": part, "hi_whole": whole, "hi_part": part},

@@ -39,7 +39,7 @@ class Source(NamedTuple):
         Predicates that `gather` leaves out: those that only store a check, which always hold, and deferred
         ones, which are assumed to.
     added : Clauses or None
-        Further literals of each clause, on computed attributes.
+        Further literals of each clause, on computed attributes or the tenant.
     """
 
     columns: Any
@@ -206,6 +206,21 @@ def with_added(
         clause_row=source.rows_of(clause),
         added=added,
     )
+
+
+def with_required(source: Source, rows: I8, literal: int) -> Source:
+    """Return a source in which the clauses and programs of some layout rows require one more literal."""
+    has_it = np.isin(source.rows_of(slice(None)), rows)
+    start, literals = np.zeros(source.clause_count + 1, np.int64), np.zeros(0, np.int32)
+    if source.added is not None:
+        start, literals, _ = source.added
+    size = np.diff(start) + has_it
+    owner = np.arange(len(size), dtype=np.int32).repeat(size)
+    added = Clauses(np.append(0, size.cumsum()), np.insert(literals, start[1:][has_it], literal), owner)
+    codes = _programs_of(source)
+    for program in np.flatnonzero(np.isin(source.program_row, rows)).tolist():
+        codes[program] += literal, -4
+    return _with_programs(source, codes)._replace(added=added)
 
 
 def without(source: Source, deferred: I4, predicate_count: int) -> Source:

@@ -1,7 +1,7 @@
 """Prepares the builder's input: live clauses, numbered predicates and probability estimates.
 
-The first estimates show which tests to defer (`deferral`) and what to compute for every event (`computed`).
-If there is any, the clauses are changed accordingly and numbered again.
+The first estimates show which tests to defer (`deferral`), what to compute for every event (`computed`) and
+which rows to keep from other tenants (`tenants`). The clauses are changed accordingly and numbered again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,15 @@ from pubsub_cluster.tuner.model.computed import choose_computed
 from pubsub_cluster.tuner.model.computed_attributes import ComputedAttributes
 from pubsub_cluster.tuner.model.deferral import choose_deferred
 from pubsub_cluster.tuner.model.predicates import number_predicates
-from pubsub_cluster.tuner.model.source import Source, collect_source, literal_uses, renumbered, without
+from pubsub_cluster.tuner.model.source import (
+    Source,
+    collect_source,
+    literal_uses,
+    renumbered,
+    with_required,
+    without,
+)
+from pubsub_cluster.tuner.model.tenants import broad_default_rows, row_tenants
 from pubsub_cluster.tuner.statistics.bits import BitEstimates, estimate_bits
 from pubsub_cluster.tuner.statistics.selectivity import EventSample, EventStatistics
 
@@ -43,8 +51,9 @@ def prepare(
 
     work = _numbered(catalogue, source, computed, events, estimate)
     deferred = choose_deferred(work)
-    source = choose_computed(catalogue, work, computed)
-    if not len(deferred) and not computed.names:
+    tenants = row_tenants(catalogue, counts, work)
+    source, broad = choose_computed(catalogue, work, computed, tenants), broad_default_rows(work, tenants)
+    if not (len(deferred) or computed.names or len(broad)):
         return work
     known, estimates = (
         work.predicates.catalogue[work.predicates.point_count : work.predicates.slotted_count],
@@ -52,6 +61,8 @@ def prepare(
     )
     del work
     source = without(source, deferred, computed.predicate_stop)
+    if len(broad):
+        source = with_required(source, broad, computed.default_tenant_literal())
     return _numbered(
         catalogue, source, computed, events, lambda bits: estimates.picked(known.searchsorted(bits))
     )
@@ -69,7 +80,7 @@ def _numbered(
     used = np.flatnonzero(use_count).astype(np.int32)
     gathered = gather_predicates(catalogue.columns, used[used < computed.predicate_first])
     names = [catalogue.attribute_name(int(attribute)) for attribute in gathered.attribute_id]
-    gathered = computed.added_to(gathered, used)
+    gathered = computed.added_to(gathered, names, used)
     spaces, tests = build_code_spaces(gathered)
     statistics = computed.statistics(spaces, names, events)
     filed_count = source.clause_count + len(source.program_row)

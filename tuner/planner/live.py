@@ -189,7 +189,7 @@ class LiveTables:
         count, sampled, choice = work.source.clause_count, len(work.statistics.events), self.choice
         if choice is None:
             return "no tables to start from"
-        if len(work.computed) != choice.computed_size:
+        if len(work.computed) != choice.computed_size or (choice.is_followed and work.source.added):
             return "other attributes are computed"
         if sampled > SAMPLE_GROWTH * choice.sampled:
             return "the sample of events is much better"
@@ -216,7 +216,7 @@ class LiveTables:
         source = (count, work.clauses, work.spaces, work.predicates, work.ways)
         chosen = choose_tables(*source, work.statistics, constants, max_bytes)
         is_followed = not _has_cells(chosen) and count <= CLAUSES_MAX and max_bytes is None
-        is_followed &= not len(work.computed)
+        is_followed &= work.source.added is None  # it knows only the catalogue's predicates
         sampled = len(work.statistics.events)
         self.choice = Choice(_named(chosen, work), sampled, 0, is_followed, len(work.computed))
         self._start_from(chosen, work, atoms)

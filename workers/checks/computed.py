@@ -15,6 +15,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
+from pubsub_cluster.base.tenants import SHARED
 from pubsub_cluster.language.checks.parts import parts_of, threshold_of
 from pubsub_cluster.language.checks.storage import SHAPE, check_of
 from pubsub_cluster.language.event_tree import tree_of
@@ -23,11 +24,13 @@ from pubsub_cluster.language.reference.computed import term_values
 from pubsub_cluster.language.values import is_wide, nearest_float, number_key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.rows import check_carriers
-from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, frozen
+from pubsub_cluster.shm.catalogue.tenants import tenants_of
+from pubsub_cluster.shm.index.layout import COMPUTED_WORDS, IS_TERM, OF_ONE_TENANT, frozen
 from pubsub_cluster.workers.checks.checker import Checker, Run
 from pubsub_cluster.workers.checks.meter import RowMeter
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.events.batch import EventBatch
+from pubsub_cluster.workers.events.tenants import ItemsByTenant
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.computed import add_computed
@@ -50,7 +53,9 @@ class ComputedAttributes:
     def __init__(self, catalogue: CatalogueReader, computed: I4, numbers: NumberLookup) -> None:
         self.meter = RowMeter(catalogue)
         self._checker, self._numbers = Checker(catalogue), numbers
-        self._attribute, rows, parts, is_term = computed.reshape(-1, COMPUTED_WORDS).T
+        self._attribute, rows, parts, flags = computed.reshape(-1, COMPUTED_WORDS).T
+        is_term = flags & IS_TERM
+        self._by_tenant = ItemsByTenant(np.where(flags & OF_ONE_TENANT, tenants_of(catalogue, rows), SHARED))
         self._rows = rows.astype(np.int64)
         self._constants = catalogue.columns.predicate_constant_start[
             check_carriers(catalogue.columns, rows)[1]
@@ -66,12 +71,21 @@ class ComputedAttributes:
                 threshold = None if check is None else threshold_of(parts_of(check)[part])
                 assert threshold is not None
                 self._terms.append(threshold[0])
-        self._block_events = max(BLOCK_VALUES // max(len(self._parts), 1), 1)
         self._programs: I4 | None = None
+        self._select(np.arange(len(rows)))
+
+    def _select(self, items: I8) -> None:
+        """Evaluate only some items from now on."""
+        self._items, self._term_count = items, int(items.searchsorted(len(self._terms)))
+        self._block_events = max(BLOCK_VALUES // max(len(items), 1), 1)
         self._tiles: tuple[op.Candidates, I8, I8, I4] | None = None
 
     def added_to(self, encoded: EncodedBatch, batch: EventBatch) -> EncodedBatch:
-        """Return the events with the labels of the computed attributes too."""
+        """Return the events with the labels of the computed attributes that their tenants use."""
+        if (items := self._by_tenant.of(batch.tenant_set)) is not self._items:
+            if self._parts and not len(items):
+                return encoded
+            self._select(items)
         if self._checker.follow_schema(batch) or self._programs is None:
             self._programs = self._tiles = None  # in case assembling is interrupted
             self._programs = np.array([self._checker.part_program(*part) for part in self._parts], np.int32)
@@ -111,7 +125,7 @@ class ComputedAttributes:
         candidates.verdict.fill(op.ASKED)
         values: tuple[np.ndarray, ...] = offsets, attribute, candidates.verdict, *candidates[4:]
         run = Run(candidates, rows, offsets, outline, self.meter)
-        if not self._checker.run_parts(batch, run, len(self._terms), until_s) and self._terms:
+        if not self._checker.run_parts(batch, run, self._term_count, until_s) and self._term_count:
             values = self._with_exact_terms(batch, first, *values)
         size = entries[0].item(-1) - entries[0].item(0) + len(values[1])
         out = np.empty(event_count + 1, np.int64), np.empty(size, np.int32), np.empty(size, np.int32)
@@ -119,19 +133,21 @@ class ComputedAttributes:
         return out
 
     def _tiled(self, event_count: int) -> tuple[op.Candidates, I8, I8, I4]:
-        """Return every item as a candidate of every event, with rows, offsets and attributes."""
+        """Return every selected item as a candidate of every event, with rows, offsets and attributes."""
         if self._tiles is None or len(self._tiles[2]) != event_count + 1:
-            programs, count = self._programs, len(self._parts)
+            programs, count = self._programs, len(self._items)
             assert programs is not None
             # The value of a shared part is the number of its item. The kernel overwrites those of terms.
             columns: list[np.ndarray] = [
                 programs,
                 self._constants,
-                np.arange(count),
+                np.arange(len(programs)),
                 self._rows,
                 self._attribute,
             ]
-            program, constant, whole, rows, attribute = (np.tile(each, event_count) for each in columns)
+            program, constant, whole, rows, attribute = (
+                np.tile(each[self._items], event_count) for each in columns
+            )
             verdict, kept = np.empty(len(rows), np.int8), np.empty(len(rows), np.int64)
             candidates = op.Candidates(program, constant, verdict, kept, whole, np.zeros(len(rows)))
             self._tiles = candidates, rows, np.arange(event_count + 1) * count, attribute
@@ -141,14 +157,14 @@ class ComputedAttributes:
         self, batch: EventBatch, first_event: int, offsets: I8, *columns: np.ndarray
     ) -> tuple[np.ndarray, ...]:
         """Replace each term that the kernel left undecided by its values, of which there may be several."""
-        verdict, count = columns[1], len(self._parts)
+        verdict, count = columns[1], len(self._items)
         is_open = (verdict == op.UNDECIDED) | (verdict == op.TOO_EXPENSIVE)
         tree = lru_cache(1)(lambda event: tree_of(batch.values_of(event)))
         keys: dict[int, list[tuple[int, float]]] = {}
-        for number, item in np.argwhere(is_open.reshape(-1, count)[:, : len(self._terms)]).tolist():
+        for number, item in np.argwhere(is_open.reshape(-1, count)[:, : self._term_count]).tolist():
             check_deadline(CHECK_STEP)
-            event = first_event + number
-            found = [] if event in batch.refused else term_values(self._terms[item], tree(event), None)
+            event, term = first_event + number, self._terms[self._items[item]]
+            found = [] if event in batch.refused else term_values(term, tree(event), None)
             exact = {number_key(near) for value in found for near in _nearest(value)}
             keys[number * count + item] = sorted(exact)
         copies = np.ones(len(verdict), np.int64)

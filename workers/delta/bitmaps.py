@@ -18,6 +18,7 @@ from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 from pubsub_cluster.shm.catalogue.rows import clause_ranges, is_removed, literal_ranges
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
+from pubsub_cluster.shm.catalogue.tenants import tenants_of
 from pubsub_cluster.shm.index.code_space import (
     HAS_HI,
     HAS_LO,
@@ -175,6 +176,7 @@ class BitmapPart:
     ) -> None:
         programs = compile_rows(catalogue, rows, may_defer)
         self.rows, self.deferred = rows, programs.deferred
+        self.tenant_set = frozenset(tenants_of(catalogue, rows).tolist())
         predicates = gather_predicates(catalogue.columns, programs.predicate_id)
         spaces, tests = build_code_spaces(predicates)
         bit_catalogue = programs.predicate_id[tests.bit_predicate]

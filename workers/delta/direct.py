@@ -95,9 +95,9 @@ class DirectRows:
         self._rows[self.count : stop] = rows
         self.count = stop
 
-    def rows_from(self, first: int) -> I4:
-        """Return a copy of the list from index `first` on."""
-        return self._rows[first : self.count].copy()
+    def rows_from(self, first: int, count_max: int) -> I4:
+        """Return a copy of some of the list, from index `first` on."""
+        return self._rows[first : min(self.count, first + count_max)].copy()
 
     def match(
         self, batch: EventBatch, first: int, counts: CatalogueCounts, version: int, budget: int, pairs: Pairs
@@ -122,8 +122,7 @@ class DirectRows:
         if counts.rows > self._guard_stop:
             self._reserve_guards(counts.rows)
         # The default tenant's rows have no equality that keeps the events of others from their text tests.
-        are_named = batch.tenants is not None and 0 not in batch.tenants.tolist()
-        required = self._tenant_attribute if are_named else kernels.NO_ATTRIBUTE
+        required = kernels.NO_ATTRIBUTE if 0 in batch.tenant_set else self._tenant_attribute
         bounds = first, self.count, *self._unindexed, counts.rows, version, pairs.count, budget, required
         arguments = self._rows, bounds, self._rules, flat[1:9], self._scratch, pairs.out
         left, pair_count, question_count = _match_directly.call(*arguments)

@@ -135,7 +135,7 @@ class DeltaIndex:
             else:
                 self._steps_until_build = min(self._steps_until_build, left)
         for part in self._parts:
-            if part.rows[0] < counts.rows:
+            if part.rows[0] < counts.rows and not part.tenant_set.isdisjoint(batch.tenant_set):
                 part.match(batch, encoded, counts.rows, version, self._pairs)
 
     def prepare(self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int) -> bool:
@@ -146,8 +146,8 @@ class DeltaIndex:
         """
         self._extend(row_stop, shard, version, rows_max)
         if self._rows_in_parts() < self._direct.count:
-            self._add_part()
-        return self._direct.stop >= row_stop
+            self._add_part(rows_max)
+        return self._direct.stop >= row_stop and self._rows_in_parts() == self._direct.count
 
     def catch_up(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
         """Bring the keyed rows up to date. Bitmaps are too expensive to build before a batch needs them."""
@@ -193,9 +193,9 @@ class DeltaIndex:
     def _rows_in_parts(self) -> int:
         return sum(len(part.rows) for part in self._parts)
 
-    def _add_part(self) -> None:
+    def _add_part(self, rows_max: int) -> None:
         self._steps_until_build = PART_BUILD_STEPS
-        rows = self._direct.rows_from(self._rows_in_parts())
+        rows = self._direct.rows_from(self._rows_in_parts(), rows_max)
         work = 0
         while self._parts:
             last = self._parts[-1]

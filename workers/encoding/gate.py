@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1, expand_slices
-from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.base.tenants import SHARED, TENANT_ATTRIBUTE
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.code_space import TEST_WIDTH, CodeSpaces, build_code_spaces, gather_predicates
 from pubsub_cluster.shm.index.layout import empty_layout, frozen
@@ -24,7 +24,7 @@ from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.inputs import kernel_input
 from pubsub_cluster.workers.kernels.strings.gate import NO_SLOT, SLOT_BITS, GateTable, mark_needed
-from pubsub_cluster.workers.strings.bits import SHARED, TextBits
+from pubsub_cluster.workers.strings.bits import TextBits
 from pubsub_cluster.workers.strings.sources import Needed, Sources
 
 OPEN_EVENTS = 32
@@ -67,10 +67,12 @@ class LayoutBits(NamedTuple):
     predicates: I4
     sources: Sources
     needs: Needs
+    compared: dict[int, int]  # as in `BitsPlan`
 
     def shared_with(self, catalogue: CatalogueReader, rows: I4, predicates: I4) -> tuple[Bools, I8]:
         """Return which predicates have a bit that is computed whenever `rows` need it, and those bits."""
         bit = positions_in(self.predicates, predicates)
+        bit[np.isin(bit, [one for one, tenant in self.compared.items() if tenant != SHARED])] = -1
         is_shared = bit >= 0
         if is_shared.any():
             source = self.sources.of_bit[bit[is_shared]]
@@ -89,8 +91,8 @@ def tenants_of_bits(catalogue: CatalogueReader, rows: I4, predicates: I4, attrib
     needs = needs_of(catalogue, rows, predicates, np.arange(count, dtype=np.int32), np.zeros(count, np.bool_))
     bit, equality, _ = needs.columns()
     # The catalogue may have one tenant's equality several times.
-    key = np.where(equality == NONE, 0, catalogue.columns.predicate_lo_whole[equality.clip(0)])
-    tenant, of_bit = np.unique(key, return_inverse=True)[1], np.full(count, SHARED)
+    tenant = np.where(equality == NONE, 0, catalogue.columns.predicate_lo_whole[equality.clip(0)])
+    of_bit = np.full(count, SHARED)
     of_bit[bit] = tenant
     of_bit[bit[of_bit[bit] != tenant]] = SHARED
     tenants: list[int] = of_bit.tolist()

@@ -59,7 +59,7 @@ def needs_of(
     is_rewritten: Bools,
     known: Needs | None = None,
 ) -> Needs:
-    """Return the needs of some rows for the ascending `predicates`, given the source of each.
+    """Return the needs of some rows for the ascending `predicates`, given the source of each, or -1.
 
     `is_rewritten` is by source. Other texts are searched so quickly that only their tenant is looked at.
     A clause prefers an equality that `known` covers: by default, one that another clause has no choice about.
@@ -103,8 +103,9 @@ def _needs_of_block(
     """Return the scopes of some rows' needs and their equalities, with repeats."""
     columns = catalogue.columns
     owner, predicate, is_required = _literals_of(columns, rows)
-    at = np.flatnonzero(columns.predicate_kind[predicate] == PredicateKind.TEXT)
+    at = np.flatnonzero(columns.predicate_kind[predicate] >= PredicateKind.TEXT)
     bit = positions_in(predicates, predicate[at])
+    bit[sources[bit] < 0] = -1
     uses = _paired(owner[at[bit >= 0]], sources[bit[bit >= 0]])
     clause, source = _unpaired(uses[np.diff(uses, prepend=-1) != 0])
     tenant = np.full(int(owner.max(initial=0)) + 1, NONE)

@@ -64,6 +64,8 @@ class EventBatch:
         Set by a caller that knows the labels for the one layout that the batch will be matched against.
     rewritten : dict or None
         Texts of `flat` as searches have rewritten them. The layout and the parts of the delta share them.
+    tenant_set : frozenset of int
+        The keys of the tenants that have an event.
     """
 
     flat: FlatBatch | None = None
@@ -74,6 +76,7 @@ class EventBatch:
     _has_unread_times = False
     fallback_count = 0
     tenants: I8 | None = None
+    tenant_set = frozenset((0,))
     _raw: RawBatch | None = None
 
     def __init__(
@@ -179,7 +182,7 @@ class EventBatch:
 
     def set_tenants(self, keys: I8) -> None:
         """Give each event its tenant's key as an attribute, and keep the keys as `tenants`."""
-        self.tenants = keys
+        self.tenants, self.tenant_set = keys, frozenset(keys.tolist())
         if self.flat is not None:
             self.flat = flat_with_tenants(self.flat, self.names, keys)
         if self.dense is not None:

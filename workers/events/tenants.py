@@ -1,6 +1,6 @@
-"""Adds the tenant attribute (`base.tenants`) to scanned rows and dense columns.
+"""Adds the tenant attribute (`base.tenants`) to a batch, and selects the work that its tenants need.
 
-This happens after validation, so the attribute counts against no limit and needs no place in a schema.
+The attribute is added after validation, so it counts against no limit and needs no place in a schema.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.base.tenants import SHARED, TENANT_ATTRIBUTE
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.dense import ColumnPlan, DenseColumns
 from pubsub_cluster.workers.events.flat_batch import FlatBatch
@@ -20,6 +20,23 @@ from pubsub_cluster.workers.events.names import NameTable
 from pubsub_cluster.workers.kernels.parsing.entries import KIND_NUMBER
 
 _plans: WeakKeyDictionary[ColumnPlan, ColumnPlan] = WeakKeyDictionary()  # encoders cache by plan
+
+
+class ItemsByTenant:
+    """Items that are evaluated for whole batches; `keys` has the tenant of each, or `SHARED`."""
+
+    def __init__(self, keys: I8) -> None:
+        self._keys = keys
+        self._last: tuple[frozenset[int], I8] | None = None
+
+    def of(self, tenants: frozenset[int]) -> I8:
+        """Return the positions of the items that some tenants need; the same array while they stay."""
+        if self._last is None or self._last[0] != tenants:
+            is_needed = self._keys == SHARED
+            for key in tenants:
+                is_needed |= self._keys == key
+            self._last = tenants, is_needed.nonzero()[0]
+        return self._last[1]
 
 
 def flat_with_tenants(flat: FlatBatch, names: NameTable, keys: I8) -> FlatBatch:

@@ -10,6 +10,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U1
 from pubsub_cluster.base.deadline import check_matches, matches_in_slice
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -124,6 +125,14 @@ def match_scratch(layout: LayoutView) -> Scratch:
     )
 
 
+def _tests_default_tenant(layout: LayoutView, names: list[str]) -> bool:
+    """Return whether some rows have the equality of `tuner.model.tenants`."""
+    if TENANT_ATTRIBUTE not in names:
+        return False
+    first, stop = layout.number_start[names.index(TENANT_ATTRIBUTE) :][:2]
+    return 0 in layout.number_whole[first:stop]
+
+
 class LayoutIndex:
     """A layout that batches can be matched against; one thread at a time.
 
@@ -143,12 +152,16 @@ class LayoutIndex:
         self.bits = TextBits(
             SomePredicates(catalogue, layout.bit_catalogue), prepared.bits, gate=Gate(prepared.gate)
         )
-        self.shared_bits = LayoutBits(layout.bit_catalogue, prepared.bits.sources, prepared.gate.needs)
+        self.shared_bits = LayoutBits(
+            layout.bit_catalogue, prepared.bits.sources, prepared.gate.needs, prepared.bits.compared
+        )
         names = [catalogue.attribute_name(int(i)) for i in layout.attribute_catalogue if i != COMPUTED]
         self._encoder = Encoder(layout.spaces, names, self.bits, tables=prepared.lookup)
+        self._tests_default_tenant = _tests_default_tenant(layout, names)
         self.computed: ComputedAttributes | None = None
         if len(layout.computed):
             self.computed = ComputedAttributes(catalogue, layout.computed, self.lookup.numbers)
+        self._adds_attributes = self._tests_default_tenant or self.computed is not None
         self._tables = match_tables(layout, prepared, partition_mine)
         direct = np.flatnonzero(layout.table_mode & TABLE_DIRECT)
         direct = direct[np.argsort(layout.table_area[direct], kind="stable")]
@@ -172,9 +185,11 @@ class LayoutIndex:
     def encode(self, batch: EventBatch | RawBatch) -> EncodedBatch:
         """Encode a batch against the layout's code spaces."""
         if not isinstance(batch, EventBatch):
-            if self.computed is None:
+            if not self._adds_attributes:
                 return self._encoder.encode(batch)
             batch = EventBatch.of_raw(batch, NameTable(EMPTY_SCHEMA, DEFAULT_LIMITS))
+        if self._tests_default_tenant and batch.tenants is None:
+            batch.set_tenants(np.zeros(batch.event_count, np.int64))
         encoded: EncodedBatch = batch.layout_labels or self._encoder.encode_batch(batch)
         if self.computed is None or batch.layout_labels:
             return encoded
@@ -188,7 +203,7 @@ class LayoutIndex:
 
     def match_batch(self, batch: EventBatch, rows_max: int) -> tuple[I8, I4]:
         """Encode and match a batch; as `match`."""
-        if batch.dense is None or self.computed is not None:
+        if batch.dense is None or self._adds_attributes:
             return self.match(self.encode(batch), rows_max)
         start = np.zeros(batch.event_count + 1, np.int64)
         first = 0
@@ -203,7 +218,7 @@ class LayoutIndex:
 
         `rows_max` only bounds the buffer's growth: the caller checks the count.
         """
-        encoded = self._encoder.encode_batch(event) if self.computed is None else self.encode(event)
+        encoded = self.encode(event) if self._adds_attributes else self._encoder.encode_batch(event)
         if encoded is not self._one_encoded:  # the encoder usually refills the same arrays
             self._reserve(len(encoded.entry_label))
             self._one_tables, self._one_encoded = encoded.tables, encoded

@@ -16,6 +16,9 @@ from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.matching import visible as kernels
 from pubsub_cluster.workers.matching.engine import MatchResult
 
+BLOCK_MATCHES = 1 << 18
+"""Finding a match's tenant takes seven times the memory of the match."""
+
 _NO_EVENTS = frozen(np.zeros(0, np.int64))
 _keep_visible = FixedSignature(kernels.keep_visible)
 
@@ -66,10 +69,14 @@ class Visibility:
     def keep_tenants(self, result: MatchResult, keys: I8) -> MatchResult:
         """Drop the matches of subscriptions whose tenant is not their event's; `keys` has one per event.
 
-        This is what separates tenants: the default tenant's subscriptions have no equality in the index.
+        This is what separates tenants: the default tenant's subscriptions may have no equality in the index.
         """
         offsets, rows, delta_us = result
-        is_own = self.tenants.of(rows) == keys.repeat(offsets[1:] - offsets[:-1])
+        is_own = np.empty(len(rows), np.bool_)
+        for first in range(0, len(rows), BLOCK_MATCHES):
+            block = slice(first, first + BLOCK_MATCHES)
+            bounds = offsets if len(rows) <= BLOCK_MATCHES else offsets.clip(first, block.stop)
+            is_own[block] = self.tenants.of(rows[block]) == keys.repeat(bounds[1:] - bounds[:-1])
         if is_own.all():
             return result
         kept = np.flatnonzero(is_own)

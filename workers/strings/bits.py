@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.tenants import SHARED
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.strings.reading import Reading, reading_of
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries
@@ -29,8 +30,6 @@ from pubsub_cluster.workers.strings.search import NO_BITS, TextSearch
 from pubsub_cluster.workers.strings.search_plan import SearchPlan, plan_search
 from pubsub_cluster.workers.strings.sources import Needed, Selection, Sources, mask_of, number_sources
 
-SHARED = -1
-"""In place of a tenant: several use the predicate."""
 OWN_SEARCH_PATTERNS_MIN, OWN_SEARCHES_MAX = 4, 8
 """Each search has a cache, and takes a call in a batch of several tenants, so their number is limited."""
 
@@ -42,7 +41,7 @@ class BitsPlan(NamedTuple):
     """The searches for the string predicates, by reading and tenant, and the bits that are comparisons."""
 
     searches: list[SearchPlan]
-    compared: list[int]
+    compared: dict[int, int]  # the tenant of each
     sources: Sources
 
     @classmethod
@@ -57,17 +56,18 @@ def plan_bits(
 ) -> BitsPlan:
     """Return the plan of `TextBits`; `triggers` as for `plan_search`.
 
-    `tenants` has a number for the tenant of each bit, or `SHARED`. Those with the most patterns get searches
+    `tenants` has the key of the tenant of each bit, or `SHARED`. Those with the most patterns get searches
     of their own, which the gate closes to the events of others. Any division gives the same matches.
     """
     texts: dict[tuple[Reading, int], list[tuple[int, Predicate]]] = {}
     pattern_counts: Counter[tuple[Reading, int]] = Counter()
-    compared = []
+    compared = {}
     for bit, predicate in enumerate(predicates):
+        tenant = tenants[bit] if tenants else SHARED
         if predicate.kind == PredicateKind.COMPARE:
-            compared.append(bit)
+            compared[bit] = tenant
             continue
-        key = reading_of(predicate), tenants[bit] if tenants else SHARED
+        key = reading_of(predicate), tenant
         texts.setdefault(key, []).append((bit, predicate))
         if key[1] != SHARED:
             pattern_counts[key] += predicate.text_operator in ("matches", "like")
@@ -103,7 +103,7 @@ class TextBits:
     ) -> None:
         self.bit_count = len(predicates)
         searches, compared, sources = plan or plan_bits(predicates)
-        self._comparisons = Comparisons([(bit, predicates[bit]) for bit in compared]) if compared else None
+        self._comparisons = Comparisons(compared, predicates) if compared else None
         self._searches = [TextSearch(each, predicates.__getitem__, cache_bytes_max) for each in searches]
         self._gate, self._places = gate if searches else None, sources.places
         self._masks = [

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from time import perf_counter_ns
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I1, I4
+from pubsub_cluster.base.arrays import I1, I4, I8
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.reference.normal_form import predicate_holds
@@ -17,6 +17,7 @@ from pubsub_cluster.protocol.batch.raw_batch import RawBatch, event_values
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.events.outlines import outline_of_columns, outline_of_rows
+from pubsub_cluster.workers.events.tenants import ItemsByTenant
 from pubsub_cluster.workers.kernels._jit import FixedSignature
 from pubsub_cluster.workers.kernels.checks import instructions as op
 from pubsub_cluster.workers.kernels.checks.pairs import compare_events
@@ -30,11 +31,12 @@ _compare_events = FixedSignature(compare_events)
 
 
 class Comparisons:
-    """Finds the events that satisfy each of some (bit, predicate of kind COMPARE)."""
+    """Finds the events that satisfy some bits of kind COMPARE; `tenants` maps each to its tenant."""
 
-    def __init__(self, predicates: Sequence[tuple[int, Predicate]]) -> None:
-        self._bits = np.array([bit for bit, _ in predicates], np.int32)
-        self._predicates = [predicate for _, predicate in predicates]
+    def __init__(self, tenants: Mapping[int, int], predicates: Sequence[Predicate]) -> None:
+        self._bits = np.array(list(tenants), np.int32)
+        self._predicates = [predicates[bit] for bit in tenants]
+        self._by_tenant = ItemsByTenant(np.array(list(tenants.values()), np.int64))
         self._numbers: dict[str, int] = {}
         comparisons = []
         for one in self._predicates:
@@ -46,54 +48,59 @@ class Comparisons:
         self._of_columns = self._of_rows = np.array(comparisons, np.int32)
         self._trie: Trie | None = None
         self._table = op.pair_table()
-        self._event_count = 0
-        self._steps = np.zeros(len(predicates), np.int64)
+        self._test_count = 0
+        self._steps = np.zeros(len(tenants), np.int64)
         self._python_ns: Counter[int] = Counter()
 
     def find(self, batch: EventBatch) -> list[tuple[I4, I4]]:
-        """Return the (event, bit) pairs that hold, read-only and in one or more parts."""
+        """Return the (event, bit) pairs that hold, read-only and in parts; only of the batch's tenants."""
+        if not len(needed := self._by_tenant.of(batch.tenant_set)):
+            return []
         if batch.flat is None:
-            return self.find_raw(batch.raw)
+            return self.find_raw(batch.raw, needed)
         if batch.names.trie is not self._trie:
             self._of_rows = self._of_columns.copy()
             self._of_rows[:, :2] = batch.names.numbers_of(list(self._numbers))[self._of_columns[:, :2]]
             self._trie = batch.names.trie
-        return self._find(outline_of_rows(batch.flat), self._of_rows, lambda: batch.raw)
+        return self._find(outline_of_rows(batch.flat), self._of_rows, needed, lambda: batch.raw)
 
-    def find_raw(self, raw: RawBatch) -> list[tuple[I4, I4]]:
-        """As `find`, for values by attribute."""
-        return self._find(outline_of_columns(raw, self._numbers), self._of_columns, lambda: raw)
+    def find_raw(self, raw: RawBatch, needed: I8 | None = None) -> list[tuple[I4, I4]]:
+        """As `find`, for values by attribute; by default with all comparisons."""
+        needed = np.arange(len(self._bits)) if needed is None else needed
+        return self._find(outline_of_columns(raw, self._numbers), self._of_columns, needed, lambda: raw)
 
     def spent(self) -> Spent:
         """Return the tests run so far, and their time by bit."""
         bits = self._bits.astype(np.int64)
-        in_kernel = Spent.of_steps(self._event_count * len(bits), bits, self._steps)
+        in_kernel = Spent.of_steps(self._test_count, bits, self._steps)
         return Spent.joined([in_kernel, Spent.of_times(self._python_ns)])
 
-    def _find(self, outline: op.Outline, comparisons: I4, raw: Callable[[], RawBatch]) -> list[tuple[I4, I4]]:
-        event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(comparisons), 1)
+    def _find(
+        self, outline: op.Outline, comparisons: I4, needed: I8, raw: Callable[[], RawBatch]
+    ) -> list[tuple[I4, I4]]:
+        event_count, step = len(outline.event_stop), max(VERDICTS_MAX // len(needed), 1)
         parts, first = [], 0
         while first < event_count:
             if first:
                 check_deadline(STEP_NAME)
-            verdict = np.empty((min(step, event_count - first), len(comparisons)), np.int8)
+            verdict = np.empty((min(step, event_count - first), len(needed)), np.int8)
             done, is_undecided = _compare_events.call(
-                outline, first, comparisons, folding(), self._table, verdict, self._steps
+                outline, first, comparisons, needed, folding(), self._table, verdict, self._steps
             )
             verdict = verdict[:done]
             if is_undecided:
-                self._decide_rest(verdict, raw(), first)
+                self._decide_rest(verdict, needed, raw(), first)
             rows, held = (verdict == op.HOLDS).nonzero()
-            parts.append((frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits.take(held))))
+            parts.append((frozen(np.add(rows, first, dtype=np.int32)), frozen(self._bits[needed[held]])))
             first += done
-            self._event_count += done
+            self._test_count += verdict.size
         return parts
 
-    def _decide_rest(self, verdict: I1, raw: RawBatch, first: int) -> None:
+    def _decide_rest(self, verdict: I1, needed: I8, raw: RawBatch, first: int) -> None:
         values_of = lru_cache(1)(lambda row: event_values(raw, first + row))
         for row, at in np.argwhere(verdict == op.UNDECIDED).tolist():
             check_deadline(STEP_NAME)
             started_ns = perf_counter_ns()
-            holds = predicate_holds(self._predicates[at], values_of(row))
-            self._python_ns[self._bits.item(at)] += perf_counter_ns() - started_ns
+            holds = predicate_holds(self._predicates[needed[at]], values_of(row))
+            self._python_ns[self._bits.item(needed[at])] += perf_counter_ns() - started_ns
             verdict[row, at] = op.HOLDS if holds else op.FAILS

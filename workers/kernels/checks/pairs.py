@@ -231,22 +231,30 @@ def compare_pairs(
 
 @kernel
 def compare_events(
-    outline: Outline, first: int, comparisons: I4, folding: Folding, table: I8, verdict: I1, steps: I8
+    outline: Outline,
+    first: int,
+    comparisons: I4,
+    needed: I8,
+    folding: Folding,
+    table: I8,
+    verdict: I1,
+    steps: I8,
 ) -> tuple[int, bool]:
-    """Write ``verdict[i, c]`` for event ``first + i``; ``comparisons[c]`` is two names and a mode.
+    """Write ``verdict[i, k]`` for event ``first + i`` and the comparison ``c = needed[k]``.
 
-    Adds the work to ``steps[c]``. Returns the number of events done, which is less than asked for after
-    `SLICE_STEPS`, and whether some verdict is `UNDECIDED`.
+    ``comparisons[c]`` is two names and a mode, and the work is added to ``steps[c]``. Returns the number of
+    events done, which is less than asked for after `SLICE_STEPS`, and whether some verdict is `UNDECIDED`.
     """
     is_undecided, spent = False, 0
     for row in range(verdict.shape[0]):
         scope = outline.event_first[first + row], outline.event_stop[first + row]
-        for at in range(comparisons.shape[0]):
-            names, mode = (int64(comparisons[at, 0]), int64(comparisons[at, 1])), int64(comparisons[at, 2])
+        for at in range(len(needed)):
+            own = needed[at]
+            names, mode = (int64(comparisons[own, 0]), int64(comparisons[own, 1])), int64(comparisons[own, 2])
             verdict[row, at] = UNDECIDED
             if scope[0] != FALLBACK:
                 verdict[row, at], more = compare_pairs(outline, scope, names, mode, folding, table)
-                steps[at] += TEST_STEPS + more
+                steps[own] += TEST_STEPS + more
                 spent += more
             is_undecided |= verdict[row, at] == UNDECIDED
         if spent > SLICE_STEPS:
