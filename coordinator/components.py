@@ -272,6 +272,7 @@ class Components:
             is_publishing=self.publishing.is_in_use,
         )
         self.changes = self.change_handler.queue
+        self.changes.workers_lag = self.scheduler.lags_behind
         self._compiler = Compiler(self.backend)
         self.changes.compile_with(self._compiler)
         self.listen_handler = ListenHandler(

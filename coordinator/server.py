@@ -38,6 +38,10 @@ from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
 
 TICK_MS = 100  # the interval of periodic work
+YIELD_MS = 1
+"""The shortest poll while a commit thread has work. It needs the GIL for every statement. A poll that returns
+at once takes the GIL back before the thread wakes, and restarts the interval after which it could insist.
+"""
 DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
 # Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
 # twice. Keep young collections small: 2,000 objects take 0.7 ms.
@@ -190,6 +194,8 @@ class Coordinator:
                 parts.building.catalogue_changed()
             else:
                 changes.work()
+        if (registry := parts.registry).is_holding and parts.publishing.has_publishers(now_s):
+            self.carry_out(parts.scheduler.index_ahead(registry.catalogue.written_rows, registry.version))
         turn.did("changes")
         if durable.wake_fd in ready:
             durable.poll()
@@ -222,8 +228,11 @@ class Coordinator:
         wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
         wait_s = min(wait_s, parts.publishing.lines.wait_s(now_s), self._router.scans.wait_s(now_s))
         if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
-            return 0  # these queues need them soon, and an empty poll runs the timers
-        return math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
+            wait_s = 0.0  # these queues need them soon, and an empty poll runs the timers
+        wait_ms = math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
+        # A bulk load always has a commit under way, and waits by itself when too many are.
+        is_committing = parts.durable.uses_thread or (parts.store.uses_thread and not parts.changes.busy)
+        return max(wait_ms, YIELD_MS * is_committing)
 
     def _serve_children(self) -> bool:
         """Serve only child processes during recovery; return False to stop."""
@@ -319,6 +328,8 @@ class Coordinator:
                 log.error("worker %d cannot map generation %d: %s", worker_idx, generation, error)
                 given_up = parts.building.refused(generation, error, now_s)
                 return given_up + parts.scheduler.layout_refused(worker_idx, generation, now_s)
+            case worker_wire.Indexed():
+                parts.scheduler.workers[worker_idx].is_indexing = False
             case worker_wire.TaskFailed(task_id, error):
                 return parts.scheduler.task_failed(worker_idx, task_id, error_from_dict(error), now_s)
             case worker_wire.TaskParked(task_id):

@@ -68,7 +68,7 @@ class ColdStart:
             if time.monotonic() >= report_at_s:
                 report_at_s = time.monotonic() + REPORT_INTERVAL_S
                 self.send(wire.Compiling(_compiler.loaded_count(), KERNEL_COUNT, self._is_awaited, note))
-            if self.socket.poll(POLL_MS) and not self._handle(wire.decode_to_worker(self.socket.recv())):
+            if self.socket.poll(POLL_MS) and not self._handle(wire.receive(self.socket)):
                 return False
         sys.setswitchinterval(usual_interval_s)
         compiled.result()

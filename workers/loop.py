@@ -35,7 +35,7 @@ from pubsub_cluster.workers.kernels._compiler import runs_from_cache
 from pubsub_cluster.workers.results import ResultPages
 from pubsub_cluster.workers.slow_task import SlowTask, as_storm
 from pubsub_cluster.workers.strings.relevance import skipped
-from pubsub_cluster.workers.swap import SwapWork
+from pubsub_cluster.workers.swap import SLICE_ROWS, SwapWork
 from pubsub_cluster.workers.tasks import Matched, TaskMatcher
 
 LOOKUPS_REPORTED_MAX = 256
@@ -79,6 +79,7 @@ class WorkerLoop:
         self._finished: dict[int, SlowTask] = {}
         self._storm_lock = os.memfd_create("storm-lock")
         self._swap = SwapWork()
+        self._ahead: wire.IndexAhead | None = None
         self._costs = CostReports()
         self._running = True
         self._count_at_s = 0.0
@@ -94,15 +95,17 @@ class WorkerLoop:
             if self._parked and not self._wait_with_parked():
                 continue
             try:
-                body = self._socket.recv(zmq.NOBLOCK if self._parked or self._has_work else 0)
+                message = wire.receive(self._socket, zmq.NOBLOCK if self._parked or self._has_work else 0)
             except zmq.Again:  # no message is waiting
                 self._heartbeat()
                 self._unmap(self._swap.idle(self._forget_pages))
                 self._report_costs()
             else:
-                self._handle(wire.decode_to_worker(body))
+                self._handle(message)
             for attached in self._swap.work():
                 self._send(attached)
+            if self._ahead is not None:
+                self._index_ahead(self._ahead)
         for slow in (self._parked | self._finished).values():
             slow.kill()
         os.close(self._storm_lock)
@@ -112,7 +115,7 @@ class WorkerLoop:
     @property
     def _has_work(self) -> bool:
         """Whether there are slices to run while no message waits."""
-        return self._swap.is_pending or self._costs.is_pending
+        return self._swap.is_pending or self._costs.is_pending or self._ahead is not None
 
     def _wait_with_parked(self) -> bool:
         """Wait for a message or a parked task's output; return False if there was only output."""
@@ -152,6 +155,8 @@ class WorkerLoop:
                 self._send(wire.Page(task_id, *self._pages.write_next(task_id)))
             case wire.CatchUp():
                 self._catch_up(message)
+            case wire.IndexAhead():
+                self._ahead = message
             case wire.Setup():
                 self._configure(message)
             case wire.SchemaExtended(schema):
@@ -247,6 +252,17 @@ class WorkerLoop:
         self._matcher.engine.catch_up(message.generation, message.row_count, shard, message.version)
         self._count_busy()
         self._send(wire.Heartbeat())  # these messages can keep `recv` from ever timing out
+
+    def _index_ahead(self, ahead: wire.IndexAhead) -> None:
+        """Index one slice, and answer after the last."""
+        engine, setup = self._matcher.engine, self._setup
+        counts = self._matcher.counts._replace(rows=ahead.row_count)
+        is_needed = setup.engine == "layout" and engine.layout(ahead.generation) is not None
+        if not is_needed or engine.prepare(
+            ahead.generation, counts, setup.shard_idx, setup.shard_count, ahead.version, SLICE_ROWS
+        ):
+            self._ahead = None
+            self._send(wire.Indexed())
 
     def _answer(self, task: wire.Task) -> None:
         task_id, counters = task.task_id, self._counters

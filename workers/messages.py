@@ -7,11 +7,15 @@ self-contained, so a restarted worker needs no history. A segment is written bef
 from __future__ import annotations
 
 import enum
-from typing import Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, cast
 
 import msgspec
 
 from pubsub_cluster.base.errors import ClusterError, PubSubError
+from pubsub_cluster.system.memory import COPIED_BYTES_MAX
+
+if TYPE_CHECKING:
+    import zmq
 
 BATCH_DEADLINE_S = 8.0  # within a client's default timeout
 
@@ -103,7 +107,7 @@ class OneEvent(_Message, tag="event", frozen=True):
 
 
 class ShardResults(_Message, tag="results", frozen=True):
-    """The result of each shard, to be merged."""
+    """The result of each shard, to be merged. Large ones follow the task as frames (`frames_of`)."""
 
     event_count: int
     results: list[bytes]
@@ -139,6 +143,14 @@ class CatchUp(_Message, tag="catch_up", frozen=True):
     version: int
 
 
+class IndexAhead(_Message, tag="index_ahead", frozen=True):
+    """Coordinator: the rows up to `row_count` will become visible together; index them between tasks."""
+
+    generation: int
+    row_count: int
+    version: int
+
+
 class Continue(_Message, tag="continue", frozen=True):
     """Coordinator: the page of this task is read; write the next one."""
 
@@ -154,6 +166,10 @@ class LayoutAttached(_Message, tag="attached", frozen=True):
 
     generation: int
     lookups: list[AttributeLookup] = []
+
+
+class Indexed(_Message, tag="indexed", frozen=True):
+    """Worker: the answer to `IndexAhead`."""
 
 
 class LayoutRefused(_Message, tag="refused", frozen=True):
@@ -249,7 +265,7 @@ class Heartbeat(_Message, tag="heartbeat", frozen=True):
 
 
 ToWorker: TypeAlias = (
-    Setup | SchemaExtended | AttachLayout | DropLayout | Task | CatchUp | Continue | Shutdown
+    Setup | SchemaExtended | AttachLayout | DropLayout | Task | CatchUp | IndexAhead | Continue | Shutdown
 )
 FromWorker: TypeAlias = (
     Hello
@@ -257,6 +273,7 @@ FromWorker: TypeAlias = (
     | Ready
     | LayoutAttached
     | LayoutRefused
+    | Indexed
     | Scanned
     | Page
     | Observed
@@ -270,6 +287,26 @@ FromWorker: TypeAlias = (
 encode = msgspec.msgpack.encode
 decode_to_worker = msgspec.msgpack.Decoder(ToWorker).decode
 decode_from_worker = msgspec.msgpack.Decoder(FromWorker).decode
+
+
+def frames_of(message: ToWorker) -> list[bytes]:
+    """Return an encoded message, followed by any results that would take long to copy into it."""
+    if (
+        type(message) is Task
+        and type(source := message.source) is ShardResults
+        and sum(map(len, source.results)) > COPIED_BYTES_MAX
+    ):
+        head = msgspec.structs.replace(message, source=ShardResults(source.event_count, []))
+        return [encode(head), *source.results]
+    return [encode(message)]
+
+
+def receive(socket: zmq.Socket[bytes], flags: int = 0) -> ToWorker:
+    """Return the next message that was sent as `frames_of` it."""
+    message: ToWorker = decode_to_worker(socket.recv(flags))
+    if type(message) is Task and type(source := message.source) is ShardResults and not source.results:
+        source.results.extend(cast("bytes", frame.buffer) for frame in socket.recv_multipart(copy=False))
+    return message
 
 
 class ReaderWork(NamedTuple):

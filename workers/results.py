@@ -7,12 +7,14 @@ from collections.abc import Sequence
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
+from pubsub_cluster.base.deadline import check_matches
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.fault_points import fault_point
+from pubsub_cluster.system.memory import COPIED_BYTES_MAX
 from pubsub_cluster.workers.kernels._jit import FixedSignature, uncompiled
 from pubsub_cluster.workers.kernels.matching import results as kernels
 from pubsub_cluster.workers.messages import Task
@@ -47,6 +49,7 @@ class ResultWriter:
         for offsets, rows in shards:
             starts.append(offsets + total)
             total += len(rows)
+        check_matches(total)
         offsets, merged = out = np.empty(event_count + 1, np.int64), np.empty(total, np.int32)
         all_rows, cursors = np.concatenate([rows for _, rows in shards]), np.empty(len(shards), np.int64)
         self._merge(np.concatenate(starts), all_rows, self._columns.handle, cursors, out)
@@ -101,7 +104,7 @@ class ResultPages:
         """Write the next page of a long result."""
         slot_idx, rest = self._unsent.pop(task_id)
         page = self._slots.pages[slot_idx]
-        size_bytes = min(len(page), len(rest))
+        size_bytes = min(len(page), len(rest), COPIED_BYTES_MAX)
         page[:size_bytes] = rest[:size_bytes]
         if size_bytes < len(rest):
             self._unsent[task_id] = slot_idx, rest[size_bytes:]

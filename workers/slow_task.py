@@ -16,6 +16,7 @@ from typing import NoReturn
 
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import BusyError, ClusterError
+from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
 
@@ -51,7 +52,7 @@ class SlowTask:
 
     def __init__(self, work: Callable[[], bytes], cause: DeadlineCause, deadline_s: float) -> None:
         self._deadline_s = deadline_s
-        self._output = bytearray()
+        self._output = GrowingBuffer()
         self._cause = cause
         parent_pid = os.getpid()
         self.descriptor, writer = os.pipe()
@@ -73,10 +74,10 @@ class SlowTask:
 
     def read(self) -> bool:
         """Read some of the output; return whether it is complete."""
-        self._output += (part := os.read(self.descriptor, READ_BYTES))
+        self._output.append(part := os.read(self.descriptor, READ_BYTES))
         return not part
 
-    def result(self) -> bytearray:
+    def result(self) -> bytes:
         """Collect the process and return what `work` returned.
 
         Raises
@@ -93,7 +94,7 @@ class SlowTask:
         if status:
             remedy = "See the log, and publish the batch again under a new id."
             raise ClusterError("the process for a slow batch failed", seen=status, remedy=remedy)
-        return self._output
+        return self._output.finish()
 
     def kill(self) -> None:
         """End and collect the process."""

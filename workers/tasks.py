@@ -233,7 +233,8 @@ def payload_of(task: wire.Task, slab: SlabReader) -> tuple[Mapping[str, Any], Se
     source = task.source
     if isinstance(source, int):
         return slab.read(source)
-    assert isinstance(source, wire.OneEvent)
+    if isinstance(source, wire.ShardResults):  # a merge reads no event
+        return {"format": "json", "event_count": 0}, [bytes(8), b""]
     offsets = struct.pack("<2q", 0, len(source.document))
     tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}
     return {"format": source.format, "event_count": 1, **tenants}, [offsets, source.document]

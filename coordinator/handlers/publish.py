@@ -42,6 +42,7 @@ from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 SHARED_SCAN_BYTES_MIN = 32 << 10  # below this, waiting for another shard takes longer than scanning
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
+QUIET_S = 600.0  # after so long without a publication, nothing is prepared for the next
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -66,8 +67,7 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
-        # A commit counts as use, because its thread needs the GIL for every statement.
-        self.lines = TenantLines(lambda now_s: bool(self._awaiting_commit) or self.is_in_use(now_s))
+        self.lines = TenantLines(self.is_in_use)
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""
@@ -83,7 +83,11 @@ class PublishHandler:
 
     def is_in_use(self, now_s: float) -> bool:
         """Return whether a publication is in flight or was accepted recently."""
-        return bool(self.batches.open) or now_s - self._accepted_s < IN_USE_S
+        return bool(self.batches.open or self._awaiting_commit) or now_s - self._accepted_s < IN_USE_S
+
+    def has_publishers(self, now_s: float) -> bool:
+        """Return whether a publication may well arrive soon."""
+        return now_s - self._accepted_s < QUIET_S
 
     def has_long_work(self, tenant: str) -> bool:
         """Return whether a batch of this tenant is taking longer so that others need not wait."""

@@ -33,7 +33,7 @@ class Generation:
     partition_cost: list[float] = field(default_factory=list)
     catalogue: str = ""  # the segment whose rows it holds
     bound_batches: int = 0
-    announced_rows: int = 0  # of the last `CatchUp`
+    announced_rows: int = 0  # of the last `CatchUp` or `IndexAhead`
     assignments: dict[int, bytes] = field(
         default_factory=dict
     )  # the shard of each partition, by number of shards
@@ -108,14 +108,39 @@ class Generations:
         # A batch in flight has an older version, for which a worker would have to rebuild its delta.
         if not self.current or generation.bound_batches:
             return []
-        if row_count < max(generation.announced_rows, generation.base_counts[0]) + CATCH_UP_ROWS:
-            return []
-        generation.announced_rows = row_count
         message = wire.CatchUp(self.current, row_count, version)
-        ready = [
-            worker for worker in self.workers.values() if worker.ready and self.current in worker.attached
+        return [SendWorker(worker.worker_idx, message) for worker in self._to_tell(row_count)]
+
+    def index_ahead(self, row_count: int, version: int) -> list[Instruction]:
+        """Have the workers index rows that are written but not visible, once they have done the last ones."""
+        if self._is_indexing:
+            return []
+        workers = [worker for worker in self._to_tell(row_count) if not worker.compiling]
+        for worker in workers:
+            worker.is_indexing = True
+        return [
+            SendWorker(one.worker_idx, wire.IndexAhead(self.current, row_count, version)) for one in workers
         ]
-        return [SendWorker(worker.worker_idx, message) for worker in ready]
+
+    def lags_behind(self, row_count: int) -> bool:
+        """Return whether the next `index_ahead` is due, but has to wait for a worker."""
+        return self._has_news(row_count) and self._is_indexing
+
+    @property
+    def _is_indexing(self) -> bool:
+        return any(worker.ready and worker.is_indexing for worker in self.workers.values())
+
+    def _has_news(self, row_count: int) -> bool:
+        generation = self.generations[self.current]
+        base_rows = generation.base_counts[0] if self.current else 0
+        return row_count >= max(generation.announced_rows, base_rows) + CATCH_UP_ROWS
+
+    def _to_tell(self, row_count: int) -> list[Worker]:
+        """Return the workers to tell of new rows, if there are enough of those, and count them as told."""
+        if not self._has_news(row_count):
+            return []
+        self.generations[self.current].announced_rows = row_count
+        return [one for one in self.workers.values() if one.ready and self.current in one.attached]
 
     def _await(self, generation: Generation, is_held: bool) -> list[Instruction]:
         """Ask all workers to map a new generation."""

@@ -21,7 +21,6 @@ explore any interleaving. The invariants:
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import cast
 
 import msgspec
 
@@ -42,6 +41,7 @@ from pubsub_cluster.coordinator.scheduling.instructions import (
     WorkerGone,
 )
 from pubsub_cluster.coordinator.scheduling.worker_pool import Batch, PoolManager, TaskAttempt, Work, Worker
+from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.workers import messages as wire
 
 KILLS_PER_TASK_MAX = 2
@@ -172,7 +172,7 @@ class Scheduler(Generations):
         worker.pool.queues[worker.shard_idx].put_back(requeued)
         ended = [run.batch_no for run in runs]
         worker.running.clear()
-        worker.alive = worker.greeted = worker.ready = False
+        worker.alive = worker.greeted = worker.ready = worker.is_indexing = False
         worker.compiling = None
         worker.attached, worker.attaching = set(), set()
         worker.restarts += 1
@@ -370,11 +370,12 @@ class Scheduler(Generations):
         worker, batch = self.workers[worker_idx], self.batches[run.batch_no]
         worker.heard_at_s = now_s
         if more or run.pages:
-            run.pages += page  # joining them at the end would take one long turn, and twice the memory
+            run.pages = run.pages or GrowingBuffer()
+            run.pages.append(page)  # joining them at the end would take one long turn, and twice the memory
         if more:
             return [SendWorker(worker_idx, wire.Continue(run.task_id))]
         self._end_run(worker, run)
-        batch.results.append(cast("bytes", run.pages) or page)
+        batch.results.append(run.pages.finish() if run.pages else page)
         if batch.pool.shards > 1:
             self._start_followers(batch, False)
             if len(batch.results) == batch.pool.shards:

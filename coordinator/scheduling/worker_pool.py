@@ -14,6 +14,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.scheduling.fair_queue import FairQueue
+from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.workers.messages import Compiling, Counts, Scan, Sharing, Source
 
 HISTORY_LENGTH = 64
@@ -26,7 +27,7 @@ class TaskAttempt(msgspec.Struct):
     task_id: int
     batch_no: int
     slot_idx: int
-    pages: bytearray = msgspec.field(default_factory=bytearray)  # of a long result, as far as it is read
+    pages: GrowingBuffer | None = None  # of a long result, as far as it is read
 
 
 @dataclass(slots=True, eq=False)
@@ -45,6 +46,7 @@ class Worker:
     attaching: set[int] = field(default_factory=set)
     running: dict[int, TaskAttempt] = field(default_factory=dict)  # by task, oldest first
     free_slots: list[int] = field(default_factory=list)
+    is_indexing: bool = False  # it has not answered `IndexAhead` yet
     restarts: int = 0
     quick_deaths: int = 0
     started_at_s: float = 0.0

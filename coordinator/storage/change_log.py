@@ -183,6 +183,11 @@ class ChangeLog:
         self._thread = CommitThread("changes", QUEUED_GROUPS_MAX, self._commit_all, self._file.is_failing)
 
     @property
+    def uses_thread(self) -> bool:
+        """Whether the commit thread has work."""
+        return self._thread.is_working
+
+    @property
     def wake_fd(self) -> int:
         """Readable when groups have been reported; -1 once closed."""
         return self._thread.wake_fd

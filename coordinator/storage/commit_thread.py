@@ -55,9 +55,15 @@ class CommitThread(Generic[Work, Report]):
         self._queued_max = queued_max
         self._queue: queue.SimpleQueue[Work | None] = queue.SimpleQueue()
         self._reports: deque[Report] = deque()
+        self._put_count = self._done_count = 0  # each has one writer
         self._thread: threading.Thread | None = None
         self._failure: BaseException | None = None
         self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+
+    @property
+    def is_working(self) -> bool:
+        """Whether some work has no report yet."""
+        return self._done_count < self._put_count
 
     def start(self) -> None:
         """Start the thread."""
@@ -79,6 +85,7 @@ class CommitThread(Generic[Work, Report]):
                 limit=self._queued_max,
                 remedy="Send fewer at a time, or put the data directory on a faster disk.",
             )
+        self._put_count += 1
         self._queue.put(work)
 
     def poll(self) -> list[Report]:
@@ -113,6 +120,7 @@ class CommitThread(Generic[Work, Report]):
             try:
                 works, closing = self._take_all()
                 self._reports.extend(self._do(works))
+                self._done_count += len(works)
             except BaseException as error:
                 self._failure, closing = error, True
             os.eventfd_write(self.wake_fd, 1)

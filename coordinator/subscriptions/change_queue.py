@@ -125,6 +125,11 @@ class ChangeQueue:
         Deduplicates requests from before the restart.
     is_in_use : callable, optional
         Reports whether publishers are active; see `Throttle`.
+
+    Attributes
+    ----------
+    workers_lag : callable
+        Given the rows written so far, reports whether a large set should wait for the workers to index them.
     """
 
     def __init__(
@@ -141,6 +146,7 @@ class ChangeQueue:
         self._retained = retained
         self._recalled = recalled
         self._answer = answer
+        self.workers_lag: Callable[[int], bool] = lambda _: False
         self._queues: OrderedDict[bytes, deque[ChangeRequest]] = OrderedDict()
         self._request_count = self._item_count = 0
         self._groups: dict[int, _Group] = {}
@@ -296,13 +302,22 @@ class ChangeQueue:
         return not self._rest_s(now_s, others_wait)
 
     def _rest_s(self, now_s: float, others_wait: bool) -> float:
-        is_staging = self._exclusive is not None
+        is_staging, registry = self._exclusive is not None, self._registry
+        if (
+            registry.is_holding
+            and self.workers_lag(registry.catalogue.written_rows)
+            and not self._is_overdue(now_s)
+        ):
+            return math.inf  # a worker's answer ends the poll
         if (is_staging or self._is_set_in_flight) and len(self._queues) > is_staging:
             return 0.0  # slowing this set down would hold up the changes that wait for it
         held_s = 0.0 if self._is_set_in_flight else self.backpressure.rest_s(now_s)
-        if held_s and any(now_s - queue[0].received_s > HELD_S_MAX for queue in self._queues.values()):
+        if held_s and self._is_overdue(now_s):
             held_s = 0.0
         return max(self._throttle.rest_s(now_s, others_wait), held_s)
+
+    def _is_overdue(self, now_s: float) -> bool:
+        return any(now_s - queue[0].received_s > HELD_S_MAX for queue in self._queues.values())
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until there is work to stage or apply."""

@@ -208,7 +208,7 @@ class Backend:
 
     def send_worker(self, worker_idx: int, message: worker_wire.ToWorker) -> None:
         """Send to a worker; one that is gone is about to be reported dead."""
-        self.send(worker_idx, worker_wire.encode(message))
+        self.send(worker_idx, *worker_wire.frames_of(message))
 
     def send_tuner(self, message: tuner_wire.ToTuner) -> None:
         """Send to the tuner; if it is gone that is about to be reported."""
@@ -233,13 +233,15 @@ class Backend:
         self._context.term()
 
     @fault_point("child.send")
-    def send(self, child: int | None, body: bytes) -> None:
-        """Send to a child; if it is gone that is about to be reported."""
+    def send(self, child: int | None, body: bytes, *large: bytes) -> None:
+        """Send to a child, without copying the `large` frames; if it is gone that is about to be reported."""
         if child not in self._children:
             return
         try:
             self.socket.send(self._identities[child], NOT_LAST)
-            self.socket.send(body, LAST)
+            self.socket.send(body, NOT_LAST if large else LAST)
+            if large:
+                self.socket.send_multipart(large, LAST, copy=False)
         except zmq.ZMQError as error:
             # Not connected yet, or just died; a hello or an exit will follow.
             if error.errno not in (errno.EHOSTUNREACH, errno.EAGAIN):

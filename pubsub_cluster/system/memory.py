@@ -14,7 +14,7 @@ import mmap
 import resource
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -23,6 +23,8 @@ _MAPS = Path("/proc/self/maps")
 
 KEPT_SIZE_BYTES_MAX = 16 << 20
 FORGOTTEN_BYTES = 4 << 20  # 0.1 milliseconds
+COPIED_BYTES_MAX = 1 << 20
+"""What a poll loop may copy at once: into new pages, that takes a millisecond or more."""
 _HEAP_BLOCK_BYTES = 120 << 10  # malloc may map larger ones instead
 _ARENA_BLOCKS = 1_100  # twice the 64 MiB that a top can have
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -98,6 +100,26 @@ def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
     size_bytes = count * np.dtype(dtype).itemsize
     flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS
     return np.frombuffer(mmap.mmap(-1, max(size_bytes, 1), flags=flags), dtype, count)
+
+
+class GrowingBuffer:
+    """Collects bytes. A `bytearray` may copy all that it has to take one more part; this moves no byte."""
+
+    def __init__(self) -> None:
+        self._memory = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
+
+    def append(self, part: bytes) -> None:
+        """Add bytes at the end."""
+        if (size_bytes := self._memory.tell() + len(part)) > len(self._memory):
+            self._memory.resize(size_bytes + size_bytes // 4)
+        self._memory.write(part)
+
+    def finish(self) -> bytes:
+        """Return all bytes, as a bytes-like object whose slices are copies."""
+        if (size_bytes := self._memory.tell()) <= COPIED_BYTES_MAX:
+            return self._memory[:size_bytes]
+        self._memory.resize(size_bytes)
+        return cast("bytes", self._memory)
 
 
 def forget_pages(view: npt.NDArray[Any]) -> Iterator[None]:

@@ -126,6 +126,11 @@ class CatalogueWriter:
         """Return what has been appended so far, apart from what `hold` keeps back."""
         return self._held_counts or self._counts
 
+    @property
+    def written_rows(self) -> int:
+        """The rows in the columns, including those that `hold` keeps back."""
+        return self._counts.rows
+
     def hold(self) -> None:
         """Keep further appends out of `counts`, and removals out of the columns, until `release`."""
         self._held_counts = self._counts

@@ -27,7 +27,28 @@ def storms_held(worker):
 def is_working(cluster, tenant):
     with cluster.client(tenant=tenant) as client:
         client.sets()
-        return client._session.connection.hello["working"]
+        hello = client._session.connection.hello
+        assert hello["compiling"] == hello["working"]  # clients of 0.2.0 read only the first
+        return hello["working"]
+
+
+def test_others_are_served_while_the_shards_of_a_storm_are_merged():
+    events = STORM[:8_000]  # too few matches to be a storm in one shard
+    with (
+        Cluster(shards=2, replicas=1) as cluster,
+        cluster.client(tenant="loud", timeout_s=120) as loud,
+        cluster.client(timeout_s=120) as quiet,
+    ):
+        loud.subscribe_many({"id": f"s{n}", "expr": f"n >= {n}"} for n in range(RULE_COUNT))
+        quiet.publish([{"n": 1}])
+        workers = list(map(psutil.Process, cluster.pids()["workers"]))
+        with storms_held(workers[0]), storms_held(workers[1]):
+            pending = loud.publish_soon(events, ids=True)
+            wait_until(lambda: any(one.children() for one in workers), "the merge is parked")
+            assert quiet.publish([{"n": 1}]).match_count == 0
+        found = pending.result()
+        assert found.counts.tolist() == [min(one["n"] + 1, RULE_COUNT) for one in events]
+        assert found.ids_of(7_900) == [f"s{n}" for n in range(151)]
 
 
 @pytest.mark.parametrize("is_indexed", [False, True])

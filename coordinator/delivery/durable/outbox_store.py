@@ -223,6 +223,11 @@ class OutboxStore:
             )
 
     @property
+    def uses_thread(self) -> bool:
+        """Whether the commit thread has work."""
+        return self._thread.is_working
+
+    @property
     def wake_fd(self) -> int:
         """Readable when jobs have been reported; -1 once closed."""
         return self._thread.wake_fd

@@ -207,6 +207,11 @@ class DurableService:
         return self._given_identities
 
     @property
+    def uses_thread(self) -> bool:
+        """Whether the commit thread has work."""
+        return self._store.uses_thread
+
+    @property
     def wake_fd(self) -> int:
         """Readable when storage jobs have completed."""
         return self._store.wake_fd

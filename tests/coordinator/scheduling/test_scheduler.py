@@ -62,6 +62,19 @@ def test_ready_workers_catch_up_while_no_batch_is_in_flight():
     assert scheduler.catch_up(9 * rows, 9) == []
 
 
+def test_a_set_waits_for_a_worker_that_is_a_slice_behind_until_that_worker_dies():
+    scheduler, rows = Scheduler(1, 1, 10.0), CATCH_UP_ROWS
+    scheduler.worker_spawned(0, 0.0)
+    scheduler.worker_hello(0, SETUP, 0.0)
+    scheduler.worker_ready(0, 0.0)
+    assert scheduler.index_ahead(rows - 1, 7) == []
+    assert scheduler.index_ahead(rows, 7) == [SendWorker(0, wire.IndexAhead(0, rows, 7))]
+    assert not scheduler.lags_behind(2 * rows - 1)
+    assert scheduler.index_ahead(2 * rows, 7) == [] and scheduler.lags_behind(2 * rows)
+    scheduler.worker_died(0, 0, 1.0)
+    assert not scheduler.lags_behind(2 * rows)
+
+
 def test_a_respawn_loop_backs_off() -> None:
     scheduler = Scheduler(1, 1, 10.0)
     delays = []
