@@ -181,10 +181,12 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # The parts `queues` and `service` are not in the default list: each takes about as long as all others, or longer.
-PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues
+PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues bystander neighbours
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service
+FIGURES_bystander = benchmarks.bystander
+FIGURES_neighbours = benchmarks.neighbours
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
 FIGURES_send = benchmarks.send
 FIGURES_shared-index = benchmarks.shared_index

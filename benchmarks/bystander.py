@@ -1,6 +1,6 @@
 """What one tenant's long work costs another: ``python -m benchmarks.bystander``.
 
-A bystander publishes single events to a queue of its own, on a cluster with one worker. Meanwhile another
+A bystander publishes single events to a queue of its own, by default on a cluster with one worker. Another
 tenant causes a storm of matches, has a digest retested or commits a set, at a usual size and ten times that.
 Extra memory is the peak of the coordinator's resident size, less that before the operation's first round.
 """
@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import itertools
 import multiprocessing
+import threading
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 
-from pubsub_cluster import Client, Cluster
+from benchmarks.disk_probe import GAP_S, bare_syncs_s
+from pubsub_cluster import Client, Cluster, search
 from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, note, option
 
 TIMEOUT_S, PAUSE_S, AFTERMATH_S = 300.0, 0.002, 0.3
@@ -65,15 +68,47 @@ def commit(client: Client, rule_count: int) -> Rounds:
     return (partial(apply, number) for number in itertools.count())
 
 
+def commit_searches(client: Client, rule_count: int) -> Rounds:
+    """Every search of a set is new or changed, and a batch follows, for which they must be indexed."""
+
+    def apply(number: int) -> bool:
+        client.apply(
+            "rules",
+            (
+                {"id": f"r{n}", "expr": search(f"w{n % 500} v{number}x{n // 500}", fields=["text"])}
+                for n in range(rule_count)
+            ),
+        )
+        return client.publish([{"text": f"w0 v{number}x0"}] * 20, ids=True).ids == ["r0"] * 20
+
+    return (partial(apply, number) for number in itertools.count())
+
+
 OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
     "storm": (storm, 400),
     "retest": (retest, 1_000),
     "set": (commit, 5_000),
+    "searches": (commit_searches, 5_000),
 }
 
 
+class Reading(NamedTuple):
+    """The bystander's longest wait, the longest sync outside the cluster, and the coordinator's peak."""
+
+    wait_s: float
+    sync_s: float
+    peak_bytes: int
+
+
 def stand_by(data_dir: Path, pipe: Connection) -> None:
-    """Publish, and answer each message with the longest wait and the coordinator's peak since the last."""
+    """Publish, and answer each message with a `Reading` of the time since the last."""
+    syncs_s: list[float] = []
+
+    def probe() -> None:
+        while True:
+            syncs_s.extend(bare_syncs_s(data_dir / "probe", GAP_S))
+
+    threading.Thread(target=probe, daemon=True).start()
     with Client(data_dir, timeout_s=TIMEOUT_S) as client:
         coordinator = psutil.Process(client.status()["pid"])
         client.subscribe("quiet = 1")
@@ -87,22 +122,27 @@ def stand_by(data_dir: Path, pipe: Connection) -> None:
             peak_bytes = max(peak_bytes, coordinator.memory_info().rss)
             if pipe.poll(PAUSE_S):
                 pipe.recv()
-                pipe.send((longest_s, peak_bytes))
+                pipe.send((longest_s, max(syncs_s, default=0.0), peak_bytes))
+                syncs_s.clear()
                 longest_s, peak_bytes = 0.0, 0
 
 
-def measure(rounds_of: Callable[[Client, int], Rounds], size: int, count: int) -> tuple[list[float], int]:
-    """Return each round's longest wait and the extra bytes, in a new cluster, which has no freed memory."""
+def measure(
+    rounds_of: Callable[[Client, int], Rounds], size: int, count: int, shards: int
+) -> tuple[list[Reading], int]:
+    """Return each round's reading and the extra bytes, in a new cluster, which has no freed memory."""
     context = multiprocessing.get_context("spawn")  # a thread would also wait for this process's GIL
     pipe, theirs = context.Pipe()
 
-    def reading() -> tuple[float, int]:
+    def reading() -> Reading:
         time.sleep(AFTERMATH_S)
         pipe.send(None)
-        found: tuple[float, int] = pipe.recv()
-        return found
+        return Reading(*pipe.recv())
 
-    with Cluster(shards=1, replicas=1) as cluster, cluster.client(tenant="loud", timeout_s=TIMEOUT_S) as loud:
+    with (
+        Cluster(shards=shards, replicas=1) as cluster,
+        cluster.client(tenant="loud", timeout_s=TIMEOUT_S) as loud,
+    ):
         bystander = context.Process(target=stand_by, args=(cluster.config.data_dir, theirs))
         bystander.start()
         theirs.close()
@@ -118,19 +158,22 @@ def measure(rounds_of: Callable[[Client, int], Rounds], size: int, count: int) -
             bystander.join()
         with cluster.client() as client:
             note(f"size {size:,}: the longest turn, with the set-up, was {client.status()['longest_turn']}")
-    return [wait_s for wait_s, _ in during], max(peak for _, peak in during) - before[0][1]
+    return during, max(one.peak_bytes for one in during) - before[0].peak_bytes
 
 
-@benchmark("bystander", option("--operations", nargs="+", choices=OPERATIONS, default=OPERATIONS), rounds=3)
+@benchmark(
+    "bystander", option("--operations", nargs="+", choices=OPERATIONS, default=OPERATIONS), rounds=5, shards=1
+)
 def main(options: Options) -> Iterator[Results]:
     """Measure each operation at both sizes."""
     for name in options.operations:
         (rounds_of, usual), results, waits = OPERATIONS[name], Results(name, targets={RATIO: "<= 2"}), []
-        for size in (usual, 10 * usual):
-            waits_s, extra_bytes = measure(rounds_of, size, options.rounds)
-            results.add(f"longest wait, size {size:,}", "ms", *(1_000 * one for one in waits_s))
-            results.add(f"coordinator's extra memory, size {size:,}", "MiB", extra_bytes / 2**20)
-            waits.append(waits_s)
+        for label, size in (("usual size", usual), ("ten times the size", 10 * usual)):
+            readings, extra_bytes = measure(rounds_of, size, options.rounds, options.shards)
+            results.add(f"longest wait, {label}", "ms", *(1_000 * one.wait_s for one in readings))
+            results.add(f"longest bare sync, {label}", "ms", *(1_000 * one.sync_s for one in readings))
+            results.add(f"coordinator's extra memory, {label}", "MiB", extra_bytes / 2**20)
+            waits.append([one.wait_s for one in readings])
         results.add_ratio(RATIO, waits[1], waits[0])
         yield results
 

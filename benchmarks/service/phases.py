@@ -6,7 +6,6 @@ import contextlib
 import gc
 import json
 import multiprocessing
-import os
 import sys
 import time
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import islice
 from random import Random
 
+from benchmarks.disk_probe import bare_syncs_s
 from benchmarks.service.meter import Figures, Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Form
@@ -26,7 +26,7 @@ from pubsub_cluster.benchmarks.marketplace import Event
 PAGE_RULES = 10_000
 BATCH_EVENTS, WARM_UP_EVENTS, TIMED_EVENTS = 500, 2_000, 5_000
 CHECKED_EVENTS, CHECKED_EDITS = 200, 50
-CONNECT_S, POLL_S, AFTER_SWAP_S, SYNC_GAP_S = 0.5, 0.5, 3.0, 0.03
+CONNECT_S, POLL_S, AFTER_SWAP_S = 0.5, 0.5, 3.0
 UNINDEXED_SHARE_MAX, BUILD_START_S_MAX, WAIT_S_MAX = 0.01, 15.0, 1_800.0
 SECONDS_PER_TRICKLED_EVENT = 3  # of the other phases, so that the ratio to `steady` keeps its meaning
 GAP_S_MIN, GAP_S_SPREAD = 1.05, 0.8
@@ -198,16 +198,7 @@ class Run:
             traffic.prolonged.unlink()
 
     def _syncs(self, seconds: float) -> list[float]:
-        """Time small durable writes outside the cluster, to tell the disk's pauses from the cluster's."""
-        times_s, whole = [], Stopwatch()
-        with open(self._plan.data_dir.with_name("probe"), "ab", buffering=0) as file:
-            while whole.wall_s() < seconds:
-                watch = Stopwatch()
-                file.write(b".")
-                os.fdatasync(file.fileno())
-                times_s.append(watch.wall_s())
-                time.sleep(SYNC_GAP_S)
-        return times_s
+        return bare_syncs_s(self._plan.data_dir.with_name("probe"), seconds)
 
     def _check_edits(self) -> None:
         """Publish events made for the old and the new rules; random ones would hardly ever meet them."""

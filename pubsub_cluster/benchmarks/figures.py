@@ -103,6 +103,24 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         run_per_row=True,
     ),
+    "bystander": Table(
+        "bystander",
+        _part("bystander"),
+        {
+            "longest wait, usual size": "longest wait at the usual size, ms",
+            "longest wait, ten times the size": "at ten times the size, ms",
+            "longest wait, ten times the size / usual": "ratio",
+            "longest bare sync, ten times the size": "longest disk sync outside the cluster at that size, ms",
+            "coordinator's extra memory, ten times the size": "coordinator's extra memory there, MiB",
+        },
+        run_per_row=True,
+    ),
+    "neighbours": Table(
+        "neighbours",
+        _part("neighbours"),
+        _as_named("beside a named tenant / alone", "beside the default tenant / alone"),
+        run_per_row=True,
+    ),
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
     "matching": Table(
