@@ -211,6 +211,9 @@ class Coordinator:
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
+        if is_timer_due or registry.is_holding:
+            # The threshold counts new objects less freed ones, so replacing rules would never reach it.
+            gc.collect(1)
             turn.did("timers")
         parts.publishing.place_waiting(now_s)
         turn.did("publish")
