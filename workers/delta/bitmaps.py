@@ -47,6 +47,8 @@ BLOCK_EVENTS = 1_024
 CACHE_BYTES_MAX = 1 << 20  # of one part
 BIT_WORK, LABEL_WORK = 100, 3
 """What compiling a string predicate and a label costs, in units of one literal (about 0.15 µs)."""
+GATED_LITERAL_WORK = 3
+"""Beside string predicates, the literals are read again for the gate."""
 RARE_USES, RARE_SHARE = 8, 1 / 32
 _MATCHES = TEXT_OPERATOR_NAMES.index("matches")
 Block: TypeAlias = tuple[int, int, int]
@@ -203,7 +205,7 @@ class BitmapPart:
         self._program_size_max = int(np.diff(programs.start).max(initial=1))
         self._predicate_count = len(programs.predicate_id) + 1
         self.work = (
-            len(programs.code)
+            len(programs.code) * (GATED_LITERAL_WORK if len(bit_catalogue) else 1)
             + BIT_WORK * bits.bit_count
             + LABEL_WORK * (len(low) + int(spaces.label_start[-1]))
         )
