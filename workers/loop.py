@@ -33,7 +33,7 @@ from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.interpreter import TaskInterpreter
 from pubsub_cluster.workers.kernels._compiler import runs_from_cache
 from pubsub_cluster.workers.results import ResultPages
-from pubsub_cluster.workers.slow_task import SlowTask, as_storm
+from pubsub_cluster.workers.slow_task import Output, SlowTask, as_storm
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SLICE_ROWS, SwapWork
 from pubsub_cluster.workers.tasks import Matched, TaskMatcher
@@ -45,9 +45,16 @@ SLICE_S, SHARED_SLICE_S = 0.5, 0.02
 """Time in pattern tests after which a task is parked: with one publisher, and with several."""
 SHARED_MATCHES_MAX = 1 << 20
 """With several publishers, a task is also parked at so many matches."""
-_FORK_OUTPUT = msgspec.msgpack.Decoder(dict[str, Any] | tuple[memoryview, memoryview, list[Any]])
+_FORK_OUTPUT = msgspec.msgpack.Decoder(dict[str, Any] | tuple[memoryview, list[Any]])
+_SIZE_BYTES = 8
 T = TypeVar("T")
 log = logging.getLogger("pubsub_cluster.worker")
+
+
+def _sized(head: object) -> Output:
+    """Return the start of a fork's output: a size, and what `_FORK_OUTPUT` reads."""
+    encoded = msgspec.msgpack.encode(head)
+    return [len(encoded).to_bytes(_SIZE_BYTES), encoded]
 
 
 class WorkerLoop:
@@ -301,7 +308,7 @@ class WorkerLoop:
         except OutOfTime as step:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
-            work = partial(self._match_in_fork, task, catalogue)
+            work = partial(self._match_in_fork, task, catalogue, isinstance(step, Storm))
             if isinstance(step, Storm):
                 work = partial(as_storm, work, self._storm_lock, SLICE_S)
             deadline_s = self._setup.batch_deadline_s
@@ -312,25 +319,27 @@ class WorkerLoop:
             self._costs.unreported = task
             self._swap.note_batch(catalogue.name, self._matcher.counts, task.version)
 
-    def _match_in_fork(self, task: wire.Task, catalogue: Catalogue) -> bytes:
+    def _match_in_fork(self, task: wire.Task, catalogue: Catalogue, is_storm: bool) -> Output:
         """Match without using the socket or the counters; `_collect` reads the output."""
         skipped.set(self._matcher.patterns(task).unused())
         try:
-            found = self._matcher.match(task, catalogue, may_send=False)
+            found = self._matcher.match(task, catalogue, may_send=False, is_storm=is_storm)
         except PubSubError as error:
-            return msgspec.msgpack.encode(error.to_dict())
+            return _sized(error.to_dict())
         offsets, rows, *rest = msgspec.structs.astuple(found)
         result = catalogue.results.whole(offsets, rows, task.plan)
-        return msgspec.msgpack.encode([offsets.tobytes(), result.data, rest])
+        return [*_sized([offsets.tobytes(), rest]), result.data]
 
     def _collect(self, slow: SlowTask) -> tuple[Matched, U1]:
         """Return what a fork has found, without the rows, and its finished result. Nothing is copied."""
-        found = _FORK_OUTPUT.decode(slow.result())
+        output = slow.result()
+        start = _SIZE_BYTES + int.from_bytes(output[:_SIZE_BYTES])
+        found = _FORK_OUTPUT.decode(output[_SIZE_BYTES:start])
         if isinstance(found, dict):
             raise error_from_dict(found)
-        offsets, result, rest = found
+        offsets, rest = found
         matched = Matched(np.frombuffer(offsets, np.int64), np.zeros(0, np.int32), *rest)
-        return matched, np.frombuffer(result, np.uint8)
+        return matched, np.frombuffer(output, np.uint8, offset=start)
 
     def _report_costs(self) -> None:
         if (report := self._costs.step()) is not None:

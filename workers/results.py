@@ -14,7 +14,7 @@ from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.system.fault_points import fault_point
-from pubsub_cluster.system.memory import COPIED_BYTES_MAX
+from pubsub_cluster.system.memory import COPIED_BYTES_MAX, untouched_zeros
 from pubsub_cluster.workers.kernels._jit import FixedSignature, uncompiled
 from pubsub_cluster.workers.kernels.matching import results as kernels
 from pubsub_cluster.workers.messages import Task
@@ -67,7 +67,7 @@ class ResultWriter:
     def whole(self, offsets: I8, rows: I4 | I8, plan: bytes, size_bytes: int = 0) -> U1:
         """Return a result in memory of its own. Giving its size saves measuring it."""
         size_bytes = size_bytes or self.write(offsets, rows, plan, output_over(np.empty(0, np.uint8)))
-        result = np.zeros(size_bytes, np.uint8)
+        result = untouched_zeros(size_bytes, np.uint8)
         self.write(offsets, rows, plan, output_over(result))
         return result
 

@@ -12,7 +12,7 @@ import logging
 import os
 import signal
 from collections.abc import Callable
-from typing import NoReturn
+from typing import NoReturn, TypeAlias
 
 from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import BusyError, ClusterError
@@ -22,10 +22,12 @@ from pubsub_cluster.workers.deadline_cause import DeadlineCause
 
 READ_BYTES = 1 << 20
 STORM_S_MAX = 60.0  # of CPU time; it only ends a fork that is stuck
+Output: TypeAlias = list[bytes | memoryview]
+Work: TypeAlias = Callable[[], Output]
 log = logging.getLogger("pubsub_cluster.worker")
 
 
-def as_storm(work: Callable[[], bytes], lock: int, slice_s: float) -> bytes:
+def as_storm(work: Work, lock: int, slice_s: float) -> Output:
     """Do a fork's work on very many matches. The deadline applies only if its patterns are slow too.
 
     Forks take turns at the file `lock`, so that together they need the memory of one. The exit releases it.
@@ -50,7 +52,7 @@ class SlowTask:
         No process can be started now.
     """
 
-    def __init__(self, work: Callable[[], bytes], cause: DeadlineCause, deadline_s: float) -> None:
+    def __init__(self, work: Work, cause: DeadlineCause, deadline_s: float) -> None:
         self._deadline_s = deadline_s
         self._output = GrowingBuffer()
         self._cause = cause
@@ -78,7 +80,7 @@ class SlowTask:
         return not part
 
     def result(self) -> bytes:
-        """Collect the process and return what `work` returned.
+        """Collect the process and return what `work` returned, joined.
 
         Raises
         ------
@@ -102,7 +104,7 @@ class SlowTask:
         os.waitpid(self._pid, 0)
         os.close(self.descriptor)
 
-    def _run(self, work: Callable[[], bytes], writer: int, parent_pid: int) -> NoReturn:
+    def _run(self, work: Work, writer: int, parent_pid: int) -> NoReturn:
         try:
             lower_priority(MAINTENANCE_NICENESS)
             if die_with(parent_pid):
@@ -110,7 +112,7 @@ class SlowTask:
                 signal.setitimer(signal.ITIMER_PROF, self._deadline_s)
                 # The exit closes the pipe, so the worker does not wait while memory is freed.
                 with self._cause, open(writer, "wb", closefd=False) as pipe:
-                    pipe.write(work())
+                    pipe.writelines(work())
                 os._exit(0)
         except Exception:
             log.exception("a slow batch failed")

@@ -103,7 +103,9 @@ class TaskMatcher:
         self.engine.drop_layout(generation)
         self.catalogues.drop(generation)
 
-    def match(self, task: wire.Task, catalogue: Catalogue, may_send: bool = True) -> Matched:
+    def match(
+        self, task: wire.Task, catalogue: Catalogue, may_send: bool = True, is_storm: bool = False
+    ) -> Matched:
         """Return a task's matches; raises `LimitError` for too many. A fork must not send."""
         if task.counts != self.counts:  # the scanner knows unchanged counts by their identity
             self.counts = CatalogueCounts(*task.counts)
@@ -112,7 +114,7 @@ class TaskMatcher:
             matched = self._match_one(task, source, catalogue)
         elif type(source) is wire.ShardResults:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
-        matched = matched or self._match_batch(task, catalogue, may_send)
+        matched = matched or self._match_batch(task, catalogue, may_send, is_storm)
         check_match_count(len(matched.rows), self._matches_max)
         return matched
 
@@ -176,7 +178,7 @@ class TaskMatcher:
         base_us = (perf_counter_ns() - started_ns) // 1_000 - delta_us
         return Matched(self._one_offsets, rows, {}, base_us, delta_us, batch.fallback_count)
 
-    def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool) -> Matched:
+    def _match_batch(self, task: wire.Task, catalogue: Catalogue, may_send: bool, is_storm: bool) -> Matched:
         header, buffers = payload_of(task, self._slab)
         has_tenants = catalogue.visibility.tenants.follow(self.counts.owners) or TENANTS_FIELD in header
         run = BatchRun(
@@ -196,7 +198,10 @@ class TaskMatcher:
         started_ns = perf_counter_ns()
         if task.scan is wire.Scan.WRITE and may_send:
             self._send(wire.Scanned(task.task_id, self._write_scan(task, batch)))
-        result = run.match(batch, self._matches_max)
+        if is_storm:
+            result = run.match_in_pieces(batch.event_count, self._matches_max, batch.event_count)
+        else:
+            result = run.match(batch, self._matches_max)
         matched_ns = perf_counter_ns()
         if may_send and not run.was_split and matched_ns >= self._observe_at_ns and task.generation:
             self._observe_at_ns = matched_ns + OBSERVE_INTERVAL_NS

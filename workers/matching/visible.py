@@ -7,6 +7,7 @@ that overflows them is matched again in pieces.
 from __future__ import annotations
 
 import dataclasses
+from array import array
 
 import msgspec
 import numpy as np
@@ -25,6 +26,8 @@ from pubsub_cluster.workers.matching.engine import MatchEngine, MatchResult
 from pubsub_cluster.workers.matching.visibility import Visibility
 
 SHRINK_FACTOR = 8
+PIECE_MATCHES = 1 << 18
+"""Until it is filtered, a match takes about ten times the memory of its row."""
 CANDIDATES_MIN = 1 << 20
 
 
@@ -80,24 +83,30 @@ class BatchRun(msgspec.Struct, gc=False):
             return self._visible(self.payload, events)
         except LimitError as error:
             size = _smaller(events.event_count, error, matches_max)
-        self.was_split, event_count = True, events.event_count
-        offsets, rows = [np.zeros(1, np.int64)], []
+        return self.match_in_pieces(events.event_count, matches_max, size)
+
+    def match_in_pieces(self, event_count: int, matches_max: int | None, size_max: int) -> MatchResult:
+        """Do `match` in pieces of up to `size_max` events, or fewer if these have very many matches."""
+        self.was_split, size = True, min(size_max, SHRINK_FACTOR)
+        offsets, rows = [np.zeros(1, np.int64)], array("i")
         start = total = delta_us = 0
         while start < event_count:
-            check_deadline("the validity of a very large number of matches")
+            if size_max < event_count:  # invisible matches have no other limit
+                check_deadline("the validity of a very large number of matches")
             stop = min(start + size, event_count)
             piece = slice_payload(self.payload, start, stop)
             try:
                 found = self._visible(piece, self._read(piece, start))
             except LimitError as error:
-                size = _smaller(size, error, matches_max)
+                size = size_max = _smaller(size, error, matches_max)
                 continue
             offsets.append(found.event_offsets[1:] + total)
-            rows.append(found.rows.copy())  # a view would keep the invisible rows alive
+            rows.frombytes(found.rows.astype(np.int32, copy=False).tobytes())
+            size = min(size * PIECE_MATCHES // (len(found.rows) + 1) + 1, size * SHRINK_FACTOR, size_max)
             start, total, delta_us = stop, total + len(found.rows), delta_us + found.delta_us
             if matches_max is not None and total > matches_max:
                 raise too_many_matches(total, matches_max)
-        return MatchResult(np.concatenate(offsets), np.concatenate(rows), delta_us)
+        return MatchResult(np.concatenate(offsets), np.frombuffer(rows, np.int32), delta_us)
 
     def _read(self, piece: Payload, first: int, events: EventBatch | None = None) -> EventBatch:
         if events is None:
