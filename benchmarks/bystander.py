@@ -1,7 +1,7 @@
 """What one tenant's long work costs another: ``python -m benchmarks.bystander``.
 
 A bystander publishes single events to a queue of its own, by default on a cluster with one worker. Another
-tenant causes a storm of matches, has a digest retested or commits a set, at a usual size and ten times that.
+tenant does each of the `OPERATIONS`, at a usual size and ten times that.
 Extra memory is the peak of the coordinator's resident size, less that before the operation's first round.
 """
 
@@ -39,6 +39,20 @@ def storm(client: Client, event_count: int) -> Rounds:
         found = client.publish([{"symbol": number, "price": ALERTS}] * event_count, answer="none")
         backlog = client.queue_get("alerts")["backlog"]
         return (found.match_count, backlog) == (event_count * ALERTS, number * ALERTS)
+
+    return (partial(publish, number) for number in itertools.count(1))
+
+
+def merge(client: Client, pair_count: int) -> Rounds:
+    """A keyed queue remembers so many more pairs, 2,000 with each batch, and merges their arrays."""
+    client.subscribe_many({"owner": "o", "expr": f"price > {n}"} for n in range(20))
+    client.queue_put("alerts", key="symbol")
+    symbols = itertools.count()
+
+    def publish(number: int) -> bool:
+        for _ in range(pair_count // 2_000):
+            client.publish([{"symbol": next(symbols), "price": 20} for _ in range(100)], answer="none")
+        return bool(client.queue_get("alerts")["remembered"] == number * pair_count)
 
     return (partial(publish, number) for number in itertools.count(1))
 
@@ -86,6 +100,7 @@ def commit_searches(client: Client, rule_count: int) -> Rounds:
 
 OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
     "storm": (storm, 400),
+    "merge": (merge, 100_000),
     "retest": (retest, 1_000),
     "set": (commit, 5_000),
     "searches": (commit_searches, 5_000),
