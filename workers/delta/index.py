@@ -144,6 +144,8 @@ class DeltaIndex:
         `shard` is (index, count), and changing it rebuilds the delta. Rows removed by `version` may be
         omitted.
         """
+        if self._keyed is not None and shard == self._shard:  # a batch may have overtaken the caller
+            version = max(version, self._keyed.pruned_version)
         self._extend(row_stop, shard, version, rows_max)
         if self._rows_in_parts() < self._direct.count:
             self._add_part(rows_max)
