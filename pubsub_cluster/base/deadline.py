@@ -41,6 +41,12 @@ def check_matches(count: int) -> None:
         raise Storm("a very large number of matches")
 
 
+def extend_slice(more_s: float) -> None:
+    """Make up for other work between the steps of a `TimeSlice`."""
+    if isinstance(watch := _active.get(), TimeSlice):
+        watch.extend(more_s)
+
+
 class OutOfTime(Exception):
     """A `TimeSlice` has ended; the argument is the name of the next step."""
 
@@ -72,6 +78,11 @@ class TimeSlice(Watch):
         self._slice_s, self.matches_max = slice_s, matches_max
         self._risk_s = max(slice_s, RISK_S_MIN)
         self._end_s = self._look_at_s = 0.0
+
+    def extend(self, more_s: float) -> None:
+        """End later, if the first step has begun."""
+        if self._end_s:
+            self._end_s += more_s
 
     def step(self, name: str, worst_s: float) -> None:
         """Raise `OutOfTime` unless the step may run."""

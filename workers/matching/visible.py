@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.deadline import check_deadline, extend_slice
 from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
@@ -28,6 +28,8 @@ from pubsub_cluster.workers.matching.visibility import Visibility
 SHRINK_FACTOR = 8
 PIECE_MATCHES = 1 << 18
 """Until it is filtered, a match takes about ten times the memory of its row."""
+MATCH_S = 2e-7
+"""What a match of a storm may take without counting as the time of patterns."""
 CANDIDATES_MIN = 1 << 20
 
 
@@ -100,6 +102,8 @@ class BatchRun(msgspec.Struct, gc=False):
             except LimitError as error:
                 size = size_max = _smaller(size, error, matches_max)
                 continue
+            if size_max == event_count:  # a storm, in its fork
+                extend_slice(MATCH_S * len(found.rows))
             offsets.append(found.event_offsets[1:] + total)
             rows.frombytes(found.rows.astype(np.int32, copy=False).tobytes())
             size = min(size * PIECE_MATCHES // (len(found.rows) + 1) + 1, size * SHRINK_FACTOR, size_max)

@@ -1,0 +1,31 @@
+"""The time that a storm's matches take is not charged to its patterns."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from pubsub_cluster.base import deadline
+from pubsub_cluster.protocol.batch.payload import payload_from_documents
+from pubsub_cluster.workers.matching.engine import MatchResult
+from pubsub_cluster.workers.matching.visible import BatchRun
+from tests.support.tenant_rules import Rules
+
+
+@pytest.mark.parametrize("pattern_s", [0.0, 0.01])
+def test_only_slow_patterns_end_the_slice(monkeypatch, pattern_s):
+    clock = SimpleNamespace(now_s=1.0, monotonic=lambda: clock.now_s, thread_time=lambda: clock.now_s)
+
+    def match_batch(events, *_):
+        deadline.check_deadline("a pattern")
+        offsets = 10_000 * np.arange(events.event_count + 1)
+        clock.now_s += events.event_count * pattern_s + offsets[-1] * 1e-7
+        return MatchResult(offsets, np.zeros(offsets[-1], np.int32))
+
+    rules, payload = Rules([], 0), payload_from_documents("json", [b"{}"] * 200)
+    monkeypatch.setattr(deadline, "time", clock)
+    monkeypatch.setattr(rules.engine, "match_batch", match_batch)
+    run = BatchRun(rules.engine, rules.visibility, payload, 0, rules.counts, 0, 0)
+    with pytest.raises(deadline.OutOfTime) if pattern_s else nullcontext(), deadline.TimeSlice(0.1):
+        run.match_in_pieces(200, None, 200)
