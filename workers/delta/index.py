@@ -71,6 +71,11 @@ class DeltaIndex:
         self._steps_until_build = PART_BUILD_STEPS
         self._steps_until_index = INDEX_STEPS
 
+    @property
+    def row_stop(self) -> int:
+        """The first row that is not indexed yet."""
+        return self._direct.stop
+
     def match(
         self,
         batch: EventBatch,

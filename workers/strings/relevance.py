@@ -22,13 +22,22 @@ _OPERATORS = [TEXT_OPERATOR_NAMES.index(name) for name in ("matches", "like")]
 
 
 class PatternUse:
-    """Which MATCHES and LIKE predicates occur in the rows selected by the mask `rows`."""
+    """Which MATCHES and LIKE predicates occur in the rows selected by the mask `rows`.
+
+    Those of the rows from ``counts.rows`` to `row_stop`, which are indexed but not visible, are known too.
+    """
 
     def __init__(
-        self, catalogue: CatalogueReader, counts: CatalogueCounts, rows: npt.NDArray[np.bool_]
+        self,
+        catalogue: CatalogueReader,
+        counts: CatalogueCounts,
+        rows: npt.NDArray[np.bool_],
+        row_stop: int = 0,
     ) -> None:
         self._catalogue, columns = catalogue, catalogue.columns
         starts = columns.literal_start[columns.clause_start[: counts.rows + 1] >> 1]
+        later = columns.literal[starts[-1] : columns.literal_start[columns.clause_start[row_stop] >> 1]]
+        counts = counts._replace(predicates=max(counts.predicates, (int(later.max(initial=-1)) >> 1) + 1))
         self._literals = literals = columns.literal[starts[0] : starts[-1]][rows.repeat(np.diff(starts))]
         self._rows, self._sizes = np.flatnonzero(rows), np.diff(starts)[rows]
         self._is_used = np.zeros(counts.predicates, np.bool_)
