@@ -86,7 +86,8 @@ class Client:
     endpoint : str, optional
         A ZeroMQ endpoint to use instead.
     timeout_s : float
-        Timeout for each call, including retries. It is extended while a cluster compiles its kernels.
+        Timeout for each call, including retries. It is extended while a cluster compiles its kernels
+        and, if it is above 2 s, while a slow or very large batch of the tenant is in progress.
     publisher : str, optional
         Publisher name for batches. Defaults to one unique to this client.
     notified_by : {"auto", "pubsub", "unicast"}

@@ -86,7 +86,7 @@ def read_cache(data_dir: Path, snapshot: Snapshot, partition_count: int) -> Cach
             catalogue, layout = catalogue_in(file, file.facts["counts"]), layout_in(file)
             catalogue.columns["removed_version"] = file.column("removed_version")
     except StoreError as error:
-        log.warning("ignoring the stored index, and building a new one: %s", error)
+        log.warning("ignoring the stored index, and building a new one: %s", error.condition)
         return None
     if len(layout.partition_cost) != partition_count:
         return None
