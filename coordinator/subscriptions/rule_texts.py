@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import weakref
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from itertools import islice
+
+import numpy as np
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import BusyError
@@ -20,18 +22,20 @@ from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 CACHE_SIZE_BYTES_MAX = 512 << 20
-ENTRY_SIZE_BYTES = 250
+UNSWEPT_SIZE_BYTES_MAX = 1 << 20
+ENTRY_SIZE_BYTES = 300
 STEP_SIZE_BYTES = 512 << 10  # as the cache counts them
 READ_VERSIONS, READ_SIZE_BYTES = 8, 32 << 10  # of one read, and what opening the log counts as
 Texts = tuple[bytes | None, bytes | None]
+_Entry = tuple[bytes | None, bytes | None, str]  # with the id
 
 
 class RuleTextCache:
-    """Texts by version; the oldest entries are evicted first."""
+    """Texts by version. Those of edited and removed subscriptions leave as others are read."""
 
     def __init__(self, resources: Resources, registry: Registry, store: ChangeLog) -> None:
         self._resources, self._registry, self._store = resources, registry, store
-        self._texts: OrderedDict[int, Texts] = OrderedDict()
+        self._texts: OrderedDict[int, _Entry] = OrderedDict()
         self._size_bytes = 0
         # Those of an earlier epoch stay while a batch is bound to it, so that a storm outlasts a compaction.
         self._versions: weakref.WeakKeyDictionary[CatalogueReader, RowVersions] = weakref.WeakKeyDictionary()
@@ -53,7 +57,7 @@ class RuleTextCache:
         elif catalogue not in self._versions:
             raise compacted()
         versions, texts = self._versions[catalogue].versions_of(rows).tolist(), self._texts
-        found = {version: texts.get(version) for version in versions}
+        found = {version: entry[:2] if (entry := texts.get(version)) else None for version in versions}
         if is_present and not needs_expr:
             names, details = list(map(catalogue.subscription_id, rows.tolist())), self._registry.details
             for name, version, row, live_row in zip(
@@ -68,18 +72,32 @@ class RuleTextCache:
                 size_bytes = 0
                 yield None
             size_bytes += READ_SIZE_BYTES
+            count = len(texts)
             for change in self._store.changes_near(some):
                 size_bytes += _size(read := (change.metadata, change.expression))
                 if change.expression is not None:
-                    self._put(change.version, read)
+                    self._put(change.version, (*read, change.subscription_id))
                     if change.version in found:
                         found[change.version] = read
+            if self._size_bytes > UNSWEPT_SIZE_BYTES_MAX:
+                self._sweep(2 * max(len(texts) - count, len(some)), found)
         known = [one for version in versions if (one := found[version]) is not None]
         if len(known) < len(versions):
             raise compacted()
         yield from known
 
-    def _put(self, version: int, texts: Texts) -> None:
+    def _sweep(self, count: int, needed: Container[int]) -> None:
+        """Drop the outdated ones of the first entries, and move the others to the end."""
+        first = list(islice(self._texts.items(), count))
+        rows = np.array(self._registry.rows_of([name for _, (_, _, name) in first]), np.int32)
+        live = set(self._registry.row_versions.versions_of(rows[rows >= 0]).tolist())
+        for version, _ in first:
+            if version in live or version in needed:
+                self._texts.move_to_end(version)
+            else:
+                self._size_bytes -= _size(self._texts.pop(version))
+
+    def _put(self, version: int, texts: _Entry) -> None:
         if version not in self._texts:
             self._texts[version] = texts
             self._size_bytes += _size(texts)
@@ -87,7 +105,7 @@ class RuleTextCache:
             self._size_bytes -= _size(self._texts.popitem(last=False)[1])
 
 
-def _size(texts: Texts) -> int:
+def _size(texts: Texts | _Entry) -> int:
     return ENTRY_SIZE_BYTES + len(texts[0] or b"") + len(texts[1] or b"")
 
 

@@ -41,3 +41,21 @@ def test_the_log_is_read_in_steps_which_outlast_a_compaction():
             read.append(0)
             found += [texts[1]] if texts else []
     assert found == [change.expression for change in log] and max(read) < 150
+
+
+def test_the_texts_of_a_rule_that_is_refreshed_do_not_pile_up():
+    registry, asked = new_registry(), []
+    log = [registry.stage_subscribe({"id": name, "expr": "a = 1"})[0] for name in ("kept", "list")]
+    registry.apply(2)
+    store = SimpleNamespace(
+        changes_near=lambda versions: asked.extend(versions) or [log[at - 1] for at in versions]
+    )
+    reader = CatalogueReader.of(registry.catalogue)
+    cache = RuleTextCache(SimpleNamespace(catalogue_reader=reader), registry, store)
+    list(cache.of(reader, np.array([0], np.int32)))
+    for row in range(2, 100):
+        log.append(registry.stage_update({"id": "list", "expr": f"a = '{row}{'x' * 50_000}'"})[0])
+        registry.apply(1)
+        assert list(cache.of(reader, np.array([row], np.int32))) == [(None, log[-1].expression)]
+    list(cache.of(reader, np.array([0], np.int32)))
+    assert cache._size_bytes < 2 << 20 and asked.count(1) == 1
