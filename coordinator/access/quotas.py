@@ -19,7 +19,7 @@ from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
 from pubsub_cluster.protocol.access import QUOTAS
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue.rows import id_ranges
-from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change
+from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, UNSUBSCRIBE, Change, text_size_bytes
 
 BACKLOG_RETRY_AFTER_S = 1.0
 PERSONAL_PART_MIN = 0.2  # of a backlog quota, so that a stuck shared queue does not empty the personal ones
@@ -210,8 +210,7 @@ class PublishQuotas:
 def _size_after(change: Change) -> int:
     if change.operation == UNSUBSCRIBE:
         return 0
-    text_bytes = len(change.expression or b"") + len(change.metadata or b"")
-    return _names_size(change.subscription_id, change.owner) + text_bytes
+    return _names_size(change.subscription_id, change.owner) + text_size_bytes(change)
 
 
 def _names_size(name: str, owner: str) -> int:

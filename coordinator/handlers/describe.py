@@ -56,42 +56,48 @@ def describe(
     if len(ids) > limit:
         raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
     found = [_live(registry, subscription_id, who) for subscription_id in ids]
-    results = [description for _, description in found]
+    results = [description for _, description, _ in found]
     unqualify_results(results)
     if not with_expressions:
         return results
-    versions = [version for version, _ in found if version is not None]
+    versions = [version for version, _, _ in found if version is not None]
     try:
         # Read in bulk: subscriptions created together share a change log row.
         written = store.expressions(versions)
     except StoreError:  # a damaged row must not hide the others
         written = {}
     size_bytes = 0
-    for i, (version, description) in enumerate(found):
+    for i, (version, description, condition) in enumerate(found):
         if version is None:
             continue
         try:
             here = written or store.expressions([version])
             expression = written_expression(here, version, description["id"])
-            size_bytes += len(expression)
-            _check_room(size_bytes, len(expression), registry.limits.batch_size_bytes_max)
+            own_size_bytes = len(expression) + len(condition or b"")
+            size_bytes += own_size_bytes
+            _check_room(size_bytes, own_size_bytes, registry.limits.batch_size_bytes_max)
             description["expr"] = orjson.Fragment(expression)
+            if condition is not None:
+                description["clear_when"] = orjson.Fragment(condition)
         except PubSubError as error:
             results[i] = _refused(error)
     return results
 
 
-def _live(registry: Registry, subscription_id: Any, who: Principal) -> tuple[int | None, dict[str, Any]]:
-    """Return a subscription's version and in-memory fields, or None and an error."""
+def _live(
+    registry: Registry, subscription_id: Any, who: Principal
+) -> tuple[int | None, dict[str, Any], bytes | None]:
+    """Return a subscription's version, description and ``clear_when``; an error has only a description."""
     try:
         name, row, live = registry.live(qualified(who.scope.tenant, subscription_id))
         who.check_owner(live.owner)
     except PubSubError as error:
-        return None, _refused(error)
+        return None, _refused(error), None
     # Pass the stored JSON through: older versions accepted values that cannot be re-encoded.
     metadata = None if live.metadata is None else orjson.Fragment(live.metadata)
     version = registry.row_versions.version_of(row)
-    return version, {"ok": True, "id": name, **live.described(), "metadata": metadata, "revision": version}
+    description = {"ok": True, "id": name, **live.described(), "metadata": metadata, "revision": version}
+    return version, description, live.clear_when
 
 
 def _refused(error: PubSubError) -> dict[str, Any]:

@@ -41,6 +41,7 @@ from pubsub_cluster.shm.files.change_groups import (
     Change,
     decode_changes,
     encode_changes,
+    text_size_bytes,
 )
 from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.system.fault_points import fault_point
@@ -126,7 +127,7 @@ def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> Li
     details = Details()
     for _, changes in groups(connection, path, version, damage):
         facts.extend([fact for one in changes for fact in (one.handle, one.version, one.operation)])
-        sizes.extend(map(_size_bytes, changes))
+        sizes.extend(map(text_size_bytes, changes))
         details.follow(changes)
     handle, number, operation = np.array(facts, np.int64).reshape(-1, 3).T
     order = np.lexsort((number, handle))
@@ -144,10 +145,6 @@ def live_changes(connection: sqlite3.Connection, path: Path, version: int) -> Li
         sum(sizes),
         int(np.asarray(sizes)[live].sum()),
     )
-
-
-def _size_bytes(change: Change) -> int:
-    return len(change.expression or b"") + len(change.metadata or b"")
 
 
 def kept_groups(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> Iterator[list[Change]]:
@@ -212,7 +209,7 @@ def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges)
         first = first if run_count else row.first_version
         reached, run_count = row.last_version, run_count + 1
         waiting += kept
-        waiting_bytes += sum(map(_size_bytes, kept))
+        waiting_bytes += sum(map(text_size_bytes, kept))
         if max(len(waiting), run_count) >= GROUP_CHANGES or waiting_bytes >= MERGED_BYTES:
             yield Row(first, reached, encode_changes(waiting))
             waiting, run_count, waiting_bytes = [], 0, 0

@@ -83,7 +83,7 @@ class ChangeRequest:
     retained_max: int = 0
     stage: Stage | None = None  # replaces `Registry.stage_many`
     made: list[tuple[int, Change]] = field(default_factory=list)  # new subscriptions, by their results
-    compilation: Compilation | None = None  # of the next item
+    compilations: tuple[Compilation, ...] = ()  # the last two: an item's expression and its `clear_when`
     slice_items_max: int = SLICE_ITEMS_MOST
     received_s: float = 0.0
     set_change: SetChange | None = None  # instead of items
@@ -93,7 +93,7 @@ class ChangeRequest:
     @property
     def is_compiling(self) -> bool:
         """Whether the request waits for the compiler process."""
-        return self.compilation is not None and self.compilation.outcome is None
+        return bool(self.compilations) and self.compilations[-1].outcome is None
 
     @property
     def finished(self) -> bool:
@@ -183,11 +183,11 @@ class ChangeQueue:
     def _compiled(self, compiler: Compiler, expression: bytes, schema: Schema, limits: Limits) -> NormalForm:
         request = self._current
         assert request is not None
-        known = request.compilation
-        if known is not None and known.expression == expression and known.schema is schema:
-            return known.form()
-        request.compilation = Compilation(expression, schema, limits)
-        compiler.submit(request.compilation)
+        for known in request.compilations:
+            if known.expression == expression and known.schema is schema:
+                return known.form()
+        request.compilations = (*request.compilations[-1:], Compilation(expression, schema, limits))
+        compiler.submit(request.compilations[-1])
         raise NotQuick
 
     def submit(

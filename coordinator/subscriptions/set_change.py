@@ -135,9 +135,11 @@ class SetChange:
                 raise ExpressionError("a subscription in a set needs a text as its id", seen=body.get("id"))
             compiled = self._registry.staging.compile(body)
             record = record_of(body, self._registry.limits)
-            for code, message in self._registry.linter.check(
-                *compiled, record.valid_from, record.valid_until
-            ):
+            found = self._registry.linter.check(*compiled, record.valid_from, record.valid_until)
+            if record.clear_when is not None:
+                owner = qualified(self._tenant, record.owner)
+                found = [*found, *self._registry.staging.check_condition(record.clear_when, owner)]
+            for code, message in found:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:
                     self._warnings.append({"id": item.id, "code": code, "message": message})

@@ -31,12 +31,13 @@ from pubsub_cluster.base.errors import (
     error_from_dict,
 )
 from pubsub_cluster.base.tenants import MARK
-from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
+from pubsub_cluster.language.dialects import dialect_of, filters_in, wrap_expressions
 from pubsub_cluster.language.lint.findings import Finding, findings_from_json
 from pubsub_cluster.language.record import (
     DEFAULTS,
     NAME_KEYS,
     WINDOW_KEYS,
+    about_clear_when,
     check_finite,
     standard_item,
     standard_update,
@@ -151,6 +152,14 @@ def expression_json(expression: Any) -> bytes:
     return msgspec.json.encode(to_json(expression))
 
 
+def condition_json(condition: Any) -> bytes:
+    """Do what `expression_json` does for a ``clear_when``."""
+    try:
+        return expression_json(dict(condition) if isinstance(condition, Mapping) else condition)
+    except CallerError as error:
+        raise about_clear_when(error) from None
+
+
 def _encode_filters(expression: Any) -> bytes:
     """Raises `ValueError` for a lone surrogate, which would make a whole request unreadable."""
     text = json.dumps(expression, allow_nan=False, default=_decoded_fragment)
@@ -192,6 +201,8 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
             raise WindowError(f"{name} is not an integer of microseconds since the epoch", seen=body[name])
     if "expr" in body:
         body["expr"] = orjson.Fragment(expression_json(body["expr"]))
+    if body.get("clear_when") is not None:
+        body["clear_when"] = orjson.Fragment(condition_json(body["clear_when"]))
     try:
         data = orjson.dumps(body)
     except orjson.JSONEncodeError as error:
@@ -220,6 +231,8 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
         for name in fields.required | {"expr"}:
             if not _CARRIED.issuperset(map(type, map(itemgetter(name), items))):
                 return None
+        if "clear_when" in names and any(type(one.get("clear_when", "")) not in _CARRIED for one in items):
+            return None
         for name in names.intersection(NAME_KEYS):
             if not {str}.issuperset([type(item.get(name, "")) for item in items]):
                 return None
@@ -234,7 +247,7 @@ def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_
 
 def _with_wrapped_filter(item: Mapping[str, Any]) -> dict[str, Any]:
     body = dict(item)
-    body["expr"] = in_dialect(body["expr"], body.pop("dialect", None))
+    wrap_expressions(body, body.pop("dialect", None))
     return body
 
 

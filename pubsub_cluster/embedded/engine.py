@@ -41,6 +41,7 @@ from pubsub_cluster.embedded.inputs import (
     known_id,
     match_in_batches,
     timestamp_of,
+    written_condition,
     written_form,
 )
 from pubsub_cluster.embedded.locks import Locks
@@ -118,11 +119,12 @@ class Engine:
         valid_until: Validity | None = None,
         metadata: Mapping[str, Any] | None = None,
         enabled: bool = True,
+        clear_when: Any = None,
         replace: bool = False,
     ) -> Subscribed:
         """Make a subscription; return its id, handle, number of clauses and whether it can never match.
 
-        The arguments are those of `Client.subscribe`.
+        The arguments are those of `Client.subscribe`. `clear_when` is only stored: an engine has no queues.
 
         Raises
         ------
@@ -138,6 +140,8 @@ class Engine:
             item["metadata"] = metadata
         if enabled is not True:
             item["enabled"] = enabled
+        if clear_when is not None:
+            item["clear_when"] = written_condition(clear_when, dialect)
         return self._change(Registry.subscribe_now, standard_item(item), replace)
 
     def subscribe_many(
@@ -152,7 +156,8 @@ class Engine:
         Parameters
         ----------
         items : iterable of mapping
-            Each has ``expr``, and may have ``id owner valid_from valid_until metadata enabled dialect``.
+            Each has ``expr``, and may have ``id owner valid_from valid_until metadata enabled clear_when
+            dialect``.
         on_progress : callable, optional
             Called with the number of items done so far, once per 2,000.
         replace : bool
@@ -170,6 +175,7 @@ class Engine:
         dialect: str | None = None,
         metadata: Mapping[str, Any] | Keep | None = KEEP,
         enabled: bool | Keep = KEEP,
+        clear_when: Any = KEEP,
         **window: Validity | Keep | None,
     ) -> Subscribed:
         """Replace those fields of a subscription that are given; see `Client.update`."""
@@ -178,6 +184,7 @@ class Engine:
             "expr": KEEP if expression is KEEP else written_form(expression, dialect),
             "metadata": metadata,
             "enabled": enabled,
+            "clear_when": KEEP if clear_when is KEEP else written_condition(clear_when, dialect),
             **window,
         }
         given = {name: value for name, value in item.items() if value is not KEEP}
@@ -454,7 +461,9 @@ class Engine:
             return map(Listed, ids, handles, map(decoded, table.sources.take(rows.tolist())))
 
     def describe(self, id: str, *, expression: bool = False) -> dict[str, Any]:
-        """Return ``id handle owner valid_from valid_until metadata enabled set``, and on request ``expr``.
+        """Return ``id handle owner valid_from valid_until metadata enabled set``.
+
+        `expression` adds ``expr``, and ``clear_when`` if there is one.
 
         Raises
         ------
@@ -463,6 +472,8 @@ class Engine:
         with self._locks.state:
             name, row, live = self._table.registry.live(known_id(id))
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
+        if expression and live.clear_when is not None:
+            written["clear_when"] = decoded(live.clear_when)
         metadata = None if live.metadata is None else orjson.loads(live.metadata)
         return {"id": name, **live.described(), "metadata": metadata, **written}
 

@@ -10,7 +10,13 @@ from uuid import UUID
 import msgspec
 import numpy as np
 
-from pubsub_cluster.api.changes import ITEMS_PER_REQUEST, encode_item, encode_items, expression_json
+from pubsub_cluster.api.changes import (
+    ITEMS_PER_REQUEST,
+    condition_json,
+    encode_item,
+    encode_items,
+    expression_json,
+)
 from pubsub_cluster.api.encoding import payload_of
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.api.reporting import report_refused
@@ -102,6 +108,11 @@ def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.R
         return expression
     expression = in_dialect(expression, dialect)
     return msgspec.Raw(expression_json(dict(expression) if isinstance(expression, Mapping) else expression))
+
+
+def written_condition(condition: Any, dialect: str | None) -> msgspec.Raw | None:
+    """Return a ``clear_when`` as a client would send it."""
+    return None if condition is None else msgspec.Raw(condition_json(in_dialect(condition, dialect)))
 
 
 def known_id(id: Any) -> Any:

@@ -8,7 +8,7 @@ becomes a `Record` in two steps:
 2. `record_of` validates the result against the limits. The registry calls it, and so does each command and
    Spark job that works without one.
 
-The expression is validated when it is compiled; see `language.subscription`.
+The expression and ``clear_when`` are validated when they are compiled; see `language.subscription`.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from uuid import UUID
 import msgspec
 import orjson
 
-from pubsub_cluster.base.errors import ExpressionError, WindowError
+from pubsub_cluster.base.errors import CallerError, ExpressionError, WindowError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
-from pubsub_cluster.language.dialects import in_dialect
+from pubsub_cluster.language.dialects import EXPRESSION_KEYS, wrap_expressions
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.timestamps import parse_timestamp, validity_us
 
 DEFAULT_OWNER = "default"
+IN_CLEAR_WHEN = "in `clear_when`: "  # begins its errors and warnings
 State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 
 
@@ -46,6 +47,8 @@ class Record(msgspec.Struct, gc=False):
     metadata : bytes or None
         A JSON object.
     enabled : bool
+    clear_when : bytes or None
+        An expression, encoded as JSON.
     """
 
     id: str | None = None
@@ -54,6 +57,7 @@ class Record(msgspec.Struct, gc=False):
     valid_until: int | None = None
     metadata: bytes | None = None
     enabled: bool = True
+    clear_when: bytes | None = None
 
 
 OPTIONAL_KEYS: tuple[str, ...] = Record.__struct_fields__
@@ -104,9 +108,9 @@ def standard_update(item: Mapping[str, Any], dialect: str | None = None) -> dict
     """
     body = without_reported(dict(item)) if _is_description(item) else dict(item)
     if (dialect := body.pop("dialect", dialect)) is not None:
-        if "expr" not in body:
+        if body.keys().isdisjoint(EXPRESSION_KEYS):
             raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')
-        body["expr"] = in_dialect(body["expr"], dialect)
+        wrap_expressions(body, dialect)
     for key in WINDOW_KEYS:
         if (bound := body.get(key)) is not None and type(bound) is not int:
             body[key] = _bound_us(key, bound)
@@ -191,7 +195,24 @@ def record_of(item: Any, limits: Limits) -> Record:
         if type(enabled := body["enabled"]) is not bool:
             raise ExpressionError("`enabled` must be true or false", seen=enabled, remedy="Omit it for true.")
         record.enabled = enabled
+    if "clear_when" in body and (condition := body["clear_when"]) is not None:
+        record.clear_when = _encoded_condition(condition)
     return record
+
+
+def _encoded_condition(value: Any) -> bytes:
+    try:
+        return orjson.dumps(value) if type(value) is orjson.Fragment else msgspec.json.encode(value)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise about_clear_when(ExpressionError("it cannot be encoded as JSON", seen=str(error))) from None
+
+
+def about_clear_when(error: CallerError) -> CallerError:
+    """Return the error of an expression, changed to say that the expression is a ``clear_when``."""
+    error.condition = IN_CLEAR_WHEN + error.condition
+    error.args = (error.condition,)
+    error.fields["member"] = "clear_when"
+    return error
 
 
 def _window(valid_from: Any, valid_until: Any) -> tuple[int | None, int | None]:

@@ -20,6 +20,7 @@ from pubsub_cluster.protocol.messages import (
 )
 
 _RequestId = Annotated[str, msgspec.Meta(min_length=1, max_length=REQUEST_ID_SIZE_MAX)]
+_NULL = msgspec.Raw(b"null")
 
 
 class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
@@ -36,9 +37,10 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     metadata: Any = msgspec.UNSET
     enabled: Any = msgspec.UNSET
     if_revision: Any = msgspec.UNSET
+    clear_when: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
 
     def body(self) -> dict[str, Any]:
-        """Return the members that are given; the expression as it came."""
+        """Return the members that are given; the expressions as they came."""
         body = {"expr": self.expr}
         # Unrolled for speed: this runs for every line of a bulk load.
         if self.id is not msgspec.UNSET:
@@ -55,6 +57,8 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
             body["enabled"] = self.enabled
         if self.if_revision is not msgspec.UNSET:
             body["if_revision"] = self.if_revision
+        if self.clear_when is not msgspec.UNSET:
+            body["clear_when"] = None if self.clear_when == _NULL else self.clear_when
         return body
 
 

@@ -14,7 +14,7 @@ import msgspec
 import orjson
 
 from pubsub_cluster.base.errors import ExpressionError
-from pubsub_cluster.language.dialects import SQL_DIALECTS, dialect_of
+from pubsub_cluster.language.dialects import EXPRESSION_KEYS, SQL_DIALECTS, dialect_of
 from pubsub_cluster.language.dialects.exports import Collection, collection_of, exported_item, is_export
 from pubsub_cluster.language.record import ITEM_KEYS, standard_item, without_reported
 from pubsub_cluster.protocol.change_items import ChangeItem
@@ -91,12 +91,18 @@ def content_id(item: Mapping[str, Any]) -> str:
     content = {
         key: value for key, value in item.items() if value is not None and key not in ("id", "enabled")
     }
-    expression: Any = content.get("expr")
-    if isinstance(expression, orjson.Fragment):
-        expression = content["expr"] = _decoded(orjson.dumps(expression))
-    if dialect_of(expression) in ("eventbridge", "sns") and isinstance(expression.get("filter"), str):
-        content["expr"] = {**expression, "filter": _decoded(expression["filter"].encode(errors="replace"))}
+    for key in EXPRESSION_KEYS:
+        if key in content:
+            content[key] = _without_layout(content[key])
     return hashlib.blake2b(_sorted_json(content), digest_size=DIGEST_BYTES).hexdigest()
+
+
+def _without_layout(expression: Any) -> Any:
+    if isinstance(expression, orjson.Fragment):
+        expression = _decoded(orjson.dumps(expression))
+    if dialect_of(expression) in ("eventbridge", "sns") and isinstance(expression.get("filter"), str):
+        return {**expression, "filter": _decoded(expression["filter"].encode(errors="replace"))}
+    return expression
 
 
 def _decoded(text: bytes) -> Any:
@@ -122,6 +128,8 @@ def _plain_item(line: bytes) -> dict[str, Any] | None:
         return None
     body = item.body()
     body["expr"] = orjson.Fragment(bytes(item.expr))
+    if body.get("clear_when") is not None:
+        body["clear_when"] = orjson.Fragment(bytes(body["clear_when"]))
     return body
 
 

@@ -12,12 +12,12 @@ from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import qualified, tenant_of
 from pubsub_cluster.language.subscription import Form
 from pubsub_cluster.shm.files.change_groups import SUBSCRIBE, Change
-from pubsub_cluster.shm.files.details import Details, Members
+from pubsub_cluster.shm.files.details import Details, Members, OwnDetails
 
 STEP_CHANGES_MAX, STEP_SIZE_BYTES_MAX = 256, 16_384
 """Changes in one step, and the size of their expressions: a few milliseconds."""
 
-RowAndDetails = tuple[int, tuple[bytes | None, bool, tuple[str, int] | None]]
+RowAndDetails = tuple[int, OwnDetails]
 
 
 class HeldChanges:

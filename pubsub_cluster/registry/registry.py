@@ -46,7 +46,7 @@ from pubsub_cluster.shm.files.change_groups import (
     column_of,
     new_rows,
 )
-from pubsub_cluster.shm.files.details import Details, Members
+from pubsub_cluster.shm.files.details import Details, Members, OwnDetails
 from pubsub_cluster.system.fault_points import fault_point
 
 REPLAY_GROUP = 10_000
@@ -337,9 +337,7 @@ class Registry:
     def _live_row(self, row: int, name: str) -> LiveSubscription:
         return self._described(row, self.details.of(name))
 
-    def _described(
-        self, row: int, details: tuple[bytes | None, bool, tuple[str, int] | None]
-    ) -> LiveSubscription:
+    def _described(self, row: int, details: OwnDetails) -> LiveSubscription:
         columns = self.catalogue.columns
         owner = self._reader.owner_name(int(columns.owner[row]))
         windows = self.catalogue.counts().windows
@@ -449,7 +447,9 @@ class Registry:
             self._summaries.put(slice(first_row, first_row + len(changes)), changes)
         if self._held is not None and not has_updates:  # only the changes of one set are held
             self.details.follow_new_members(changes)
-        elif has_updates or any([one.metadata or one.member or not one.enabled for one in changes]):
+        elif has_updates or any(
+            [one.metadata or one.member or one.clear_when or not one.enabled for one in changes]
+        ):
             self.details.follow(changes)
 
     def _apply_one(self, change: Change, row: int) -> None:
@@ -571,6 +571,8 @@ class Registry:
                     continue
             try:
                 form = owned_form(form_of(change.expression or b""), change.owner)
+                if change.clear_when is not None:
+                    self.staging.conditions.check(change.clear_when, form_of)
                 waiting.append(change)
                 forms.append(form if change.enabled else PAUSED)
                 if len(waiting) == REPLAY_GROUP:
@@ -579,7 +581,7 @@ class Registry:
                     if not go_on():
                         return
             except PubSubError as error:
-                raise _cannot_take_over(change, error) from error
+                raise _cannot_take_over(change.subscription_id, error) from error
         try:
             self._apply(waiting, forms)
         except PubSubError as error:
@@ -613,9 +615,9 @@ def given_window(window: tuple[int, int] | None) -> tuple[int | None, int | None
     return None if window[0] == INT64_MIN else window[0], None if window[1] == INT64_MAX else window[1]
 
 
-def _cannot_take_over(change: Change, error: PubSubError) -> StartError:
+def _cannot_take_over(name: str, error: PubSubError) -> StartError:
     return StartError(
-        f"the stored subscription {change.subscription_id!r} cannot be loaded: {error.condition}",
+        f"the stored subscription {name!r} cannot be loaded: {error.condition}",
         seen=error.seen,
         limit=error.limit,
         remedy="Start with the schema it was created with, and the same or larger limits.",

@@ -8,7 +8,7 @@ from zlib import crc32
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U4
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.change_groups import Change, text_size_bytes
 from pubsub_cluster.system.memory import untouched_zeros
 
 
@@ -20,7 +20,7 @@ class RowSummaries:
     checksum : uint32[rows_max]
         Of the id and the expression. Keyed queues store it, so it must not change.
     size_bytes : uint32[rows_max]
-        Of the expression and the metadata.
+        Of the expression, ``clear_when`` and the metadata.
     """
 
     def __init__(self, rows_max: int) -> None:
@@ -32,7 +32,7 @@ class RowSummaries:
         self.checksum[rows] = [
             crc32(one.expression or b"", crc32(one.subscription_id.encode())) or 1 for one in changes
         ]
-        self.size_bytes[rows] = [len(one.expression or b"") + len(one.metadata or b"") for one in changes]
+        self.size_bytes[rows] = list(map(text_size_bytes, changes))
 
     def copy(self, rows: I4, source: RowSummaries, source_rows: I4) -> None:
         """Take what is known of the same rows in an earlier epoch."""

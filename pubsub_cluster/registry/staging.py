@@ -35,7 +35,7 @@ from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
-from pubsub_cluster.language.lint.findings import findings_to_json
+from pubsub_cluster.language.lint.findings import Finding, findings_to_json
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.predicate import NormalForm
@@ -56,6 +56,7 @@ from pubsub_cluster.language.subscription import (
     owned_form,
 )
 from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
 from pubsub_cluster.shm.catalogue.draft import forms_capacity
@@ -164,7 +165,7 @@ def _change_of(
 ) -> Change:
     return Change(
         version, operation, handle, name, record.owner, expression, record.valid_from, record.valid_until,
-        record.metadata, record.enabled, member,
+        record.metadata, record.enabled, member, record.clear_when,
     )  # fmt: skip
 
 
@@ -178,11 +179,12 @@ class LiveSubscription(NamedTuple):
     metadata: bytes | None
     enabled: bool
     member: tuple[str, int] | None
+    clear_when: bytes | None
 
     def described(self) -> dict[str, Any]:
-        """Return the fields that `describe` reports, with the metadata still encoded."""
+        """Return the fields that `describe` always reports, with the metadata still encoded."""
         fields = self._asdict()
-        del fields["member"]
+        del fields["member"], fields["clear_when"]
         return fields | {"set": self.member and self.member[0]}
 
 
@@ -231,6 +233,7 @@ class Staging:
     Attributes
     ----------
     expressions : ExpressionReader
+    conditions : ClearConditions
     next_version, next_handle : int
         Of the next change and of the next new subscription.
     general_count : int
@@ -260,6 +263,7 @@ class Staging:
         self.next_version = 1
         self.next_handle = 1
         self.linter = Linter(schema, real_clock=False)
+        self.conditions = ClearConditions(self.linter)
         self.guard: Callable[[Change], None] | None = None
         self.pace = UNHURRIED
         self.general_count = 0
@@ -289,6 +293,7 @@ class Staging:
         self._with_check.clear()
         before, self.linter = self.linter, Linter(schema, self.linter.real_clock)
         self.linter.clock_us = before.clock_us
+        self.conditions = ClearConditions(self.linter)
 
     def answer_of(self, change: Change, form: Form) -> Answer:
         """Return the result of a subscribe or update."""
@@ -301,7 +306,13 @@ class Staging:
         }
         if not isinstance(form, Conjunction):
             answer["clauses"], answer["never"] = len(form.clauses or ()), never(form)
-        if found := self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until):
+        found = self.linter.check(form, change.expression or b"", change.valid_from, change.valid_until)
+        if change.clear_when is not None:
+            found = [
+                *found,
+                *self.conditions.check(change.clear_when, self.expressions.form_of, change.owner),
+            ]
+        if found:
             answer["warnings"] = findings_to_json(found)
         return answer
 
@@ -393,7 +404,7 @@ class Staging:
         for number, item in enumerate(typed):
             is_default = (
                 item.owner is item.valid_from is item.valid_until is item.metadata is unset
-                and item.enabled is item.if_revision is unset
+                and item.enabled is item.if_revision is item.clear_when is unset
             )
             if is_default and ids[number] and forms[number] is not None:
                 continue
@@ -412,11 +423,19 @@ class Staging:
         return _Plain(ids, forms, expressions, records)
 
     def _plain_record(self, item: ChangeItem) -> Record:
-        """Validate an item; raises `NotQuick` if its owner needs `subscribe`."""
+        """Validate an item; raises `NotQuick` if its owner or its condition needs `subscribe`."""
         record = record_of(item.body(), self.limits)
         if not record.owner.isascii() or MARK in record.owner:
             raise NotQuick
+        if record.clear_when is not None:
+            self.conditions.check(record.clear_when, self._quick_condition)
         return record
+
+    def _quick_condition(self, condition: bytes) -> Form:
+        if len(condition) > QUICK_SIZE_BYTES_MAX:
+            raise NotQuick
+        self._budget.renew()
+        return self._quick_form(msgspec.Raw(condition), condition)
 
     def _reserve_plain(self, plain: _Plain) -> CatalogueCounts | None:
         """Reserve space for the usual items in bulk; None if they do not all fit."""
@@ -505,7 +524,7 @@ class Staging:
     ) -> tuple[Change, Answer]:
         """Stage a new subscription; return its change and the answer for its sender.
 
-        With `compiled`, the caller has compiled and linted its expression. `member` is as in `Change`.
+        With `compiled`, the caller has compiled and linted its expressions. `member` is as in `Change`.
 
         Raises
         ------
@@ -529,6 +548,8 @@ class Staging:
         record = record_of(body, limits)
         name = self._new_id(record.id, handle, record.owner)
         form, expression = compiled or self.compile(body)
+        if compiled is None and record.clear_when is not None:
+            self.check_condition(record.clear_when, record.owner)
         return _change_of(self.next_version, SUBSCRIBE, handle, name, expression, record, member), form
 
     def prepare(self, change: Change, form: Form | None, prepared: Prepared) -> None:
@@ -596,9 +617,13 @@ class Staging:
         record.owner = live.owner
         if "metadata" not in body:
             record.metadata = live.metadata
+        if "clear_when" not in body:
+            record.clear_when = live.clear_when
         if "expr" not in body and not CHANGEABLE_KEYS.isdisjoint(body):
             body = {"expr": msgspec.Raw(self._expression(name))}
         form, expression = compiled or self.compile(body)
+        if compiled is None and record.clear_when is not None:
+            self.check_condition(record.clear_when, record.owner)
         if member is None and live.member is not None:
             member = live.member[0], EDITED
         return _change_of(self.next_version, UPDATE, live.handle, name, expression, record, member), form
@@ -703,6 +728,12 @@ class Staging:
                 pass
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
         return Compiled(form, expression)
+
+    def check_condition(self, condition: bytes, owner: str) -> Sequence[Finding]:
+        """Validate a ``clear_when`` and return its warnings; raises what `compile` does."""
+        return self.conditions.check(
+            condition, lambda one: self.compile({"expr": msgspec.Raw(one)}).form, owner
+        )
 
     def _quick_form(self, given: Any, expression: bytes) -> Form:
         reader = self.expressions

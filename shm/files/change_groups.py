@@ -50,6 +50,8 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
         False while the subscription is paused. Its catalogue row then has no clauses.
     member : (str, int) or None
         The name of its set, and the digest that it was applied with; `EDITED` after any other update.
+    clear_when : bytes or None
+        Encoded like `expression`. Only keyed queues use it, so it is not in the catalogue.
     """
 
     version: int
@@ -63,6 +65,12 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     metadata: bytes | None = None
     enabled: bool = True
     member: tuple[str, int] | None = None
+    clear_when: bytes | None = None
+
+
+def text_size_bytes(change: Change) -> int:
+    """Return the size of a change's expressions and metadata."""
+    return len(change.expression or b"") + len(change.metadata or b"") + len(change.clear_when or b"")
 
 
 def column_of(changes: Sequence[Change], field: str) -> list[Any]:

@@ -1,6 +1,6 @@
-"""What subscriptions have besides their catalogue rows: metadata, whether they are paused, and their set.
+"""What subscriptions have besides their catalogue rows: metadata, a pause, a set and ``clear_when``.
 
-The change log is the source of all three. Snapshots and layout folders store a copy, so that a start need not
+The change log is the source of all four. Snapshots and layout folders store a copy, so that a start need not
 read the whole log.
 """
 
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import reduce
 from itertools import repeat
 from operator import xor
-from typing import Self
+from typing import Self, TypeAlias
 
 import msgspec
 import numpy as np
@@ -21,6 +21,12 @@ from pubsub_cluster.base.split_dict import SplitDict
 from pubsub_cluster.base.tenants import MARK, prefix_of, tenant_of, unqualified
 from pubsub_cluster.shm.files.change_groups import Change
 from pubsub_cluster.shm.files.packed_file import PackedFile, PackedWriter
+
+SHARED_MAX, SHARED_SIZE_BYTES_MAX = 16_384, 4 << 20
+"""The latest distinct conditions, which a new one is compared with. An older one is stored again."""
+
+OwnDetails: TypeAlias = tuple[bytes | None, bool, tuple[str, int] | None, bytes | None]
+"""``metadata``, ``enabled``, ``member`` and ``clear_when`` of one subscription, as in `Change`."""
 
 
 class _StoredMembers(msgspec.Struct):
@@ -67,6 +73,8 @@ class Details:
         By qualified name. A set exists while it has members.
     set_of : SplitDict of str
         The name of each member's set, without the tenant.
+    clear_when : SplitDict of bytes
+        As in `Change`. Equal conditions share one object; see `SHARED_MAX`.
     """
 
     def __init__(self) -> None:
@@ -74,10 +82,13 @@ class Details:
         self.paused: SplitDict[None] = SplitDict()
         self.sets: dict[str, Members] = {}
         self.set_of: SplitDict[str] = SplitDict()
+        self.clear_when: SplitDict[bytes] = SplitDict()
+        self._conditions: dict[bytes, bytes] = {}
+        self._conditions_size_bytes = 0
 
     def follow(self, changes: Iterable[Change]) -> None:
         """Apply changes of any kind, in order."""
-        metadata, paused, set_of = self.metadata, self.paused, self.set_of
+        metadata, paused, set_of, clear_when = self.metadata, self.paused, self.set_of, self.clear_when
         for change in changes:
             name = change.subscription_id
             if change.metadata is not None:
@@ -88,6 +99,10 @@ class Details:
                 paused[name] = None
             elif any(paused.parts):
                 paused.part_of(name).pop(name, None)
+            if change.clear_when is not None:
+                clear_when[name] = self._shared(change.clear_when)
+            elif any(clear_when.parts):
+                clear_when.part_of(name).pop(name, None)
             if self.sets and name in set_of:
                 self._leave(name)
             if change.member is not None:
@@ -109,6 +124,16 @@ class Details:
             (one.subscription_id, one.metadata) for one in changes if one.metadata is not None
         )
         self.paused.add_new((one.subscription_id, None) for one in changes if not one.enabled)
+        self.clear_when.add_new(
+            (one.subscription_id, self._shared(one.clear_when)) for one in changes if one.clear_when
+        )
+
+    def _shared(self, condition: bytes) -> bytes:
+        if condition not in self._conditions:
+            if len(self._conditions) >= SHARED_MAX or self._conditions_size_bytes >= SHARED_SIZE_BYTES_MAX:
+                self._conditions, self._conditions_size_bytes = {}, 0
+            self._conditions_size_bytes += len(condition)
+        return self._conditions.setdefault(condition, condition)
 
     def _join(self, name: str, set_name: str, digest: int) -> None:
         key, short_name = _set_and_id(name, set_name)
@@ -126,18 +151,20 @@ class Details:
         if not any(members.digests.parts):
             del self.sets[key]
 
-    def of(self, name: str) -> tuple[bytes | None, bool, tuple[str, int] | None]:
-        """Return ``metadata``, ``enabled`` and ``member`` of a subscription, as in `Change`."""
+    def of(self, name: str) -> OwnDetails:
+        """Return the details of one subscription."""
         member = None
         if self.sets and (set_name := self.set_of.part_of(name).get(name)) is not None:
             key, short_name = _set_and_id(name, set_name)
             member = set_name, self.sets[key].digests[short_name]
-        return self.metadata.part_of(name).get(name), name not in self.paused, member
+        condition = self.clear_when.part_of(name).get(name)
+        return self.metadata.part_of(name).get(name), name not in self.paused, member, condition
 
     def add(self, other: Details) -> None:
         """Add a copy of the details of other subscriptions."""
         self.metadata.add_new(other.metadata.pairs())
         self.paused.add_new(other.paused.pairs())
+        self.clear_when.add_new(other.clear_when.pairs())
         for key, members in other.sets.items():
             self._add_members(key, members)
 
@@ -154,11 +181,19 @@ class Details:
         copied.add(self)
         return copied
 
+    def ids_by_condition(self) -> dict[bytes, list[str]]:
+        """Return the subscriptions that have each ``clear_when``."""
+        found: dict[bytes, list[str]] = {}
+        for name, condition in self.clear_when.pairs():
+            found.setdefault(condition, []).append(name)
+        return found
+
     def write(self, file: PackedWriter) -> None:
         """Add the details to a packed file."""
         for name, value in (
             ("metadata", self.metadata.joined()),
             ("paused", list(self.paused)),
+            ("clear_when", self.ids_by_condition()),
             (
                 "sets",
                 {key: _StoredMembers(one.digests.joined(), one.checksum) for key, one in self.sets.items()},
@@ -168,7 +203,7 @@ class Details:
 
     @classmethod
     def read(cls, file: PackedFile) -> Self:
-        """Return the details in a packed file; one of version 1 has only metadata."""
+        """Return the details in a packed file; an older one has only some kinds."""
         details = cls()
         details.metadata = SplitDict(
             msgspec.msgpack.decode(file.column("metadata").data, type=dict[str, bytes])
@@ -180,4 +215,8 @@ class Details:
                 file.column("sets").data, type=dict[str, _StoredMembers]
             ).items():
                 details._add_members(key, Members(SplitDict(one.digests), one.checksum))
+        if "clear_when" in file.names():
+            stored = msgspec.msgpack.decode(file.column("clear_when").data, type=dict[bytes, list[str]])
+            for condition, names in stored.items():
+                details.clear_when.add_new(zip(names, repeat(details._shared(condition))))
         return details

@@ -34,7 +34,7 @@ from pubsub_cluster.system.fault_points import fault_point
 MAGIC = b"PSCPACK\n"
 END_MAGIC = b"PSCDONE\n"
 PACKED_FORMAT = 1
-CONTENT_VERSIONS = {"backup": 2, "snapshot": 3, "layout": 4, "changes": 2}
+CONTENT_VERSIONS = {"backup": 3, "snapshot": 3, "layout": 4, "changes": 3}
 """By kind; 1 where none is given. Raise one when older code would misread the contents."""
 ALIGN_BYTES = 64
 PART_SUFFIX = ".part"

@@ -13,6 +13,8 @@ from pubsub_cluster.base.errors import ExpressionError
 
 DIALECTS: Final = ("eventbridge", "sns", "sql", "servicebus", "search")
 SQL_DIALECTS: Final = ("sql", "servicebus")
+EXPRESSION_KEYS: Final = ("expr", "clear_when")
+"""The members of an item that its ``dialect`` applies to."""
 
 
 def check_dialect(dialect: Any) -> None:
@@ -60,7 +62,18 @@ def in_dialect(expression: Any, dialect: str | None) -> Any:
     return {"dialect": dialect, "filter": dict(expression) if isinstance(expression, Mapping) else expression}
 
 
-def item_fields(expression: Any) -> dict[str, Any]:
-    """Return a stored expression as the members of an item: ``expr``, and ``dialect`` if it has one."""
+def wrap_expressions(item: dict[str, Any], dialect: str | None) -> None:
+    """Apply `in_dialect` to the expressions that an item has."""
+    if "expr" in item:
+        item["expr"] = in_dialect(item["expr"], dialect)
+    if item.get("clear_when") is not None:
+        item["clear_when"] = in_dialect(item["clear_when"], dialect)
+
+
+def item_fields(expression: Any, clear_when: Any = None) -> dict[str, Any]:
+    """Return stored expressions as the members of an item, with ``dialect`` if they all have the same one."""
+    fields = {"expr": expression} if clear_when is None else {"expr": expression, "clear_when": clear_when}
     dialect = dialect_of(expression)
-    return {"dialect": dialect, "expr": expression["filter"]} if dialect else {"expr": expression}
+    if dialect and (clear_when is None or dialect_of(clear_when) == dialect):
+        return {"dialect": dialect} | {key: wrapped["filter"] for key, wrapped in fields.items()}
+    return fields

@@ -130,7 +130,7 @@ def test_log_of_format_4_opens_with_its_subscriptions_enabled_and_in_no_set(tmp_
             )
         with contextlib.closing(ChangeLog(tmp_path, "full")) as store:
             assert [(one.version, one.enabled, one.member) for one in store.replay()] == [(1, True, None)]
-        assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("5",)
+        assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("6",)
 
 
 def test_log_in_the_previous_format_is_migrated(tmp_path: Path) -> None:

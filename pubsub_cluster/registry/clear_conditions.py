@@ -1,0 +1,47 @@
+"""Validates the ``clear_when`` of subscriptions.
+
+A condition has no catalogue row, so it is compiled only for its errors and warnings. Many rules have the
+same one, and pay for it once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.recent_cache import RecentCache
+from pubsub_cluster.base.tenants import MARK
+from pubsub_cluster.language.lint.findings import COST_CODE, Finding
+from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.record import DEFAULT_OWNER, IN_CLEAR_WHEN, about_clear_when
+from pubsub_cluster.language.subscription import Form, owned_form
+
+KEPT_MAX, KEPT_SIZE_BYTES_MAX = 4_096, 4 << 20
+
+
+class ClearConditions:
+    """Remembers the latest conditions that are valid under a linter's schema. Not thread-safe."""
+
+    def __init__(self, linter: Linter) -> None:
+        self._linter = linter
+        self._valid: RecentCache[tuple[Finding, ...]] = RecentCache(KEPT_MAX, KEPT_SIZE_BYTES_MAX)
+
+    def check(
+        self, condition: bytes | None, form_of: Callable[[bytes], Form], owner: str = DEFAULT_OWNER
+    ) -> tuple[Finding, ...]:
+        """Return the warnings for a condition; `form_of` compiles a new one, and raises `CallerError`."""
+        if condition is None:
+            return ()
+        key = condition, owner.startswith(MARK)
+        if (found := self._valid.get(key)) is not None:
+            return found
+        try:
+            form = form_of(condition)
+            owned_form(form, owner)  # refuses the attribute that is reserved in a named tenant
+        except CallerError as error:
+            raise about_clear_when(error) from None
+        linted = self._linter.check(form, condition)
+        found = tuple([Finding(code, IN_CLEAR_WHEN + text) for code, text in linted if code != COST_CODE])
+        # The last one stays whatever its size, so that its answer does not compile it again.
+        self._valid.add(None, key, found, min(len(condition), KEPT_SIZE_BYTES_MAX))
+        return found
