@@ -128,7 +128,7 @@ class ColdStart:
             log.exception("task %d failed in the interpreter, and waits for the kernels", task.task_id)
             return False
         self.send(wire.Page(task.task_id, size_bytes, more, matched.refused))
-        if not isinstance(task.source, wire.ShardResults):
+        if task.matches_events:
             self.counters.add("tasks", 1)
             self.counters.add("events", len(matched.offsets) - 1)
         return True

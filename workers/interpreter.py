@@ -29,6 +29,7 @@ from pubsub_cluster.shm.buffers.slab import SlabReader
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue
+from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.matching import plain
 from pubsub_cluster.workers.results import ResultWriter
 from pubsub_cluster.workers.tasks import Matched, check_match_count, payload_of
@@ -45,6 +46,7 @@ class TaskInterpreter:
     def __init__(self, setup: wire.Setup) -> None:
         self.schema = Schema.from_json(setup.schema)
         self._limits = Limits(**setup.limits)
+        self._clear_tester = ClearTester(self._limits)
         self._slab = SlabReader.attach(setup.slab_segment)
         self._task_s_max = min(TASK_S_MAX, setup.batch_deadline_s / 4)  # the compiler takes half of the CPU
         self._tests: WeakKeyDictionary[CatalogueReader, dict[int, Test]] = WeakKeyDictionary()  # by row
@@ -56,6 +58,8 @@ class TaskInterpreter:
         else:
             try:
                 with TimeSlice(self._task_s_max):
+                    if isinstance(task.source, wire.ClearTests):
+                        return Matched(*self._clear_tester.answer(task.source, self.schema))
                     matched = self._match_events(task, catalogue)
             except OutOfTime:
                 return None

@@ -27,6 +27,7 @@ from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memo
 from pubsub_cluster.system.process import run_at_low_priority
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
+from pubsub_cluster.workers.clear_when import SlowCondition
 from pubsub_cluster.workers.cold_start import ColdStart
 from pubsub_cluster.workers.cost_reports import CostReports
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
@@ -292,7 +293,7 @@ class WorkerLoop:
         if matched.fallback_count and self._setup.shard_idx == 0:  # every shard has the same events
             counters.add("fallback_events", matched.fallback_count)
         self._send(wire.Page(task_id, size_bytes, more, matched.refused, matched.base_us, matched.delta_us))
-        if type(task.source) is not wire.ShardResults:
+        if task.matches_events:
             counters.add("tasks", 1)
             counters.add("events", len(matched.offsets) - 1)
         if (now_s := time.monotonic()) >= self._count_at_s:
@@ -312,7 +313,11 @@ class WorkerLoop:
             if isinstance(step, Storm):
                 work = partial(as_storm, work, self._storm_lock, SLICE_S)
             deadline_s = self._setup.batch_deadline_s
-            cause = DeadlineCause(self._matcher, task, str(step), deadline_s)
+            cause = (
+                SlowCondition(deadline_s)
+                if type(task.source) is wire.ClearTests
+                else DeadlineCause(self._matcher, task, str(step), deadline_s)
+            )
             self._parked[task.task_id] = SlowTask(work, cause, deadline_s)
             return None
         finally:
@@ -321,7 +326,8 @@ class WorkerLoop:
 
     def _match_in_fork(self, task: wire.Task, catalogue: Catalogue, is_storm: bool) -> Output:
         """Match without using the socket or the counters; `_collect` reads the output."""
-        skipped.set(self._matcher.patterns(task).unused())
+        if task.matches_events:
+            skipped.set(self._matcher.patterns(task).unused())
         try:
             found = self._matcher.match(task, catalogue, may_send=False, is_storm=is_storm)
         except PubSubError as error:

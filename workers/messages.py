@@ -113,7 +113,24 @@ class ShardResults(_Message, tag="results", frozen=True):
     results: list[bytes]
 
 
-Source: TypeAlias = int | OneEvent | ShardResults
+class ClearTests(_Message, tag="clear", frozen=True):
+    """A payload, and tests of `clear_when` conditions on it. Any one worker can run them.
+
+    Test i asks for the first event from ``start[i]`` up to ``stop[i]`` that satisfies
+    ``conditions[condition_idx[i]]``, or -1. The answers are the rows of a result with one event.
+    """
+
+    header: dict[str, Any]
+    buffers: list[bytes]
+    conditions: list[bytes]
+    condition_idx: list[int]
+    start: list[int]
+    stop: list[int]
+
+
+CONDITION_FIELD = "condition_idx"
+"""Of an error about one of `ClearTests.conditions`."""
+Source: TypeAlias = int | OneEvent | ShardResults | ClearTests
 """The input of a task; a number is a slab chunk."""
 
 
@@ -133,6 +150,11 @@ class Task(_Message, tag="task", frozen=True):
     sharing: Sharing = Sharing.NOBODY
     plan: bytes = b""
     scan: Scan = Scan.OWN
+
+    @property
+    def matches_events(self) -> bool:
+        """Whether it counts in the worker's figures."""
+        return type(self.source) in (int, OneEvent)
 
 
 class CatchUp(_Message, tag="catch_up", frozen=True):

@@ -18,6 +18,7 @@ from pubsub_cluster.base.deadline import OutOfTime, TimeSlice
 from pubsub_cluster.base.errors import BusyError, ClusterError
 from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
+from pubsub_cluster.workers.clear_when import SlowCondition
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
 
 READ_BYTES = 1 << 20
@@ -52,7 +53,7 @@ class SlowTask:
         No process can be started now.
     """
 
-    def __init__(self, work: Work, cause: DeadlineCause, deadline_s: float) -> None:
+    def __init__(self, work: Work, cause: DeadlineCause | SlowCondition, deadline_s: float) -> None:
         self._deadline_s = deadline_s
         self._output = GrowingBuffer()
         self._cause = cause

@@ -25,6 +25,7 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
+from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
@@ -86,6 +87,7 @@ class TaskMatcher:
         self._one_offsets = np.zeros(2, np.int64)
         self.counts = CatalogueCounts._make([0] * len(CatalogueCounts._fields))  # of the last task
         self._observe_at_ns = 0
+        self._clear_tester = ClearTester(limits)
 
     def warm_up(self) -> None:
         """Compile or load every kernel."""
@@ -114,6 +116,8 @@ class TaskMatcher:
             matched = self._match_one(task, source, catalogue)
         elif type(source) is wire.ShardResults:
             matched = Matched(*catalogue.results.merge(source.results, source.event_count))
+        elif type(source) is wire.ClearTests:
+            return Matched(*self._clear_tester.answer(source, self.engine.schema))
         matched = matched or self._match_batch(task, catalogue, may_send, is_storm)
         check_match_count(len(matched.rows), self._matches_max)
         return matched
@@ -239,7 +243,7 @@ def payload_of(task: wire.Task, slab: SlabReader) -> tuple[Mapping[str, Any], Se
     source = task.source
     if isinstance(source, int):
         return slab.read(source)
-    if isinstance(source, wire.ShardResults):  # a merge reads no event
+    if not isinstance(source, wire.OneEvent):  # it matches no event
         return {"format": "json", "event_count": 0}, [bytes(8), b""]
     offsets = struct.pack("<2q", 0, len(source.document))
     tenants = {TENANTS_FIELD: [[source.tenant_key], [1]]} if source.tenant_key else {}

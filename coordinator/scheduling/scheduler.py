@@ -8,6 +8,7 @@ explore any interleaving. The invariants:
   Waiting tasks are served round-robin by publisher.
 - With several shards, one is the batch's *leader*. If the scan is shared, the others start when the leader
   has made it. One more task on the leader's shard merges their results.
+- Tests of `clear_when` are a batch with one task, for its leader. It goes ahead of all others.
 - A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
   suspected in two deaths on one shard is refused as poison.
 - A slow task is *parked*: it stays with its worker but gives up its result slot until it is ready.
@@ -315,7 +316,10 @@ class Scheduler(Generations):
         self.generations[self.current].bound_batches += 1
         pool.bound_batches += 1
         shards: Iterable[int] = range(pool.shards)
-        if work.shares_scan and pool.shards > 1:
+        if type(work.source) is wire.ClearTests:
+            shards = ()
+            _queue_for_leader(batch)
+        elif work.shares_scan and pool.shards > 1:
             batch.scan, shards = wire.Scan.WRITE, [batch.leader]
         for shard_idx in shards:
             batch.waiting.add(shard_idx)
@@ -379,8 +383,7 @@ class Scheduler(Generations):
         if batch.pool.shards > 1:
             self._start_followers(batch, False)
             if len(batch.results) == batch.pool.shards:
-                batch.waiting.add(batch.leader)
-                batch.pool.queues[batch.leader].append_urgent(batch.batch_no)
+                _queue_for_leader(batch)
         return self._finish_if_over(run.batch_no) + self._schedule(now_s)
 
     def task_failed(
@@ -401,7 +404,8 @@ class Scheduler(Generations):
         """Give a slow task's result slot to the next task."""
         if (run := self.run_of(worker_idx, task_id)) is not None:
             self.workers[worker_idx].free_slots.append(run.slot_idx)
-            self.slow_batches.add(run.batch_no)
+            if type(self.batches[run.batch_no].work.source) is not wire.ClearTests:  # they hold no chunk
+                self.slow_batches.add(run.batch_no)
             self._start_followers(self.batches[run.batch_no], False)
         return self._schedule(now_s)
 
@@ -466,6 +470,11 @@ class Scheduler(Generations):
         batch.waiting.discard(worker.shard_idx)
         batch.running.add(worker.shard_idx)
         return _task(worker, run, batch)
+
+
+def _queue_for_leader(batch: Batch) -> None:
+    batch.waiting.add(batch.leader)
+    batch.pool.queues[batch.leader].append_urgent(batch.batch_no)
 
 
 def _task(worker: Worker, run: TaskAttempt, batch: Batch) -> SendWorker:

@@ -63,6 +63,18 @@ def is_removed(columns: CatalogueColumns, rows: Any, version: int) -> npt.NDArra
     return found
 
 
+def could_match(
+    columns: CatalogueColumns, rows: I4, window_count: int, version: int, now_us: int
+) -> npt.NDArray[np.bool_]:
+    """Return which rows are not removed at `version`, not paused, and valid at `now_us`."""
+    is_active = ~is_removed(columns, rows, version) & (clause_ranges(columns, rows)[1] > 0)
+    if window_count:
+        at = np.minimum(columns.window_row[:window_count].searchsorted(rows), window_count - 1)
+        is_within = (columns.window_from[at] <= now_us) & (now_us < columns.window_until[at])
+        is_active &= is_within | (columns.window_row[at] != rows)
+    return is_active
+
+
 def live_rows(columns: CatalogueColumns, row_count: int, version: int) -> I4:
     """Return the rows below `row_count` that are not removed at `version`, by handle."""
     blocks = [np.zeros(0, np.int32)]

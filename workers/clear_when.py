@@ -1,0 +1,85 @@
+"""Tests `clear_when` conditions, in plain Python: only things that have matched need them."""
+
+from __future__ import annotations
+
+import mmap
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8
+from pubsub_cluster.base.deadline import DEADLINE_REMEDY, Watch, check_deadline
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.base.limits import Limits
+from pubsub_cluster.language.documents import decode_json
+from pubsub_cluster.language.reference.naive import Test, compile_expression
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.protocol.batch.decode import exact_values
+from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
+
+CACHED_SIZE_BYTES_MAX, ENTRY_SIZE_BYTES = 1 << 20, 40  # of the conditions as written
+BYTE_S = 1e-6  # to parse a condition
+_STEP = "\ud800"  # followed by the condition's number; no pattern has a lone surrogate
+
+
+class ClearTester:
+    """Keeps the conditions that it has compiled."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+        self._schema: Schema | None = None
+        self._compiled: dict[bytes, Test] = {}
+        self._size_bytes = 0
+
+    def answer(self, tests: ClearTests, schema: Schema) -> tuple[I8, I4]:
+        """Return the answers as the offsets and rows of a result."""
+        if schema is not self._schema or self._size_bytes > CACHED_SIZE_BYTES_MAX:
+            self._schema, self._compiled, self._size_bytes = schema, {}, 0
+        steps = [f"{_STEP}{number}" for number in range(len(tests.conditions))]
+        holds = [self._compile(*one, schema) for one in zip(tests.conditions, steps, strict=True)]
+        low, high = min(tests.start), max(tests.stop)
+        events = []
+        for values in exact_values(tests.header, tests.buffers, range(low, high), schema, self._limits):
+            check_deadline(steps[0])
+            events.append(values)
+        answers = [-1] * len(tests.condition_idx)
+        for at, number in enumerate(tests.condition_idx):
+            for event in range(tests.start[at], tests.stop[at]):
+                check_deadline(steps[number])
+                if holds[number](events[event - low]):
+                    answers[at] = event
+                    break
+        return np.array([0, len(answers)]), np.array(answers, np.int32)
+
+    def _compile(self, condition: bytes, step: str, schema: Schema) -> Test:
+        if condition not in self._compiled:
+            # Most workers never need the parsers.
+            from pubsub_cluster.language.syntax.json_form import expression_from_any
+
+            check_deadline(step, BYTE_S * len(condition))
+            tree = expression_from_any(decode_json(condition), self._limits, schema)
+            self._compiled[condition] = compile_expression(tree, schema)
+            self._size_bytes += ENTRY_SIZE_BYTES + len(condition)
+        return self._compiled[condition]
+
+
+class SlowCondition(Watch):
+    """Notes which condition a fork is testing, for the error at its deadline. Create it before forking."""
+
+    def __init__(self, deadline_s: float) -> None:
+        self._deadline_s, self._number = deadline_s, mmap.mmap(-1, 4)
+
+    def step(self, name: str, worst_s: float) -> None:
+        """Take the steps of `ClearTester`."""
+        if name.startswith(_STEP):
+            self._number[:] = int(name.removeprefix(_STEP)).to_bytes(4)
+
+    def error(self) -> LimitError:
+        """Return the error for a fork that was ended at the deadline."""
+        error = LimitError(
+            "the batch passed its deadline while testing a `clear_when`",
+            limit=f"{self._deadline_s:g} s of CPU time",
+            remedy=DEADLINE_REMEDY,
+            limit_name="batch_deadline_s",
+        )
+        error.fields[CONDITION_FIELD] = int.from_bytes(self._number[:])
+        return error
