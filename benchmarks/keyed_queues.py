@@ -1,14 +1,15 @@
 """What a queue with a key costs beside a plain one: ``python -m benchmarks.keyed_queues``.
 
 Times are CPU time of the client and all cluster processes together. Each event matches at most one rule, and
-half of them do. The number of queued notifications is checked after every run.
+half of the listings do. The number of queued notifications is checked after every run.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing
 from functools import partial
 
 import orjson
@@ -21,6 +22,7 @@ from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 
 SHOPS, TIMED_EVENTS, PAIRS_PER_KEY = 1_000, 100_000, 10
+WARM_EVERY = 200  # in each round, one of so many sensors turns warm and one recovers
 BACKLOG_MAX = 10_000  # so that the backlog takes little memory
 
 
@@ -101,6 +103,43 @@ def speed(key_count: int, rounds: int) -> Results:
     return results
 
 
+def readings(sensor_count: int, turn: int) -> list[bytes]:
+    """Return one reading of each sensor. An incident has three: 9, 7 and 4 degrees."""
+    celsius = {turn: 9, turn - 1: 7}
+    events = [
+        orjson.dumps(
+            {"sensor": f"sensor-{at}", "site": at % SHOPS, "celsius": celsius.get(at % WARM_EVERY, 4)}
+        )
+        for at in range(sensor_count)
+    ]
+    return [b"\n".join(events[at : at + BATCH_EVENTS]) for at in range(0, len(events), BATCH_EVENTS)]
+
+
+def alarms(sensor_count: int, rounds: int) -> Results:
+    """Compare a keyed queue with one that has `clear_when` and `notify_cleared`, in clusters of their own."""
+    results = Results("alarms", sensor_count, targets={"clearing / keyed": "<= 1.5"})
+
+    def timed(clears: bool) -> Generator[float, None, None]:
+        with Cluster() as cluster, cluster.client(timeout_s=300) as client:
+            client.queue_put("q", key="sensor", notify_cleared=clears)
+            rule = {"clear_when": "celsius < 6"} if clears else {}
+            client.subscribe_many(
+                rule | {"expr": f"site = {site} AND celsius > 8", "owner": f"user{site}"}
+                for site in range(SHOPS)
+            )
+            for turn in itertools.count():
+                told = [turn, turn - 2] if clears and turn >= 2 else [turn]
+                expected = sum(len(range(one, sensor_count, WARM_EVERY)) for one in told)
+                yield publish(client, readings(sensor_count, turn), expected)
+
+    with closing(timed(False)) as keyed, closing(timed(True)) as clearing:
+        seconds = alternate({"keyed": keyed.__next__, "clearing": clearing.__next__}, rounds, warm_up=2)
+    for name, values in seconds.items():
+        results.add(name, "us per event", *(1e6 * one / sensor_count for one in values))
+    results.add_ratio("clearing / keyed", seconds["clearing"], seconds["keyed"])
+    return results
+
+
 def memory(pair_count: int) -> Results:
     """Return the growth of the coordinator's resident memory for each remembered pair."""
     results, key_count = Results("remembered pairs", pair_count), pair_count // PAIRS_PER_KEY
@@ -124,6 +163,7 @@ def main(options: Options) -> Iterator[Results]:
     for name, unit in (("keyed, all news", "us per event"), ("restart", "s")):
         large.add_ratio(f"ten times the keys: {name}", large.values[name, unit], small.values[name, unit])
     yield large
+    yield alarms(options.keys, options.rounds)
     yield memory(PAIRS_PER_KEY * options.keys)
 
 

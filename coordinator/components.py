@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.batches import BatchService
+from pubsub_cluster.coordinator.events.clear_when import ClearWhenService
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
@@ -136,7 +137,10 @@ class Components:
         self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self._open_queues(outbox, clock, is_log_new=not (had_log and self.store.end.version))
-        self.batches = BatchService(config, resources.slab, self.delivery, self.durable, self.groups, clock)
+        self.clear_when = ClearWhenService(self.registry, self.scheduler, self.carry_out)
+        self.batches = BatchService(
+            config, resources.slab, self.delivery, self.durable, self.groups, clock, self.clear_when
+        )
         self.announcer = IndexAnnouncer(resources, self.registry, self.scheduler, clock)
         self.reader_reports = ReaderReports(resources, self.backend, self.tuner, clock)
         self.retained = RetainedService(config, self.backend, self.batches.now_us)

@@ -391,6 +391,8 @@ class Coordinator:
             match instruction:
                 case todo.SendWorker():  # without sub-patterns, which are slow
                     parts.backend.send_worker(instruction.worker_idx, instruction.message)
+                case todo.BatchDone() if instruction.batch_no in parts.clear_when.running:
+                    parts.clear_when.running[instruction.batch_no] = instruction.result
                 case todo.BatchDone():
                     parts.publishing.done(instruction.batch_no, instruction.result)
                 case todo.SpawnWorker(worker_idx, delay_s, low_priority):
@@ -408,6 +410,8 @@ class Coordinator:
                     extra = event("resized", shards=shards, replicas=replicas)
                     log.info("resized to %d shards x %d replicas", shards, replicas, extra=extra)
                     parts.layouts.forget_observed()
+                case todo.BatchRefused(batch_no, error) if batch_no in parts.clear_when.running:
+                    parts.clear_when.running[batch_no] = error
                 case todo.BatchRefused(batch_no, error):
                     parts.publishing.refused(batch_no, error)
                 case todo.BatchDivided(batch_no):

@@ -103,10 +103,17 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option("--digest", "digest_s", **_SECONDS, help="Hold each owner's notifications this long."),
     click.option("--digest-at", metavar="HH:MM", help="Hand out digests daily at this time instead."),
     click.option("--time-zone", metavar="NAME", help="Of --digest-at, such as Europe/Berlin [default: UTC]."),
-    click.option("--key", metavar="ATTRIBUTE", help="Notify only when a thing starts to match."),
+    click.option(
+        "--key", metavar="ATTRIBUTE", multiple=True,
+        help="Notify only when a thing starts to match. Repeat it for a key of several attributes.",
+    ),
     click.option("--key-ttl", "key_ttl_s", **_SECONDS, help="Forget unseen keys [default: 30 days]."),
     click.option(
         "--cooldown", "cooldown_s", **_SECONDS, help="Notify once per subscription and key in this time."
+    ),
+    click.option("--repeat", is_flag=True, default=None, help="Report a thing again after each cooldown."),
+    click.option(
+        "--notify-cleared", is_flag=True, default=None, help="Also notify when a thing stops matching."
     ),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
@@ -138,6 +145,8 @@ def put(connect: Callable[[], Client], name: str, as_json: bool, **options: Any)
       pubsub-cluster queue put orders --owner billing --webhook https://example.com/hook
     """
     settings = {key: value for key, value in options.items() if value not in (None, ())}
+    if len(settings.get("key", ())) == 1:  # a cluster of an earlier release takes no list
+        (settings["key"],) = settings["key"]
     if "webhook_timeout" in settings:
         settings["timeout_s"] = settings.pop("webhook_timeout")
     if "headers" in settings:

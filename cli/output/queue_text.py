@@ -74,6 +74,7 @@ def page(queue: dict[str, Any]) -> str:
 
 def notifications(items: Sequence[QueueItem], with_errors: bool) -> str:
     """Return a table of waiting notifications or dead letters, whose events are undecoded."""
+    more = ["state"] * any(one.state for one in items) + ["error"] * with_errors
     rows = [
         # A sequence is typed into other commands, so it has no separators.
         (
@@ -81,12 +82,12 @@ def notifications(items: Sequence[QueueItem], with_errors: bool) -> str:
             one.owner,
             age(max(0.0, time.time() - one.matched_at / 1e6)),
             one.attempt,
-            *([one.error] if with_errors else []),
+            *(getattr(one, name) for name in more),
             str(one.event, "utf-8"),
         )
         for one in items
     ]
-    headers = ("sequence", "owner", "age", "attempts", *(["error"] if with_errors else []), "event")
+    headers = ("sequence", "owner", "age", "attempts", *more, "event")
     return table(headers, rows, width_max=terminal_width())
 
 
@@ -101,10 +102,13 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
     }
     if queue.get("digest_at"):  # a cluster of an earlier release has none of these
         shown["digest"] = f"daily at {queue['digest_at']} {queue['time_zone']}"
-    if queue.get("key"):
-        shown["key"] = f"{queue['key']}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
+    if key := queue.get("key"):
+        names = key if isinstance(key, str) else " + ".join(key)
+        shown["key"] = f"{names}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
     if queue.get("cooldown_s"):
-        shown["cooldown"] = f"{number(queue['cooldown_s'])} s"
+        shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"
+    if queue.get("notify_cleared"):
+        shown["notifies"] = "when matched and when cleared"
     if hook := queue["webhook"]:
         unit = f"arrays of up to {hook['batch_max']:,} {hook['body']}s"
         shown["webhook"] = hook["url"]

@@ -15,16 +15,18 @@ from typing import Any
 import msgspec
 import orjson
 
-from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import BusyError, LimitError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
+from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
+from pubsub_cluster.coordinator.delivery.durable.news.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
-from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions
+from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.publish_queue import (
     BUSY_RETRY_AFTER_S,
@@ -86,11 +88,12 @@ class BatchService:
         durable: DurableService,
         groups: GroupManager,
         clock: Clock,
+        clear_when: ClearWhenService,
     ) -> None:
         self._config = config
         self._slab = slab
         self._delivery, self._durable = delivery, durable
-        self._groups = groups
+        self._groups, self._clear_when = groups, clear_when
         self.clock = clock
         self.open: dict[int, OpenBatch] = {}
 
@@ -189,9 +192,11 @@ class BatchService:
         if len(merged.rows) > LIVE_MATCHES_MAX and self._delivery.active:
             raise NeedsStepsError
         if self._durable.active:  # first, because a refused batch must notify nobody
+            matched = self._matched(batch, publication, merged, span)
             try:
-                record = self._durable.keep(_matched(batch, publication, merged, span))
+                record = self._durable.keep(matched)
             except NeedsStepsError:
+                batch.begun[publication.key] = matched
                 raise
             except Exception as error:
                 return _not_stored(publication, error)
@@ -206,13 +211,19 @@ class BatchService:
         self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int]
     ) -> Steps[Reply]:
         """Notify the owners of a publication that `answer` has left, and return its reply."""
-        with contextlib.suppress(NeedsStepsError):  # it may only have been waiting for its turn
-            reply = self._notify(batch, publication, reply, span)
-            self._delivery.multicast.flush()
-            return reply
         merged, room_bytes = batch.matches(*span), None
+        matched = batch.begun[publication.key] = self._matched(batch, publication, merged, span)
+        assert matched.endings is not None
         try:
-            yield from self._durable.keep_in_steps(_matched(batch, publication, merged, span))
+            while True:  # it may only have been waiting for its turn, or for tests of `clear_when`
+                yield from matched.endings.ask()
+                with contextlib.suppress(NeedsStepsError):
+                    reply = self._notify(batch, publication, reply, span)
+                    self._delivery.multicast.flush()
+                    return reply
+                if not matched.endings.has_questions:
+                    break
+            yield from self._durable.keep_in_steps(matched)
         except Exception as error:
             return _not_stored(publication, error)
         self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
@@ -254,26 +265,33 @@ class BatchService:
         except Exception:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
-
-def _matched(batch: OpenBatch, publication: Publication, merged: Merged, span: tuple[int, int]) -> Matched:
-    _, publisher, batch_id = publication.key
-    return Matched(
-        publisher,
-        batch_id,
-        publication.fingerprint,
-        batch.now_us,
-        merged,
-        batch.catalogue,
-        batch.counts.owners,
-        partial(events_as_json, publication.form.batch, publication.buffers),
-        INT64_MAX if _has_time_columns(publication.form.batch) else batch.version,
-        partial(_keys_of, batch, publication, span),
-        publication.size_bytes,
-    )
+    def _matched(
+        self, batch: OpenBatch, publication: Publication, merged: Merged, span: tuple[int, int]
+    ) -> Matched:
+        if (begun := batch.begun.get(publication.key)) is not None:
+            return begun
+        (_, publisher, batch_id), events = publication.key, (publication.form.batch, publication.buffers)
+        moment = batch.catalogue, batch.counts, batch.version, batch.now_us
+        return Matched(
+            publisher,
+            batch_id,
+            publication.fingerprint,
+            batch.now_us,
+            merged,
+            batch.catalogue,
+            batch.counts.owners,
+            partial(events_as_json, *events),
+            INT64_MAX if _has_time_columns(publication.form.batch) else batch.version,
+            BatchKeys(*events, batch.refused_between(*span)),
+            publication.size_bytes,
+            Endings(PublishedConditions(self._clear_when, publication, *moment)),
+        )
 
 
 def _not_stored(publication: Publication, error: Exception) -> Reply:
     if isinstance(error, PubSubError):
+        if publication.owner is not None:
+            hide_other_owners(error, publication.owner)
         return Reply({}, error=error.detached())  # a cached traceback would keep the storm's arrays
     _, publisher, batch_id = publication.key
     log.error("could not store notifications for batch %s from %s", batch_id, publisher, exc_info=error)
@@ -283,10 +301,6 @@ def _not_stored(publication: Publication, error: Exception) -> Reply:
 def _has_time_columns(header: Mapping[str, Any]) -> bool:
     """Return whether some values are stored as microseconds, so that the events cannot be matched again."""
     return "times" in header or any("time" in column for column in header.get("columns", ()))
-
-
-def _keys_of(batch: OpenBatch, publication: Publication, span: tuple[int, int], attribute: str) -> U8:
-    return event_keys(publication.form.batch, publication.buffers, batch.refused_between(*span), attribute)
 
 
 def _replies(batch: OpenBatch) -> Answered:

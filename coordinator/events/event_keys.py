@@ -1,6 +1,6 @@
-"""Reads one attribute of every event of a batch, and hashes it, for the queues that have it as their key.
+"""Reads the key of every event of a batch, which is one attribute or several, and hashes it.
 
-A key is a string, a number or a Boolean, alone or as the only value of an array. 7 and 7.0 are the same
+A value is a string, a number or a Boolean, alone or as the only value of an array. 7 and 7.0 are the same
 key, and "7" is another. A date or time is its ISO text. The hashes are stored, so they must not change.
 """
 
@@ -17,37 +17,91 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
-from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.language.documents import DECODERS
+from pubsub_cluster.language.event_tree import flattened, members_at, tree_of_document
+from pubsub_cluster.language.expression import Path
+from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.syntax.text_cursor import Cursor
 from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch import Buffer, column_views
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
 from pubsub_cluster.protocol.batch.validation import ColumnView
+from pubsub_cluster.protocol.queues import Key
 
 _INTEGER, _TEXT, _OTHER = map(np.uint64, (0x243F6A8885A308D3, 0x13198A2E03707344, 0xA4093822299F31D0))
 _WORD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
+KEPT_HASHES_MAX = 1 << 20
 _MSGPACK_ARRAY = b"\xdd"
 _first = operator.attrgetter("m0")
 
 
+class BatchKeys(msgspec.Struct):
+    """Does `event_keys` for one batch, and keeps the hashes of a few keys."""
+
+    header: Mapping[str, Any]
+    buffers: Sequence[Buffer]
+    refused: Collection[int]
+    known: dict[Key, U8] = {}
+
+    def __call__(self, key: Key) -> U8:
+        """Return the hashes, which must not be changed."""
+        if (keys := self.known.get(key)) is None:
+            keys = event_keys(self.header, self.buffers, self.refused, key)
+            if len(self.known) * len(keys) <= KEPT_HASHES_MAX:
+                self.known[key] = keys
+        return keys
+
+
 def event_keys(
-    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], attribute: str
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], key: Key
 ) -> U8:
-    """Return a hash of each event's key; 0 if it has none, or was refused."""
+    """Return a hash of each event's key; 0 if it lacks any part, or was refused."""
+    if not isinstance(key, str):
+        return functools.reduce(_joined, (event_keys(header, buffers, refused, one) for one in key))
+    # An attribute may be called ``a[0]``, as a column of a file can.
+    keys = _of_path(header, buffers, refused, (key,))
+    if (path := _path_of(key)) != (key,) and not keys.all():
+        keys = np.where(keys, keys, _of_path(header, buffers, refused, path))
+    return keys
+
+
+def _joined(first: U8, second: U8) -> U8:
+    keys: U8 = mixed(mixed(first) + second) * ((first != 0) & (second != 0))
+    return keys
+
+
+@functools.lru_cache(1_024)
+def _path_of(text: str) -> Path:
+    """Read a path as a rule would. Any other text is a name."""
+    try:
+        cursor = Cursor(text, EMPTY_SCHEMA, DEFAULT_LIMITS)
+        path = cursor.path()
+        cursor.expect_end()
+    except CallerError:
+        return (text,)
+    return path
+
+
+def _of_path(
+    header: Mapping[str, Any], buffers: Sequence[Buffer], refused: Collection[int], path: Path
+) -> U8:
+    attribute = _name_of(path)
     if header["format"] == "columns":
         views = [view for view in column_views(header, buffers) if view.name == attribute]
-        keys = _of_column(views[0]) if views else np.zeros(header["event_count"], np.uint64)
+        keys = _of_column(views[0], path) if views else np.zeros(header["event_count"], np.uint64)
         keys[list(refused)] = 0
         return keys
     offsets, data = np.frombuffer(buffers[0], "<i8"), memoryview(buffers[1])
-    values = None if refused else _all_at_once(header["format"], offsets, data, attribute)
+    values = None if refused else _all_at_once(header["format"], offsets, data, path)
     if values is None:
         decode = DECODERS[header["format"]]
         values = [
-            None if at in refused else _only_value(decode(data[start:stop]), attribute)
+            None if at in refused else _only_value(decode(data[start:stop]), path)
             for at, (start, stop) in enumerate(pairwise(offsets.tolist()))
         ]
     if kind := header.get("times", {}).get(attribute):
@@ -58,22 +112,22 @@ def event_keys(
     return _of_values(values)
 
 
-def _all_at_once(form: str, offsets: I8, data: memoryview, attribute: str) -> list[Any] | None:
+def _all_at_once(form: str, offsets: I8, data: memoryview, path: Path) -> list[Any] | None:
     """Decode only the members that can hold the key; None if the batch needs the general decoder."""
     count, documents = len(offsets) - 1, data[offsets.item(0) : offsets.item(-1)]
     try:
-        names, decode = _decoder(form, attribute)
+        names, decode = _decoder(form, _name_of(path))
         events = decode(documents if form == "json" else _MSGPACK_ARRAY + count.to_bytes(4) + documents)
     except (*DECODE_ERRORS, ValueError):  # msgspec refuses some names of fields
         return None
     if len(events) != count:
         return None
-    if len(names) == 1:
+    if len(names) == len(path) == 1:
         values = list(map(_first, events))
         if list not in (kinds := set(map(type, values))) and msgspec.msgpack.Ext not in kinds:
             return values
     members = (dict(zip(names, msgspec.structs.astuple(event), strict=True)) for event in events)
-    values = [_only_value(one, attribute) for one in members]
+    values = [_only_value(one, path) for one in members]
     return None if msgspec.msgpack.Ext in set(map(type, values)) else values
 
 
@@ -87,8 +141,16 @@ def _decoder(form: str, attribute: str) -> tuple[list[str], Callable[[Any], list
     return names, msgspec.msgpack.Decoder(list[event]).decode
 
 
-def _only_value(event: Any, attribute: str) -> Any:
-    values = list(_values(event, attribute))
+def _name_of(path: Path) -> str:
+    return ".".join([step for step in path if isinstance(step, str)])
+
+
+def _only_value(event: Any, path: Path) -> Any:
+    if len(path) == 1:  # several times faster without a tree
+        values = list(_values(event, str(path[0])))
+    else:
+        members = members_at(tree_of_document(event, lambda _, value: value), path, None)
+        values = [one for one in flattened(members) if one is not None and not isinstance(one, dict)]
     return values[0] if len(values) == 1 else None
 
 
@@ -105,7 +167,7 @@ def _values(value: Any, path: str) -> Iterator[Any]:
         yield value
 
 
-def _of_column(view: ColumnView) -> U8:
+def _of_column(view: ColumnView, path: Path) -> U8:
     if view.text_offsets is not None:
         keys = _of_texts(view.text_offsets, view.values.tobytes(), _TEXT)
     elif view.time is not None:
@@ -114,8 +176,15 @@ def _of_column(view: ColumnView) -> U8:
         keys = _of_values(view.values.astype(np.bool_ if view.type == "bool" else np.float64).tolist())
     else:
         keys = _of_integers(view.values.astype(np.int64))
+    # Only the last name can be an array here, so any other position must be 0.
+    positions = {at: step for at, step in enumerate(path) if isinstance(step, int)}
     if (offsets := view.list_offsets) is not None:
-        keys = np.append(keys, np.uint64(0))[offsets[:-1]] * (np.diff(offsets) == 1)
+        position = positions.pop(max(set(range(len(path))) - set(positions)) + 1, None)
+        is_one = lengths_of(offsets) == 1 if position is None else lengths_of(offsets) > position
+        at = offsets[:-1] + min(position or 0, len(keys))
+        keys = np.append(keys, np.uint64(0)).take(at, mode="clip") * is_one
+    if any(positions.values()):
+        keys[:] = 0
     return keys if view.valid is None else keys * (view.valid != 0)
 
 

@@ -19,6 +19,7 @@ from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
@@ -45,6 +46,8 @@ class RuleFacts:
         is_kept = (places >= 0) & (registry.catalogue.columns.handle[places] == handles)
         live = np.flatnonzero(is_kept)
         edited = live[registry.row_versions.versions_of(places[live]) > block.version]
+        if len(edited) and block.cleared:  # the events of clearings never matched
+            edited = edited[np.array([not block.is_cleared(row) for row in rows for _ in row.ids])[edited]]
         if len(edited) > STEP_TESTS:
             ends = np.cumsum([len(row.ids) for row in rows])
             rows = rows[: ends.searchsorted(edited[STEP_TESTS - 1], "right") + 1]
@@ -78,7 +81,7 @@ class RuleFacts:
             self._tests[expression] = compile_expression(tree, schema)
         return self._tests[expression](values)
 
-    def keys(self, events: Sequence[bytes], attribute: str) -> U8:
+    def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events."""
         header, buffers, _ = payload_from_documents("json", list(events))
-        return event_keys(header, buffers, (), attribute)
+        return event_keys(header, buffers, (), key)

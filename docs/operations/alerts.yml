@@ -37,6 +37,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A digest queue is nearly full and will deliver early; raise its limit or quota."}
+      - alert: PubSubClusterKeysMissing
+        expr: pubsub_cluster_queues_keys_missing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Most matches lack a queue's key, so it repeats alerts; check the key's name."}
       - alert: PubSubClusterQueueStalled
         expr: pubsub_cluster_queues_overdue_seconds > 3600
         for: 5m

@@ -406,6 +406,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "keyed / plain, no news": "keyed / plain, if none is",
             "restart": "restart of the coordinator, CPU s",
             "memory": "memory, bytes per pair",
+            "clearing / keyed": "with `clear_when` and `notify_cleared` / keyed",
         },
         is_part=True,
     ),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -30,13 +30,15 @@ class QueueItem(msgspec.Struct, omit_defaults=True):
     sequence : int
         Numbers the queue's notifications. It stays the same on redelivery.
     publisher, batch_id, event_index
-        With `owner`, the key by which to detect a repeat.
+        With `owner` and `state`, the key by which to detect a repeat.
     receipt : str or None
         Settles this delivery. Listed notifications have none.
     metadata, expr : list or None
         For each of `ids`, as it was when it matched, if the queue includes it.
     error : str or None
         Why a dead letter's last delivery failed.
+    state : {"matched", "cleared"} or None
+        Whether the thing matches or has stopped, if the queue has `notify_cleared`.
     """
 
     owner: str
@@ -53,6 +55,7 @@ class QueueItem(msgspec.Struct, omit_defaults=True):
     metadata: list[Any] | None = None
     expr: list[Any] | None = None
     error: str | None = None
+    state: Literal["matched", "cleared"] | None = None
 
 
 class QueueItems(list[QueueItem]):
@@ -99,6 +102,8 @@ def items_of(reply: Message, raw: bool = False) -> QueueItems:
         items += new
     for item, error in zip(items, header.get("errors", ()), strict=False):
         item.error = error
+    for item, state in zip(items, header.get("states", ()), strict=False):
+        item.state = state
     if header.get("digests"):
         items.sort(key=attrgetter("owner"))
     return items

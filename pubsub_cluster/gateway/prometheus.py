@@ -62,6 +62,7 @@ QUEUE_TOTALS = (
     *(Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES),
     Metric("queues_overdue_seconds", "The longest wait, without the hold of a digest", ("overdue_s",)),
     Metric("queues_digests_filling", "Digest queues that are nearly full", ("digests_filling",)),
+    Metric("queues_keys_missing", "Queues whose recent matches mostly lack the key", ("keys_missing",)),
 )
 QUEUE_METRICS = (
     *(Metric(f"queue_{name}", f"{text}, by queue", (key,)) for name, text, key in QUEUE_FIGURES),

@@ -37,6 +37,8 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     version : int
         Of the catalogue that the events were matched against. Like the nonce, it is only stored.
         It is the largest integer if their JSON cannot be matched again, as with time columns.
+    cleared : dict of int to set of int
+        By event, the handles whose match it has ended. It is only stored; a reply has ``states`` instead.
     """
 
     publisher: str
@@ -48,11 +50,18 @@ class Block(msgspec.Struct, array_like=True, gc=False):
     expr: dict[str, bytes] = {}
     nonce: int = 0
     version: int = 0
+    cleared: dict[int, set[int]] = {}
+
+    def is_cleared(self, row: Row) -> bool:
+        """Return whether a row says that its subscriptions have stopped matching."""
+        return row.handles[0] in self.cleared.get(row.event_index, ())
 
     def with_rows(self, rows: list[Row], include: Sequence[str] = ()) -> Block:
         """Return a block with some of the rows, and only what they refer to."""
         events = {index: self.events[index] for index in {row.event_index for row in rows}}
         block = Block(self.publisher, self.batch_id, self.matched_at, events, rows, nonce=self.nonce)
+        if self.cleared:
+            block.cleared = {index: self.cleared[index] for index in events if index in self.cleared}
         for name in include:
             texts = getattr(self, name)
             setattr(block, name, {one: texts[one] for row in rows for one in row.ids if one in texts})

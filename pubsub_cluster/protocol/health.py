@@ -94,6 +94,8 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
     if count := totals.get("digests_filling"):
         yield f"{_counted(count, 'digest queue is', 'digest queues are')} nearly full: {see}"
+    if count := totals.get("keys_missing"):
+        yield f"most matches lack the key of {_counted(count, 'queue')}: see `pubsub-cluster queue show`"
     if count := status.get("tenants_blocked"):
         yield f"{_counted(count, 'tenant')} cannot publish: the backlog has reached its quota"
     if ahead_s := status.get("clock_ahead_s"):

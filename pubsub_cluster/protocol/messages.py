@@ -187,8 +187,10 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
     Op.STOP: frozenset(),
     Op.WHOAMI: frozenset({"result"}),
     Op.ACCOUNT: frozenset({"result"}),
-    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag", "next"}),
-    Op.RECEIVE: frozenset({"receipts", "sequences", "attempts", "include", "digests", "more", "version"}),
+    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag", "next", "states"}),
+    Op.RECEIVE: frozenset(
+        {"receipts", "sequences", "attempts", "include", "digests", "more", "version", "states"}
+    ),
     Op.SETTLE: frozenset({"settled", "late"}),
     Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),
     Op.SETS: frozenset({"result"}),

@@ -6,7 +6,7 @@ import base64
 import re
 import secrets
 import zoneinfo
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -24,6 +24,9 @@ ATTEMPTS_DEFAULT, WEBHOOK_ATTEMPTS_DEFAULT, ATTEMPTS_MAX = 10, 13, 10_000
 ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
+KEY_PARTS_MAX = 32
+Key: TypeAlias = str | tuple[str, ...]
+_KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
 _Fields = TypeVar("_Fields", bound=msgspec.Struct)
 
 
@@ -66,11 +69,15 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     backlog_max: Annotated[int, Meta(ge=1, le=1 << 40)] = BACKLOG_DEFAULT
     digest_s: Annotated[float, Meta(ge=0, le=DELAY_S_MAX)] = 0.0
     webhook: Webhook | None = None
-    key: Annotated[str, Meta(min_length=1, max_length=1_024)] | None = None
+    key: _KeyPart | Annotated[tuple[_KeyPart, ...], Meta(min_length=1, max_length=KEY_PARTS_MAX)] | None = (
+        None
+    )
     key_ttl_s: Annotated[float, Meta(ge=1, le=KEY_TTL_S_MAX)] = KEY_TTL_S_DEFAULT
     cooldown_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] = 0.0
     digest_at: Annotated[str, Meta(pattern=TIME_OF_DAY, max_length=8)] | None = None
     time_zone: Annotated[str, Meta(max_length=100)] = "UTC"
+    notify_cleared: bool = False
+    repeat: bool = False
 
     @property
     def is_digest(self) -> bool:
@@ -155,7 +162,26 @@ def read_settings(given: Any) -> QueueSettings:
     _check_digest_time(settings)
     if settings.owners is not None and settings.owner_prefix is not None:
         raise CallerError("a queue cannot have both `owners` and `owner_prefix`", remedy="Give one of them.")
+    _check_alerts(settings)
+    if isinstance(settings.key, tuple) and len(settings.key) == 1:  # the same key, so nothing is forgotten
+        return msgspec.structs.replace(settings, key=settings.key[0])
     return settings
+
+
+def _check_alerts(settings: QueueSettings) -> None:
+    if settings.repeat and not settings.cooldown_s:
+        raise CallerError(
+            "`repeat` needs a cooldown", remedy="Set `cooldown_s` to the time between reminders."
+        )
+    if settings.notify_cleared and settings.key is None:
+        raise CallerError(
+            "`notify_cleared` needs a `key`", remedy="Give the attribute that identifies a thing."
+        )
+    if settings.notify_cleared and settings.webhook is not None and settings.webhook.body == "event":
+        raise CallerError(
+            "a webhook that posts only the event cannot show the `state` of `notify_cleared`",
+            remedy='Set its `body` to "notification".',
+        )
 
 
 def _check_digest_time(settings: QueueSettings) -> None:

@@ -4,7 +4,6 @@ import datetime
 import itertools
 import json
 import math
-import random
 import re
 import runpy
 import shutil
@@ -20,8 +19,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
 from pubsub_cluster.gateway.webhooks.batching import lanes_of
-from tests.support.clusters import WAIT_S_MAX, next_generation, wait_until
-from tests.support.news_model import NewsModel
+from tests.support.clusters import WAIT_S_MAX, wait_until
 
 pytestmark = pytest.mark.cluster
 ROOT = Path(__file__).parents[2]
@@ -46,42 +44,6 @@ def drain(client, name, wait_s=0):
         found += items
         client.queue_ack(name, items)
     return found
-
-
-def test_a_model_agrees_across_kills_retries_expiry_and_changing_rules():
-    draw, settings = random.Random(27), {"key": "k", "key_ttl_s": 20, "cooldown_s": 3}
-    model, rules, now_s = NewsModel(**settings), {}, 1_000
-    with Cluster(pin=False, injected_clock=True) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
-        client.queue_put("q", **settings)
-        for step in range(80):
-            name, choice = f"r{draw.randrange(5)}", draw.random()
-            if name not in rules or choice < 0.1:
-                rules[name] = (name, step, limit := draw.randrange(8))
-                client.subscribe(f"v > {limit} AND v != {100 + step}", id=name, owner=name[-1], replace=True)
-            elif choice < 0.15:
-                client.unsubscribe(rules.pop(name)[0])
-            elif choice < 0.4:
-                client.update(name, metadata={"step": step})
-            now_s += draw.choice([0, 1, 1, 9])
-            events = [
-                {"n": 10 * step + at, "k": draw.choice([None, 1, 2, "x", "y"]), "v": draw.randrange(10)}
-                for at in range(draw.randint(1, 6))
-            ]
-            for event in events:
-                model.take(event, [rule for rule in rules.values() if event["v"] > rule[2]], now_s)
-            if step % 20 == 9:  # the client resends it, whether or not it was stored
-                pending = client.publish_soon(events, at=now_s * 10**6)
-                if step > 40:
-                    client.status()
-                cluster.kill()
-                cluster.start()
-                pending.result()
-            else:
-                client.publish(events, at=now_s * 10**6)
-            if step == 50:
-                next_generation(client)
-        received = [(one.event["n"], name) for one in drain(client, "q") for name in one.ids]
-    assert sorted(received) == [(n, rule[0]) for n, rule in model.drain()]
 
 
 def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp_path):
@@ -230,6 +192,13 @@ def test_a_digest_comes_at_its_local_time(client):
         ({"digest_at": "08:00", "time_zone": "../x"}, "unknown time zone"),
         ({"time_zone": "Europe/Berlin"}, "without `digest_at`"),
         ({"key": ""}, "key"),
+        ({"key": []}, "key"),
+        ({"key": "k", "repeat": True}, "needs a cooldown"),
+        ({"notify_cleared": True}, "needs a `key`"),
+        (
+            {"key": "k", "notify_cleared": True, "webhook": {"url": "http://127.0.0.1/", "body": "event"}},
+            "state",
+        ),
         ({"cooldown_s": float("inf")}, "finite"),
     ],
 )
@@ -244,6 +213,9 @@ def test_the_command_takes_and_shows_the_settings(cluster):
         done = CliRunner().invoke(queue_command, f"{command} --data {cluster.data_dir}")
         assert "daily at 08:00 Europe/Berlin" in done.output and "id, forgotten after 1 day" in done.output
     assert "0 suppressed" in done.output
+    options = "--key host --key disk --cooldown 60 --repeat --notify-cleared"
+    shown = CliRunner().invoke(queue_command, f"put shown {options} --data {cluster.data_dir}").output
+    assert "host + disk" in shown and "then repeat" in shown and "when cleared" in shown
 
 
 def test_a_large_digest_is_posted_in_parts():
@@ -263,7 +235,7 @@ def test_the_marketplace_example_sends_one_current_mail(capsys):
     assert capsys.readouterr().out == "Day 1\n  to ann: edited at 840, reduced at 880\nDay 2\n"
 
 
-@pytest.mark.parametrize("name", ["marketplace", "price_alerts"])
+@pytest.mark.parametrize("name", ["cold_rooms", "marketplace", "price_alerts"])
 def test_the_examples_are_short(name):
     assert len((ROOT / f"examples/{name}.py").read_text().splitlines()) < 80
 
@@ -271,7 +243,7 @@ def test_the_examples_are_short(name):
 @pytest.mark.parametrize(
     ("guide", "printed"),
     [
-        ("alerts", "[101, 103]\n"),
+        ("alerts", "[101, 103]\nmatched 9\ncleared 5\n"),
         ("saved-searches", """road bike -kids "carbon frame" 900.0\nann ['Road racing bike']\n"""),
     ],
 )

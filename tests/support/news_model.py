@@ -1,31 +1,103 @@
-"""What a queue with a key or a cooldown must deliver, one event at a time."""
+"""What a queue with a key or a cooldown must deliver: the manual's table, run one event at a time."""
 
 import math
+import re
+from collections import defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+
+GUIDE = (Path(__file__).parents[2] / "docs/guides/alerts.md").read_text()
+MATCH, MATCH_IN_COOLDOWN, END = range(3)
+ACTIONS = {
+    state: [re.findall(r"\*\*(\w+)\*\*", cell) for cell in cells.split("|")]
+    for state, cells in re.findall(r"^\| \*(normal|reported|waiting)\*[^|]*\|(.*)\|$", GUIDE, re.MULTILINE)
+}
+assert ACTIONS == {
+    "normal": [["report"], [], []],
+    "reported": [["repeat"], [], ["clear"]],
+    "waiting": [["replace", "repeat"], ["replace"], ["withdraw"]],
+}
+
+
+@dataclass
+class Pair:
+    version: object = None
+    state: str = "normal"
+    told_s: float = -math.inf
+    event: int | None = None
 
 
 class NewsModel:
-    def __init__(self, key=None, cooldown_s=0, key_ttl_s=30 * 86_400, digest_s=0, **_):
-        self.key, self.cooldown_s, self.ttl_s, self.is_digest = key, cooldown_s, key_ttl_s, digest_s > 0
-        self.matching, self.seen, self.told = {}, {}, {}
-        self.waiting, self.digest = [], {}  # the second by key: an event's number, and its rules
+    def __init__(
+        self,
+        key=None,
+        cooldown_s=0,
+        key_ttl_s=30 * 86_400,
+        digest_s=0,
+        repeat=False,
+        notify_cleared=False,
+        **_,
+    ):
+        self.names = [key] if isinstance(key, str) else key or []
+        self.cooldown_s, self.ttl_s, self.repeats, self.notifies = (
+            cooldown_s,
+            key_ttl_s,
+            repeat,
+            notify_cleared,
+        )
+        self.replaces = bool(key and digest_s and not notify_cleared)
+        self.pairs, self.seen_s, self.queued = defaultdict(dict), {}, []
 
-    def take(self, event, rules, now_s):
-        key = event.get(self.key)
-        if key is None or now_s > self.seen.get(key, -math.inf) + self.ttl_s:
-            self.matching[key] = [rule for _, rule in self.digest.get(key, ())]
-        held = [rule for _, rule in self.digest.pop(key, ())]
-        for rule in set(held) - set(rules):
-            del self.told[key, rule]
-        started = [rule for rule in rules if rule not in self.matching[key]]
-        news = [rule for rule in started if now_s >= self.told.get((key, rule), -math.inf) + self.cooldown_s]
-        self.told |= {(key, rule): now_s for rule in news}
-        self.matching[key], self.seen[key] = rules, now_s
-        if self.is_digest and key is not None:
-            self.digest[key] = [(event["n"], rule) for rule in rules if rule in news + held]
-        else:
-            self.waiting += [(event["n"], rule) for rule in news]
+    def key_of(self, event):
+        return tuple(event.get(name) for name in self.names)
+
+    def take(self, event, rules, now_s, ends=lambda rule: True):
+        """`rules` has the version of each matched one's expression. `ends` gives None for a paused rule."""
+        if None in (key := self.key_of(event)):
+            self.queued += [(event["n"], rule) for rule in rules]
+            return
+        pairs, is_forgotten = self.pairs[key], not key or now_s > self.seen_s.get(key, 0) + self.ttl_s
+        self.seen_s[key] = now_s
+        for rule, version in rules.items():
+            if rule not in pairs or pairs[rule].version != version:
+                pairs[rule] = Pair(version)
+        for rule, pair in pairs.items():
+            if is_forgotten and pair.state == "reported":
+                pair.state = "normal"
+            if rule in rules:
+                column = MATCH_IN_COOLDOWN if now_s < pair.told_s + self.cooldown_s else MATCH
+            elif ends(rule) or (ends(rule) is None and not self.notifies):
+                column = END
+            else:
+                continue
+            for action in ACTIONS[pair.state][column]:
+                self.act(action, pair, (event["n"], rule), now_s)
+
+    def act(self, action, pair, message, now_s):
+        if action == "report" or (action == "repeat" and self.repeats):
+            pair.state, pair.told_s, pair.event = (
+                "waiting" if self.replaces else "reported",
+                now_s,
+                message[0],
+            )
+            self.queued += [] if self.replaces else [message]
+        elif action == "replace":
+            pair.event = message[0]
+        elif action == "withdraw":
+            pair.state, pair.told_s = "normal", -math.inf
+        elif action == "clear":
+            pair.state = "normal"
+            self.queued += [(*message, "cleared")] if self.notifies else []
 
     def drain(self):
-        found = sorted([*self.waiting, *(one for own in self.digest.values() for one in own)])
-        self.waiting, self.digest = [], {}
-        return found
+        found, self.queued = self.queued, []
+        for rule, pair in (one for own in self.pairs.values() for one in own.items()):
+            if pair.state == "waiting":
+                pair.state = "reported"
+                found.append((pair.event, rule))
+        return sorted(found)
+
+
+def message_of(item, rule):
+    """Return a received item in the form of `NewsModel.drain`."""
+    return (item.event["n"], rule, "cleared") if item.state == "cleared" else (item.event["n"], rule)

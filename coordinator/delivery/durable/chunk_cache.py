@@ -39,6 +39,7 @@ class _Undecoded(msgspec.Struct, array_like=True, gc=False):
     expr: dict[str, bytes]
     nonce: int = 0
     version: int = 0
+    cleared: dict[int, set[int]] = {}
 
 
 class _Indexed(msgspec.Struct, gc=False):
@@ -99,6 +100,7 @@ class ChunkCache:
                 split.expr,
                 split.nonce,
                 split.version,
+                split.cleared,
             )
             entry = _Indexed(
                 head, b"".join(split.rows), array("I", accumulate(map(len, split.rows), initial=0))

@@ -392,6 +392,10 @@ class Consumers:
         sequences = [item.sequence for item in items]
         fields = {"sequences": sequences, "attempts": [item.attempt for item in items]}
         others: dict[str, Any] = {"include": definition.settings.include, **gathering.fields}
+        if definition.settings.notify_cleared or any([block.cleared for block in gathering.blocks]):
+            flags = [block.is_cleared(row) for block in gathering.blocks for row in block.rows]
+            if definition.settings.notify_cleared or any(flags):  # it may have been turned off since
+                others["states"] = ["cleared" if one else "matched" for one in flags]
         if gathering.lease is None:
             others["errors"] = [(item.share.errors or {}).get(item.sequence) for item in items]
         else:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from itertools import compress, pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -18,6 +18,8 @@ from pubsub_cluster.coordinator.delivery.durable.grouping import (
     run_starts,
     with_end,
 )
+from pubsub_cluster.coordinator.delivery.durable.news.endings import Endings
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
@@ -25,6 +27,7 @@ from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
 from pubsub_cluster.coordinator.steps import Steps, at_once
 from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 RECORD_SIZE_BYTES_MAX = 256 << 20  # an event for a million owners with UUID names and ids takes a third
@@ -58,7 +61,7 @@ class Matched(NamedTuple):
     version : int
         Of the catalogue.
     keys_of : callable
-        Returns a hash of each event's value of an attribute, or 0.
+        Returns a hash of each event's key, or 0.
     size_bytes : int
         Of all events, as they were published.
     """
@@ -72,8 +75,9 @@ class Matched(NamedTuple):
     owner_count: int
     events_json: Callable[[list[int]], list[bytes]]
     version: int = 0
-    keys_of: Callable[[str], U8] = lambda _: np.zeros(0, np.uint64)
+    keys_of: Callable[[Key], U8] = lambda _: np.zeros(0, np.uint64)
     size_bytes: int = 0
+    endings: Endings | None = None
 
 
 class QueueMatches(NamedTuple):
@@ -81,6 +85,15 @@ class QueueMatches(NamedTuple):
 
     match: I8
     queue: U4
+
+
+class News(NamedTuple):
+    """What the queues that take only news get. Of one event and state, handles ascend."""
+
+    event: I8
+    row: I4
+    queue: U4
+    is_cleared: Mask
 
 
 class Routed(NamedTuple):
@@ -132,7 +145,7 @@ class QueueIntake:
         owner = matched.catalogue.columns.owner.take(rows)
         return of_all + routes.sizes(routes.of_owners(owner, matched.catalogue, matched.owner_count))
 
-    def measure(self, matched: Matched, plain: I8, news: QueueMatches) -> tuple[int, dict[int, int]]:
+    def measure(self, matched: Matched, plain: I8, news: News) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.
 
         Also return the notifications of each plain queue that takes every owner.
@@ -140,9 +153,8 @@ class QueueIntake:
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
         size_bytes, skip_bytes = 0, len(prefix_of(tenant))
-        for chosen in (news.match, plain):
-            rows = matches.rows[chosen]
-            key = np.sort((matches.events_of(chosen) << 32) + catalogue.columns.owner.take(rows))
+        for event, rows in (news[:2], (matches.events_of(plain), matches.rows[plain])):
+            key = np.sort((event << 32) + catalogue.columns.owner.take(rows))
             key = key[run_starts(key)]
             numbers = np.append(key >> 32, catalogue.columns.handle.take(rows).view(np.int64))
             size_bytes += int(_INTEGER_SIZES[_INTEGER_BOUNDS.searchsorted(numbers, "right")].sum())
@@ -174,9 +186,22 @@ class QueueIntake:
             match, queue = match[order], queue[order]
         return QueueMatches(match, queue)
 
-    def route(self, matched: Matched, news: QueueMatches | None = None) -> Routed | None:
+    def takes(self, matched: Matched, queue: U4, rows: I4) -> Mask:
+        """Return whether each of some queues, which take only news, takes the owner of its row."""
+        tenant, routes = tenant_of(matched.publisher), self._filtering
+        of_all = {one.number for one in self._queues.taking_all(tenant) if one.filters}
+        if not len(rows) or self._queues.filtering_count(tenant) == len(of_all):
+            return np.ones(len(rows), np.bool_)
+        owner = matched.catalogue.columns.owner.take(rows)
+        route = routes.of_owners(owner, matched.catalogue, matched.owner_count).tolist()
+        own = {number: {one.number for one in routes[number]} for number in set(route)}
+        return np.array(
+            [one in of_all or one in own[at] for one, at in zip(queue.tolist(), route, strict=True)]
+        )
+
+    def route(self, matched: Matched, news: News | None = None) -> Routed | None:
         """Return what is to be stored, if anything; raises `LimitError` or `NeedsStepsError`."""
-        if not len(matched.matches.rows):
+        if not (len(matched.matches.rows) or (news and len(news.row))):
             return None
         everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
         routed = at_once(self.route_some(matched, everything, news, (), text_bytes))
@@ -188,7 +213,7 @@ class QueueIntake:
         self,
         matched: Matched,
         plain: I8,
-        news: QueueMatches | None,
+        news: News | None,
         excluded: Collection[str | None],
         text_bytes: dict[str | None, int],
     ) -> Steps[Routed | None]:
@@ -200,8 +225,8 @@ class QueueIntake:
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         queues = self._queues
         plain_count = len(queues.of_tenant(tenant)) - queues.filtering_count(tenant)
-        news = news if news is not None and len(news.match) else None
-        if not ((plain_count or news) and len(matches.rows)):
+        news = news if news is not None and len(news.row) else None
+        if not (news or (plain_count and len(plain))):
             return None
         of_all = self._plain_of_all(tenant)
         chosen, route = plain if of_all else plain[:0], None
@@ -212,15 +237,22 @@ class QueueIntake:
                 chosen, route = plain[route > 0], route[route > 0]
         plain_size = len(chosen)
         is_one_queue = news is not None and not plain_size and is_uniform(news.queue)
+        is_cleared = None
+        if news is not None and news.is_cleared.any():
+            is_cleared = np.append(np.zeros(plain_size, np.bool_), news.is_cleared)
         if news is not None and is_one_queue:  # it has all rows, as a queue that takes every match does
-            chosen, of_all, route, news = news.match, [news.queue.item(0)], None, None
-        elif news is not None:
-            chosen = np.concatenate((chosen, news.match))
-            route = None if route is None else np.append(route, np.zeros(len(news.match), np.int32))
-        if not len(chosen):
+            event, rows, of_all, route, news = news.event, news.row, [news.queue.item(0)], None, None
+        else:
+            event, rows = matches.events_of(chosen), matches.rows[chosen]
+        if news is not None:
+            event, rows = np.concatenate((event, news.event)), np.concatenate((rows, news.row))
+            route = None if route is None else np.append(route, np.zeros(len(news.row), np.int32))
+        if not len(rows):
             return None
-        event, owner = matches.events_of(chosen), catalogue.columns.owner.take(matches.rows[chosen])
+        owner = catalogue.columns.owner.take(rows)
         key = (event << 32) + owner
+        if is_cleared is not None:  # an event's clearings precede its matches, in a notification of their own
+            key = 2 * key - is_cleared
         if news is None:
             order = key.argsort(kind="stable")  # so that handles stay ascending
             first = run_starts(key[order])
@@ -228,8 +260,7 @@ class QueueIntake:
             queue_of = np.append(np.zeros(plain_size, np.uint32), news.queue)  # 0 for the shared rows
             order = np.lexsort((queue_of, key))
             first = run_starts(key[order], queue_of[order])
-        chosen, event = chosen[order], event[order[first]]
-        offsets, rows = with_end(first, len(chosen)), matches.rows[chosen]
+        event, offsets, rows = event[order[first]], with_end(first, len(rows)), rows[order]
 
         starts = run_starts(event)
         indices, counts = event[starts].tolist(), lengths_of(with_end(starts, len(event)))
@@ -271,6 +302,10 @@ class QueueIntake:
             )
             for events, own in _chunks(starts, counts, event_bytes, totals)
         ]
+        if is_cleared is not None:
+            placed = ((block, row) for block in blocks for row in block.rows)
+            for block, row in compress(placed, is_cleared[order[first]].tolist()):
+                block.cleared.setdefault(row.event_index, set()).update(row.handles)
         left_out = yield from self._include(blocks, shares, catalogue, rows, offsets, excluded, text_bytes)
         return Routed(blocks, shares, left_out, news_offsets[plain_size:])
 

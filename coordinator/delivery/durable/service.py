@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format, thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
@@ -67,6 +68,7 @@ from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer
+from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.log_setup import event
 
@@ -99,7 +101,7 @@ class Identities(Protocol):
 class Rules(Protocol):
     """What keyed digests need to know; see `RuleFacts`."""
 
-    def keys(self, events: Sequence[bytes], attribute: str) -> U8:
+    def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events."""
 
     def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
@@ -240,10 +242,15 @@ class DurableService:
 
         Otherwise its subscriptions would look removed. Raises `StoreError`.
         """
-        waiting = [one for one in self.outbox.queues if one.definition is not None and one.waiting_count]
-        for queue in waiting:
-            queue.definition = replace(queue.defined, moved_through=queue.kept)
-        self._store.add_queues([queue.defined for queue in waiting])
+        changed = []
+        for queue in [one for one in self.outbox.queues if one.definition is not None]:
+            # Its pairs' handles may now be those of other subscriptions, whose owners must get no clearing.
+            forgets = queue.defined.settings.notify_cleared and queue.number in self.memory.table.counts
+            if queue.waiting_count or forgets:
+                key_changes = queue.defined.key_changes + forgets
+                queue.definition = replace(queue.defined, moved_through=queue.kept, key_changes=key_changes)
+                changed.append(queue.defined)
+        self._store.add_queues(changed)
         if self.memory.table.size:
             log.warning(
                 "the queues come from another data directory: for those with a key or a cooldown, each "
@@ -295,6 +302,8 @@ class DurableService:
 
         def finish(error: StoreError | None) -> None:
             if error is None:
+                if definition.settings.key != queue.defined.settings.key:
+                    self.memory.recent.pop(queue.number, None)
                 self.outbox.redefine(queue, definition)
                 if not queue.filters and queue.number in self.memory.table.counts:
                     self.sweeper.request()
@@ -313,6 +322,7 @@ class DurableService:
             if error is None and queue in self.outbox.queues:
                 identity = self.outbox.forget(queue)
                 self.memory.figures.pop(queue.number, None)
+                self.memory.recent.pop(queue.number, None)
                 if queue.number in self.memory.table.counts:
                     self.sweeper.request()
                 if identity is not None:
@@ -352,7 +362,7 @@ class DurableService:
         LimitError
             The record is too large.
         NeedsStepsError
-            It is a storm, for `keep_in_steps`.
+            It is a storm, for `keep_in_steps`; or its `endings` have questions.
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
@@ -360,7 +370,7 @@ class DurableService:
             raise NeedsStepsError
         plan = None
         if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
-            plan = self.memory.plan(matched, self._intake.offered(matched, matched.matches.rows))
+            plan = self.memory.plan(matched, self._intake)
         routed = self._intake.route(matched, plan and plan.news)
         if routed is None and (plan is None or plan.decision is NO_DECISION):
             if plan is not None:
@@ -439,6 +449,8 @@ class DurableService:
     ) -> list[Row]:
         if sequences[0] <= queue.defined.moved_through:  # the rows are of one publication
             return list(rows)
+        if queue.defined.settings.notify_cleared:  # a match stays after an edit, as its clearing may follow
+            block = replace(block, version=INT64_MAX)
         current = self._rules.current(queue.tenant, block, rows)
         left_out = [
             (block.events[row.event_index], sequence, handle)
@@ -448,7 +460,7 @@ class DurableService:
         ]
         if left_out:  # they were not told, so they must be news if an edit is undone
             events, numbers, handles = zip(*left_out, strict=True)
-            keys = self._rules.keys(events, str(queue.defined.settings.key))
+            keys = self._rules.keys(events, queue.defined.settings.key or "")
             if (change := self.memory.forgetting(queue, keys, numbers, handles)).after.size:
                 with contextlib.suppress(StoreError):
                     self._store_change(change, lambda _: None)

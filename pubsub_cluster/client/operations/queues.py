@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
@@ -37,11 +37,13 @@ class QueueCalls:
         backlog_max: int | None = None,
         digest_s: float | None = None,
         webhook: Mapping[str, Any] | None = None,
-        key: str | None = None,
+        key: str | Sequence[str] | None = None,
         key_ttl_s: float | None = None,
         cooldown_s: float | None = None,
         digest_at: str | None = None,
         time_zone: str | None = None,
+        notify_cleared: bool | None = None,
+        repeat: bool | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -66,8 +68,8 @@ class QueueCalls:
         webhook : mapping, optional
             ``url``, and optionally ``body``, ``batch_max``, ``headers``, ``timeout_s``, ``concurrency``,
             ``dead_letter_statuses`` and ``digest_max``.
-        key : str, optional
-            The attribute that identifies the thing an event describes. The queue then notifies only when a
+        key : str or sequence of str, optional
+            The attributes that identify the thing an event describes. The queue then notifies only when a
             thing starts to match, and its digests have each thing once, with its latest event.
         key_ttl_s : float, optional
             Forget a key that has not been seen for this long: 30 days.
@@ -75,6 +77,10 @@ class QueueCalls:
             At most one notification per subscription in this time, and per key if there is one.
         digest_at, time_zone : str, optional
             Hand out digests daily at a time such as ``"08:00"`` in ``"Europe/Berlin"``, or else UTC.
+        notify_cleared : bool, optional
+            With a key, also notify when a reported thing stops matching. Items then have a ``state``.
+        repeat : bool, optional
+            With a cooldown, report a thing again at its first match after each cooldown.
         """
         settings = {
             "owners": _listed(owners),
@@ -90,6 +96,8 @@ class QueueCalls:
             "cooldown_s": cooldown_s,
             "digest_at": digest_at,
             "time_zone": time_zone,
+            "notify_cleared": notify_cleared,
+            "repeat": repeat,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON

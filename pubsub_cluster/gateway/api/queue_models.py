@@ -100,9 +100,11 @@ class QueueSummary(Struct, kw_only=True):
     digest_s: float
     digest_at: str | None
     time_zone: str
-    key: str | None
+    key: str | list[str] | None
     key_ttl_s: float
     cooldown_s: float
+    repeat: bool
+    notify_cleared: bool
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]

@@ -62,6 +62,7 @@ async def _page(read: Callable[..., Awaitable[QueueItems]], after: int) -> tuple
     shown = [
         {key: getattr(item, key) for key in ("sequence", "owner", "matched_at", "attempt", "error")}
         | {"event": _shortened(bytes(item.event))}
+        | ({"state": item.state} if item.state else {})
         for item in items
     ]
     has_more = bool(items and await read(after=items[-1].sequence, max=1, raw=True))

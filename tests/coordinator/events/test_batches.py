@@ -21,7 +21,7 @@ def test_a_small_reply_does_not_keep_a_large_result_alive():
 
 def test_very_many_matches_are_left_to_later_turns_even_if_nobody_is_notified():
     idle = SimpleNamespace(active=False, unmatched={}, multicast=SimpleNamespace(flush=list))
-    service = BatchService(None, None, idle, idle, None, None)
+    service = BatchService(None, None, idle, idle, None, None, None)
     publication = SimpleNamespace(
         form=SimpleNamespace(event_count=1), answer=Answer.NONE, is_repeat=False, is_dry_run=False, tenant="t"
     )

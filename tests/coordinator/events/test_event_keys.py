@@ -6,6 +6,9 @@ import random
 import pytest
 
 from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.language.events import flatten_event
+from pubsub_cluster.language.reference.naive import compile_expression
+from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.batch import payload_from_columns, payload_from_dicts, payload_from_json
 
 VALUES = [7, -1, 0, 2**63 - 1, 2**70, 1.5, True, False, "7", "", "\0", "é" * 4, "12345678", "x" * 300]
@@ -51,3 +54,30 @@ def test_similar_texts_do_not_collide():
     draw = random.Random(1)
     texts = {"".join(draw.choices("ab\0", k=draw.randrange(26))) for _ in range(50_000)}
     assert len(set(keys(payload_from_columns({"k": list(texts)})))) == len(texts)
+
+
+@pytest.mark.parametrize(
+    "path", ["a[0]", "a[1]", "a[0].b", "a[1].b", "a.b[1]", "a[0][1]", "a[1][0]", "`a.b`", "`a b`", "a[9]"]
+)
+def test_a_path_has_the_value_that_a_rule_finds(path):
+    rows = [{"a": 1}, {"a": [1, 2]}, {"a.b": [3, 2]}, {"a.b": 3}, {"a b": 2}]
+    nested = [{"a": [None, 3]}, {"a": [{"b": 1}, {"b": 2}]}, {"a": [[1, 2], [3]]}, {"a": {"b": [1, 2]}}]
+    for event in rows + nested:
+        values = [
+            one
+            for one in (1, 2, 3)
+            if compile_expression(parse_text(f"{path} = {one}"))(flatten_event(event))
+        ]
+        expected = keys(payload_from_dicts([{"k": values}]))
+        table = (
+            [payload_from_columns({name: [value] for name, value in event.items()})] if event in rows else []
+        )
+        for payload in (*encodings([event]), *table):
+            assert keys(payload, path) == expected, event
+    assert keys(payload_from_dicts([{path: 7}]), path) == keys(payload_from_dicts([{"k": 7}]))
+
+
+def test_a_compound_key_needs_and_distinguishes_all_parts():
+    events = [{"a": a, "b": b} for a in VALUES for b in VALUES]
+    *whole, without_b, without_a = keys(payload_from_dicts([*events, {"a": 1}, {"b": 1}]), ("a", "b"))
+    assert len(set(whole) - {0}) == len(events) and without_a == without_b == 0

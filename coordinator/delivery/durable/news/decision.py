@@ -1,14 +1,13 @@
 """Decides which matches of a publication are news, and what is to be remembered; pure functions on arrays.
 
-For one queue without digests, this is what they compute for each event in turn::
+They follow the table of transitions in ``docs/guides/alerts.md``, for all events of a pair at once. The time
+is the same for all of them. The events that *end* a pair's match divide its offers into *episodes*, of which
+number 0 continues a match that was reported before. The table then comes to this:
 
-    for rule in matched:
-        if rule not in matching[key] and now >= told[key, rule] + cooldown:
-            notify(rule)
-            told[key, rule] = now
-    matching[key] = matched
-
-In a digest only a key's last event can be notified. It also replaces that key's waiting notification.
+- Without a cooldown, the first offer of each later episode is news.
+- With one, at most one offer is: the first that starts an episode, or with ``repeat`` the first of all.
+- An episode is *reported* if it is number 0 or has news. Only such a one is remembered, or cleared.
+- In a digest, each end takes back its episode's news and cooldown, so only the last episode counts.
 """
 
 from __future__ import annotations
@@ -18,8 +17,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed, run_starts, with_end
+from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Gaps
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     NO_PAIRS,
     Found,
@@ -31,6 +31,9 @@ from pubsub_cluster.coordinator.delivery.durable.news.policies import Policies, 
 
 NO_KEY = 0
 NO_OFFER = -1
+FindEnds = Callable[[Gaps], tuple[I8, I4]]
+"""As `Endings.find`, but with `NO_ROW` where the queue is not to notify."""
+_HALF = np.uint64(32)
 
 
 class Offers(NamedTuple):
@@ -48,6 +51,14 @@ class Offers(NamedTuple):
     slot: I8
 
 
+class Cleared(NamedTuple):
+    """The ends that owners are told of, by ascending handle: an index into the keys, a row and a queue."""
+
+    event: I8
+    row: I4
+    queue: U4
+
+
 class Decision(NamedTuple):
     """The outcome of a publication. It changes nothing until it is applied.
 
@@ -61,8 +72,8 @@ class Decision(NamedTuple):
         The pairs that change. A new `Pairs.sequence` is still 0.
     digested : int64[c]
         For each of them, the offer whose notification will have it in a digest, or `NO_OFFER`.
-    was_waiting, has_started : bool[c]
-        Its earlier notification is withdrawn from a digest; it has started to match in this publication.
+    was_waiting, is_told : bool[c]
+        It has an earlier notification that can still leave a digest; it has news in this publication.
     """
 
     is_news: Mask
@@ -72,7 +83,8 @@ class Decision(NamedTuple):
     after: Pairs
     digested: I8
     was_waiting: Mask
-    has_started: Mask
+    is_told: Mask
+    cleared: Cleared | None = None
 
 
 _NONE, _NO_INDICES = np.zeros(0, np.bool_), np.zeros(0, np.int64)
@@ -88,6 +100,7 @@ def decide(
     offers: Offers,
     now_us: int,
     is_waiting: Callable[[U4, I8], Mask],
+    find_ends: FindEnds,
 ) -> Decision:
     """Judge the offers of one tenant's publication.
 
@@ -106,7 +119,6 @@ def decide(
     if is_one_each and not found.pairs.size:
         return _of_new_things(found, policies, key, offers, now_us)
 
-    previous, is_last = _order_of_keys(keys)
     identity = pair_identities(key, offers.rule, offers.queue)
     order = _stable_order(identity)
     event, has_key = offers.event[order], has_key[order]
@@ -126,22 +138,49 @@ def decide(
         was_waiting[was_waiting] = is_waiting(before.queue[was_waiting], before.sequence[was_waiting])
         was_matching |= was_waiting  # a key does not expire while it is in a digest
 
-    continues = np.zeros(len(order), np.bool_)
-    continues[1:] = previous[event[1:]] == event[:-1]
-    continues[heads] = (previous[event[heads]] < 0) & was_matching[: len(heads)]
-    starts = ~(continues & has_key)
-    start_count = starts.cumsum()
-    start_count -= (start_count[heads] - starts[heads])[pair]  # so far, of its own pair
-    is_matching, has_started, is_digest = (np.zeros(before.size, np.bool_) for _ in range(3))
-    is_matching[: len(heads)] = has_key[tails] & is_last[event[tails]]
-    has_started[: len(heads)] = start_count[tails] > 0
-    is_digest[: len(heads)] = has_key[tails] & policies.is_digest[slots[: len(heads)]]
+    count = len(heads)  # the offered pairs come first
+    if not has_key.all():  # things that cannot be told apart must not silence each other
+        has_cooldown[:count] &= has_key[heads] | ~policies.has_key[slots[:count]]
+    # An edit of the expression makes a new pair, which takes over at its first offer.
+    heirs = _heirs(before, count)
+    is_edited = heirs != np.arange(before.size)
+    is_cooling &= has_cooldown & ~is_edited
 
-    # What is withdrawn from a digest has not been told, so it has begun no cooldown.
+    # A gap precedes the first offer of each pair, and one follows each offer.
+    by_key, start, stop = _gaps(keys, before.key, heirs, event, heads, tails)
+    asked = (np.concatenate((was_matching, has_key)) & (start < stop)).nonzero()[0]
+    has_ended, cleared = ~np.concatenate((was_matching, has_key)), None
+    if len(asked):
+        own = np.concatenate((np.arange(before.size), pair))[asked]
+        handles = (before.rule[own] >> _HALF).astype(np.uint32)
+        gaps = Gaps(by_key, start[asked], stop[asked], before.key[own], handles, before.queue[own])
+        ends, rows = find_ends(gaps)
+        has_ended[asked] = ends != NEVER
+    starts = has_ended[before.size - 1 : -1].copy()
+    starts[heads] = has_ended[:count]
+    episode = starts.cumsum()
+    episode -= (episode[heads] - starts[heads])[pair]
+    is_matching = ~(has_ended[: before.size] | is_edited)
+    is_matching[:count] = ~has_ended[before.size + tails]
+    has_started, repeats, is_digest = np.zeros((3, before.size), np.bool_)
+    has_started[:count], repeats[:count] = episode[tails] > 0, policies.repeats[slots[:count]]
+    is_digest[:count] = has_key[tails] & policies.is_digest[slots[:count]]
+
     is_cooling &= ~was_waiting | (is_matching & ~has_started)
-    is_told = has_started & ~is_cooling & (is_matching | ~is_digest)
+    is_told = (has_started | repeats) & ~is_cooling & (is_matching | ~is_digest)
+    is_first_due = episode == np.where(repeats[:count], episode[heads], 1)[pair]
+    has_news = is_told[pair] & (is_first_due | (is_digest | ~has_cooldown)[pair])
+    is_reported = has_news | (episode == 0)
+    is_matching[:count] &= is_reported[tails]
+    if len(asked):
+        is_due = np.concatenate((was_matching, is_reported))[asked] & (ends != NEVER) & (rows != NO_ROW)
+        if len(due := is_due.nonzero()[0]):
+            due = due[handles[due].argsort(kind="stable")]
+            cleared = Cleared(by_key[ends[due]], rows[due], gaps.queue[due])
+
+    starts[heads] |= repeats[:count]
+    is_news = starts & has_news & ~is_digest[pair]
     is_digested = is_digest & is_matching & (is_told | was_waiting)
-    is_news = starts & (is_told & ~is_digest)[pair] & ((start_count == 1) | ~has_cooldown[pair])
     digested = np.full(before.size, NO_OFFER)
     chosen = np.flatnonzero(is_digested)
     is_news[tails[chosen]], digested[chosen] = True, order[tails[chosen]]
@@ -150,10 +189,11 @@ def decide(
     after = before._replace(
         seen=(seen * is_matching).astype(np.uint32),
         told=np.where(is_told & has_cooldown, now_us or 1, before.told * is_cooling),
-        sequence=before.sequence * (is_matching & ~has_started & ~was_waiting),
+        sequence=before.sequence * (is_matching & ~has_started & ~is_digested),
     )
     changed = np.flatnonzero(
         is_digested
+        | was_waiting  # if it stays, it keeps its notification from being withdrawn for another pair
         | (after.seen != before.seen)
         | (after.told != before.told)
         | (after.sequence != before.sequence)
@@ -170,7 +210,8 @@ def decide(
         after.take(changed),
         digested[changed],
         was_waiting[changed],
-        has_started[changed],
+        is_told[changed],
+        cleared,
     )
 
 
@@ -192,15 +233,29 @@ def _stable_order(values: U8) -> I8:
     return values.argsort(kind="stable") if (ordered[1:] == ordered[:-1]).any() else order
 
 
-def _order_of_keys(keys: U8) -> tuple[I8, Mask]:
-    """Return each event's previous one with its key or -1, and whether it is the last."""
-    keyed = np.flatnonzero(keys)
-    order = keyed[_stable_order(keys[keyed])]
-    ordered = keys[order]
-    again = np.flatnonzero(ordered[1:] == ordered[:-1])
-    previous, is_last = np.full(len(keys), -1), np.ones(len(keys), np.bool_)
-    previous[order[again + 1]], is_last[order[again]] = order[again], False
-    return previous, is_last
+def _heirs(pairs: Pairs, offered_count: int) -> I8:
+    """Return for each pair the offered one with its key, handle and queue; or its own index."""
+    heirs = np.arange(pairs.size)
+    if 0 < offered_count < pairs.size:
+        same = pair_identities(pairs.key, pairs.rule >> _HALF, pairs.queue)
+        order, others = same[:offered_count].argsort(), same[offered_count:]
+        near = order.take(same[order].searchsorted(others), mode="clip")
+        np.copyto(heirs[offered_count:], near, where=same[near] == others)
+    return heirs
+
+
+def _gaps(keys: U8, pair_keys: U8, heirs: I8, event: I8, heads: I8, tails: I8) -> tuple[I8, I8, I8]:
+    """Return the events by key, and the bounds of the gaps among them: of each pair, then of each offer."""
+    keyed = keys.nonzero()[0]
+    by_key = keyed[_stable_order(keys[keyed])]
+    ordered, places = keys[by_key], np.zeros(len(keys), np.int64)
+    places[by_key] = np.arange(len(by_key))
+    offered, high = places[event], ordered.searchsorted(pair_keys, "right")
+    following = np.empty_like(offered)
+    following[:-1], following[tails] = offered[1:], high[: len(heads)]
+    high[: len(heads)] = offered[heads]
+    start = np.concatenate((ordered.searchsorted(pair_keys), offered + 1))
+    return by_key, start, np.concatenate((high[heirs], following))
 
 
 def _with_known(

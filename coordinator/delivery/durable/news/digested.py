@@ -30,7 +30,7 @@ class Digested(NamedTuple):
     news_idx: I4
     was_waiting: Mask
     earlier: I8
-    has_started: Mask
+    is_told: Mask
 
 
 def digest_changes(decision: Decision, first_news_idx: int = 0) -> Digested | None:
@@ -39,9 +39,7 @@ def digest_changes(decision: Decision, first_news_idx: int = 0) -> Digested | No
     if not (enters.any() or was_waiting.any()):
         return None
     news_idx = decision.is_news.cumsum(dtype=np.int32)[decision.digested[enters]] + (first_news_idx - 1)
-    return Digested(
-        enters, news_idx, was_waiting, decision.before.sequence[was_waiting], decision.has_started
-    )
+    return Digested(enters, news_idx, was_waiting, decision.before.sequence[was_waiting], decision.is_told)
 
 
 class Successors:
@@ -60,11 +58,13 @@ class Successors:
             numbers, at = np.unique(after.queue[digested.enters], return_inverse=True)
             first = np.array([self._queues[one].next * (one in self._shares) for one in numbers.tolist()])[at]
             after.sequence[digested.enters] = np.where(first > 0, first + offsets[digested.news_idx], 0)
-        has_news = (after.sequence > 0) & digested.has_started
+        has_news = (after.sequence > 0) & digested.is_told
         self._with_news.append((after.queue[has_news], after.sequence[has_news]))
         columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
         for number, sequence, successor in zip(*(column.tolist() for column in columns), strict=True):
-            self._successors[number, sequence] = successor or self._successors.get((number, sequence), 0)
+            # A pair that `clear_when` has left as it was is its own successor, and keeps the notification.
+            if (known := self._successors.get((number, sequence), 0)) != sequence:
+                self._successors[number, sequence] = successor or known
 
     def take_withdrawals(self) -> Iterator[Withdrawal]:
         """Yield the withdrawals since the last call. All pairs of their keys must have been added."""
@@ -73,6 +73,8 @@ class Successors:
         for queues, sequences in parts if successors else ():
             with_news.update(zip(queues.tolist(), sequences.tolist(), strict=True))
         for (number, sequence), successor in successors.items():
+            if successor == sequence:
+                continue
             queue = self._queues[number]
             # During a storm, it may have been consumed since the decision.
             if successor and (share := queue.shares.find(sequence)) is not None:

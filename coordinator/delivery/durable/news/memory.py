@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache, partial
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
@@ -17,7 +17,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueMatches
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.decision import (
     NO_DECISION,
@@ -27,6 +27,7 @@ from pubsub_cluster.coordinator.delivery.durable.news.decision import (
     decide,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
+from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Gaps
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
@@ -40,11 +41,14 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
 from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Policies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
+from pubsub_cluster.coordinator.steps import NeedsStepsError
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
 REPLAYED_PAIRS = 1 << 18  # at a time
 AT_ONCE_PAIRS_MAX = 1 << 15  # a publication whose keys have more is a storm
+AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
+RECENT_OFFERS = 1_000
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
 FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered")
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
@@ -54,7 +58,7 @@ RuleIdentities = Callable[[CatalogueReader, I4], U8]
 class Plan(NamedTuple):
     """A decision about a publication, and the matches that it lets through."""
 
-    news: QueueMatches
+    news: News | None
     decision: Decision
     origin: int
     offered: U4
@@ -81,6 +85,8 @@ class Memory:
         The counts of `FIGURES` since the start, by queue number.
     totals : dict of str to Counter of str
         The same by tenant, including deleted queues.
+    recent : dict of int to Counter of str
+        A keyed queue's latest matches: about `RECENT_OFFERS` ``offered``, and those ``without_key``.
     log_weight : float
         The work of replaying the log, in pairs.
     """
@@ -93,6 +99,7 @@ class Memory:
         self.table = PairTable()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.log_weight = 0.0
         self.origins = Origins()
         self._staged: dict[int, Change] = {}  # by record
@@ -131,16 +138,17 @@ class Memory:
 
     # ---- publications --------------------------------------------------------------------------
 
-    def plan(self, matched: Matched, offered: QueueMatches) -> Plan | None:
-        """Decide which of the offered matches are news; None if no queue needs to see the publication.
+    def plan(self, matched: Matched, intake: QueueIntake) -> Plan | None:
+        """Decide which matches are news; None if no queue needs to see the publication.
 
-        Raises `NeedsStepsError` if much is remembered of its keys.
+        Raises `NeedsStepsError` if much is remembered of its keys, or as `Endings.find`.
         """
         policies, tenant = self.policies, tenant_of(matched.publisher)
         if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
             return None
+        offered = intake.offered(matched, matched.matches.rows)
         if not (len(offered.match) or self.table.size or self._staged):
-            return Plan(offered, NO_DECISION, origin, offered.queue, offered.queue)
+            return Plan(None, NO_DECISION, origin, offered.queue, offered.queue)
         slots, matches = policies.slots(offered.queue), matched.matches
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
@@ -148,11 +156,24 @@ class Memory:
         keys = self._keys(matched, tenant, slots, event_count)
         event = np.arange(event_count).repeat(lengths_of(matches.offsets))[offered.match]
         event += policies.source[slots] * event_count
-        rules = self.identities(matched.catalogue, matches.rows[offered.match])
+        rules = self.identities(matched.catalogue, rows := matches.rows[offered.match])
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
         find = partial(self.table.find, count_max=AT_ONCE_PAIRS_MAX)
-        decision = decide(find, policies, number, keys, offers, matched.matched_at, self.is_waiting)
-        news = QueueMatches(offered.match[decision.is_news], offered.queue[decision.is_news])
+
+        def find_ends(gaps: Gaps) -> tuple[I8, I4]:
+            gaps = gaps._replace(events=gaps.events % event_count) if len(keys) > event_count else gaps
+            return ends_of(gaps, matched, intake, policies, AT_ONCE_GAPS_MAX)
+
+        decision = decide(
+            find, policies, number, keys, offers, matched.matched_at, self.is_waiting, find_ends
+        )
+        told = decision.is_news.nonzero()[0]
+        news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
+        if (cleared := decision.cleared) is not None:
+            added = News(*cleared, np.ones(len(cleared.row), np.bool_))
+            news = News._make(map(np.append, news, added))
+        if len(keys) > event_count:
+            news = news._replace(event=news.event % event_count)
         return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
 
     def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> U8:
@@ -160,15 +181,14 @@ class Memory:
         policies, keys_of = self.policies, matched.keys_of
         sources, needed = policies.sources[tenant], {0}
         if len(sources) > 1:  # one without matches or pairs has nothing to decide
-            keys_of = cache(keys_of)
             slots = np.append(offered_slots, policies.slots(np.fromiter(self.table.counts, np.uint32)))
             needed = set(
                 policies.source[slots[policies.tenant[slots] == policies.tenant_numbers[tenant]]].tolist()
             )
         keys = np.zeros((len(sources), event_count), np.uint64)
         for at in needed:
-            if (attribute := sources[at].attribute) is not None:
-                keys[at] = salted(keys_of(attribute), sources[at])
+            if (key := sources[at].key) is not None:
+                keys[at] = salted(keys_of(key), sources[at])
         return keys.ravel()
 
     def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
@@ -199,6 +219,7 @@ class Memory:
     def figures_of(decision: Decision, offered: U4, without_key: U4, is_kept: Mask) -> list[tuple[str, U4]]:
         """Return figures, each with a queue number for every time that it counts."""
         return [
+            ("offered", offered),
             ("suppressed", offered[~decision.is_news]),
             ("without_key", without_key),
             ("not_remembered", decision.after.queue[~is_kept]),
@@ -246,11 +267,26 @@ class Memory:
                 self.add_figure(name, number, count)
 
     def add_figure(self, name: str, number: int, count: int) -> None:
-        """Add to one of `FIGURES` of a queue."""
-        queue = self._queues.get(number)
-        if queue is not None and (name != "without_key" or queue.defined.settings.key is not None):
-            self.figures[number][name] += count
-            self.totals[queue.tenant][name] += count
+        """Add to one of `FIGURES` of a queue, or to its ``offered`` matches."""
+        if (queue := self._queues.get(number)) is None:
+            return
+        if name in ("offered", "without_key"):
+            if queue.defined.settings.key is None:
+                return
+            recent = self.recent[number]
+            if name == "offered" and (earlier := recent[name]) > 2 * RECENT_OFFERS:
+                recent[name], recent["without_key"] = (
+                    RECENT_OFFERS,
+                    recent["without_key"] * RECENT_OFFERS // earlier,
+                )
+            recent[name] += count
+        self.figures[number][name] += count
+        self.totals[queue.tenant][name] += count
+
+    def lacks_keys(self, queue: Queue) -> bool:
+        """Return whether most of a queue's recent matches had no key."""
+        recent = self.recent.get(queue.number)
+        return recent is not None and 2 * recent["without_key"] > recent["offered"]
 
     def note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
         """Take an entry of the log that was read at the start, or is being written."""
@@ -306,6 +342,24 @@ class Memory:
         leases = self._leases_of(queue)
         has_lost_successor = withdrawal.successor and leases.deliverable(withdrawal.successor) is None
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
+
+
+def ends_of(
+    gaps: Gaps, matched: Matched, intake: QueueIntake, policies: Policies, count_max: float = math.inf
+) -> tuple[I8, I4]:
+    """A `FindEnds` for gaps whose events are numbered as in the publication; raises `NeedsStepsError`."""
+    endings, notifies = matched.endings, policies.notifies_cleared[policies.slots(gaps.queue)]
+    if endings is None or not (endings.conditions.exist or notifies.any()):
+        return gaps.start, np.full(len(gaps.start), NO_ROW, np.int32)
+    if len(gaps.start) > count_max:
+        raise NeedsStepsError
+    ends, rows = endings.find(gaps)
+    active, is_idle = (rows != NO_ROW).nonzero()[0], np.ones(len(rows), np.bool_)
+    is_idle[active] = ~intake.takes(matched, gaps.queue[active], rows[active])
+    # That a paused rule has no match says nothing about the thing, so its owner must not hear "cleared".
+    ends[is_idle] = np.where(notifies, NEVER, gaps.start)[is_idle]
+    rows[~notifies] = NO_ROW
+    return ends, rows
 
 
 def salted(keys: U8, source: KeySource) -> U8:

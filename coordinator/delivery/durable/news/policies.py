@@ -13,6 +13,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U4
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.protocol.queues import Key
 
 SECONDS_MAX = 2**32 - 1
 TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
@@ -20,9 +21,9 @@ TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
 
 
 class KeySource(NamedTuple):
-    """A key that queues of one tenant share: its attribute, if any, and the salt of its hashes."""
+    """A key that queues of one tenant share: its attributes, if any, and the salt of its hashes."""
 
-    attribute: str | None
+    key: Key | None
     salt: int
 
 
@@ -33,12 +34,14 @@ class Policies:
     ----------
     sources : dict of str to list of KeySource
         By tenant. `source` is each slot's index in its tenant's list.
+    is_digest : bool[slots]
+        Later events replace what waits. Not so with `notify_cleared`, whose digests list every change.
     """
 
     def __init__(self, queues: Iterable[Queue]) -> None:
         ordered = sorted(queues, key=lambda queue: queue.number)
         self.tenant_numbers: dict[str, int] = {}
-        indexes: dict[str, dict[tuple[str | None, int], int]] = {}
+        indexes: dict[str, dict[tuple[Key | None, int], int]] = {}
         rows = []
         for queue in ordered:
             defined, settings = queue.defined, queue.defined.settings
@@ -50,12 +53,15 @@ class Policies:
                     own.setdefault((settings.key, defined.key_changes), len(own)),
                     round(settings.cooldown_s * 1e6),
                     math.ceil(settings.key_ttl_s),
-                    settings.is_digest,
+                    settings.is_digest and not settings.notify_cleared,
+                    settings.key is not None,
+                    settings.repeat,
+                    settings.notify_cleared,
                 )
             )
-        columns = np.array([*rows, (2**32, -1, 0, 0, -SECONDS_MAX, 0)], np.int64).T.copy()
-        self._numbers, self.tenant, self.source, self.cooldown_us, self.ttl_s, is_digest = columns
-        self.is_digest: Mask = is_digest.astype(np.bool_)
+        columns = np.array([*rows, (2**32, -1, 0, 0, -SECONDS_MAX, 0, 0, 0, 0)], np.int64).T.copy()
+        self._numbers, self.tenant, self.source, self.cooldown_us, self.ttl_s = columns[:5]
+        self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[5:].astype(np.bool_)
         self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
         self.sources = {
             tenant: [KeySource(key, _salt(tenant, key, changes)) for key, changes in own]

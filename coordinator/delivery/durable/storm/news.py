@@ -7,10 +7,11 @@ The table changes only after the commit, so nothing ever has to be taken back.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from array import array
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice, zip_longest
 from typing import NamedTuple
@@ -20,10 +21,10 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.tenants import tenant_of
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, with_end
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake, QueueMatches
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_KEY, Decision, Offers, decide
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Digested, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, salted
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, ends_of, salted
 from pubsub_cluster.coordinator.delivery.durable.news.origins import origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import NO_PAIRS, Mask, RuleTest, counts_by_queue
@@ -36,10 +37,11 @@ from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
     sorted_into,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
 
 OFFER_SIZE_BYTES = 150  # while `decide` runs
 NEWS_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
+CLEARED_SIZE_BYTES = NEWS_SIZE_BYTES + 8
 WITHDRAWAL_SIZE_BYTES = 160
 STEP_WITHDRAWALS = 1_024
 
@@ -70,7 +72,9 @@ class StormNews:
         self._origin = origin_of(matched)
         is_resent = memory.origins.is_resent(self._origin)
         self._sources = [] if is_resent else self._policies.sources.get(self._tenant, [])
-        self._match, self._queue = array("I"), array("I")
+        # A clearing has no match, but the complement of its index among the cleared events and rows.
+        self._match, self._queue = array("i"), array("I")
+        self._cleared_event, self._cleared_row = array("i"), array("i")
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new pairs by queue
@@ -80,17 +84,21 @@ class StormNews:
     def __len__(self) -> int:
         return len(self._match)
 
-    def take(self, indices: I8) -> QueueMatches:
+    def take(self, indices: I8) -> News:
         """Return some of the news, which are in no order."""
-        match = np.frombuffer(self._match, np.uint32)[indices].astype(np.int64)
-        return QueueMatches(match, np.frombuffer(self._queue, np.uint32)[indices])
+        matches, match = self._matched.matches, np.frombuffer(self._match, np.int32)[indices].astype(np.int64)
+        event, row, is_cleared = matches.events_of(match), np.empty(len(match), np.int32), match < 0
+        row[~is_cleared], cleared = matches.rows[match[~is_cleared]], ~match[is_cleared]
+        event[is_cleared] = np.frombuffer(self._cleared_event, np.int32)[cleared]
+        row[is_cleared] = np.frombuffer(self._cleared_row, np.int32)[cleared]
+        return News(event, row, np.frombuffer(self._queue, np.uint32)[indices], is_cleared)
 
     def decide(self, offer_counts: I8) -> Steps[None]:
         """Find the news, given each event's number of offers."""
         for source_idx, source in enumerate(self._sources):
             keys = np.zeros(len(offer_counts), np.uint64)
-            if source.attribute is not None:
-                keys = salted(self._matched.keys_of(source.attribute), source)
+            if source.key is not None:
+                keys = salted(self._matched.keys_of(source.key), source)
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
 
@@ -111,10 +119,12 @@ class StormNews:
         )
         for bucket in buckets:
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
-            self._decide_bucket(bucket, source_idx, events, keys[events], by_bucket.of(bucket))
+            yield from self._decide_bucket(bucket, source_idx, events, keys[events], by_bucket.of(bucket))
             yield None
 
-    def _decide_bucket(self, bucket: Bucket, source_idx: int, events: I8, keys: U8, chosen: I8) -> None:
+    def _decide_bucket(
+        self, bucket: Bucket, source_idx: int, events: I8, keys: U8, chosen: I8
+    ) -> Steps[None]:
         matched, memory, policies = self._matched, self._memory, self._policies
         rows = matched.matches.rows[chosen]
         self._budget.check(OFFER_SIZE_BYTES * int(self._intake.queue_counts(matched, rows, True).sum()))
@@ -123,7 +133,8 @@ class StormNews:
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        decision = decide(
+        attempt = partial(
+            decide,
             partial(memory.table.find, is_wanted=_rules_of(bucket)),
             policies,
             policies.tenant_numbers[self._tenant],
@@ -131,15 +142,34 @@ class StormNews:
             Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots),
             matched.matched_at,
             memory.is_waiting,
+            lambda gaps: ends_of(gaps._replace(events=events[gaps.events]), matched, self._intake, policies),
         )
+        decision = yield from self._with_answers(attempt)
         is_kept = memory.within_limit(decision, self._added)
         for name, queues in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
             self._figures.update({(name, number): count for number, count in counts_by_queue(queues)})
         if decision.after.size:
             self._add_part(bucket, decision, is_kept)
         self._budget.take(NEWS_SIZE_BYTES * int(decision.is_news.sum()))
-        self._match.frombytes(chosen[at[decision.is_news]].astype(np.uint32).tobytes())
+        self._match.frombytes(chosen[at[decision.is_news]].astype(np.int32).tobytes())
         self._queue.frombytes(queue[decision.is_news].tobytes())
+        if (cleared := decision.cleared) is not None:
+            self._budget.take(CLEARED_SIZE_BYTES * len(cleared.row))
+            self._match.frombytes(
+                (~len(self._cleared_row) - np.arange(len(cleared.row), dtype=np.int32)).tobytes()
+            )
+            self._queue.frombytes(cleared.queue.tobytes())
+            self._cleared_event.frombytes(events[cleared.event].astype(np.int32).tobytes())
+            self._cleared_row.frombytes(cleared.row.tobytes())
+
+    def _with_answers(self, attempt: Callable[[], Decision]) -> Steps[Decision]:
+        if (endings := self._matched.endings) is None:
+            return attempt()
+        endings.forget()
+        while True:
+            with contextlib.suppress(NeedsStepsError):
+                return attempt()
+            yield from endings.ask()
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after

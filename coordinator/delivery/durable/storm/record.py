@@ -15,8 +15,8 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     EVENT_BYTES_PER_MATCH,
     PLACES_PER_MATCH,
     Matched,
+    News,
     QueueIntake,
-    QueueMatches,
     Routed,
     check_record_size,
     rows_per_copy,
@@ -28,6 +28,7 @@ from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.shm.catalogue.rows import HANDLE_BITS
 from pubsub_cluster.system.memory import untouched_zeros
 
 INDEX_SIZE_BYTES = 4
@@ -38,7 +39,7 @@ class _Piece(NamedTuple):
     """A bucket's matches for plain queues, and its news with their indices among all news."""
 
     plain: I8
-    news: QueueMatches
+    news: News
     news_idx: I8
 
 
@@ -92,7 +93,7 @@ class StormRecord:
         plain_offsets = matches.offsets * places.any()
         weights = lengths_of(plain_offsets) + places // PLACES_PER_MATCH
         for some in buckets.ranges(len(news)):
-            np.add.at(weights, matches.events_of(news.take(some).match), 1)
+            np.add.at(weights, news.take(some).event, 1)
             yield None
         weights += (weights > 0) * (1 + matched.size_bytes // EVENT_BYTES_PER_MATCH // len(weights))
         step = buckets.STEP_MATCHES
@@ -101,13 +102,17 @@ class StormRecord:
             weights[event] = max(step, weights[event] * step // max(step, rows))
             yield None
         made, owners = buckets.Buckets(weights), matched.catalogue.columns.owner
-        sorted_into = partial(buckets.sorted_into, made)
+        sorted_into, handles = partial(buckets.sorted_into, made), matched.catalogue.columns.handle
 
-        def bucket_of(match: I8) -> I8:
-            return made.of(matches.events_of(match), owners.take(matches.rows[match]))
+        def bucket_of(event: I8, rows: I4) -> I8:
+            return made.of(event, owners.take(rows))
 
-        of_news = yield from sorted_into(len(news), lambda at: bucket_of(news.take(at).match))
-        of_plain = (yield from sorted_into(plain_offsets.item(-1), bucket_of)) if made.splits_items else None
+        of_news = yield from sorted_into(len(news), lambda at: bucket_of(*news.take(at)[:2]))
+        of_plain = None
+        if made.splits_items:
+            of_plain = yield from sorted_into(
+                plain_offsets.item(-1), lambda at: bucket_of(matches.events_of(at), matches.rows[at])
+            )
 
         def piece_of(bucket: buckets.Bucket) -> _Piece:
             if of_plain is None:
@@ -115,8 +120,11 @@ class StormRecord:
             else:
                 plain = of_plain.of(bucket)
             news_idx = of_news.of(bucket)
-            news_idx = news_idx[news.take(news_idx).match.argsort(kind="stable")]
-            return _Piece(plain, news.take(news_idx), news_idx)
+            own = news.take(news_idx)
+            order = ((own.event << HANDLE_BITS).view(np.uint64) | handles.take(own.row)).argsort(
+                kind="stable"
+            )
+            return _Piece(plain, News._make(column[order] for column in own), news_idx[order])
 
         self._pieces = lambda: map(piece_of, made)
 

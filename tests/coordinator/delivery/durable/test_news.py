@@ -7,7 +7,7 @@ import sqlite3
 import time
 import uuid
 from collections import defaultdict
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from zoneinfo import ZoneInfo
 
@@ -17,12 +17,14 @@ import pytest
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
 from pubsub_cluster.coordinator.delivery.durable.news import pairs, sweep
+from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, Endings
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.coordinator.steps import NeedsStepsError, at_once
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
-from tests.support.news_model import NewsModel
+from tests.support.news_model import NewsModel, message_of
 from tests.support.outbox_driver import OutboxDriver
 
 QUEUES = {
@@ -34,7 +36,35 @@ QUEUES = {
     "both": {"key": "k", "cooldown_s": 5, "owners": ("a", "é")},
     "digest": {"key": "k", "digest_s": 1e-3},
     "cooled-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 9, "key_ttl_s": 30},
+    "repeating": {"key": ("k", "j"), "cooldown_s": 5, "repeat": True},
+    "repeating-digest": {"key": "k", "digest_s": 1e-3, "cooldown_s": 4, "repeat": True},
+    "clearing": {"key": "k", "notify_cleared": True, "key_ttl_s": 20},
+    "cooled-clearing": {"key": "j", "notify_cleared": True, "cooldown_s": 5, "owner_prefix": "a"},
+    "everything": {"key": "k", "notify_cleared": True, "cooldown_s": 5, "repeat": True, "digest_s": 1e-3},
 }
+
+
+def ends(event, row):
+    """Rows from 4 on have a `clear_when`, and an event lists those whose condition it does not satisfy."""
+    return row < 4 or row not in event.get("stays", ())
+
+
+class Conditions:
+    def __init__(self, events):
+        self.events, self.exist = events, any("stays" in one for one in events)
+
+    def of(self, handles):
+        rows = handles.astype(np.int32) - 1
+        return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
+
+    def first_satisfying(self, conditions, events, start, stop):
+        yield from ()
+        return np.array(
+            [
+                next((at for at in range(*span) if ends(self.events[events[at]], int(row))), NEVER)
+                for row, *span in zip(conditions, start, stop, strict=True)
+            ]
+        )
 
 
 class Site(Catalogue):
@@ -71,7 +101,11 @@ class Site(Catalogue):
         return list(rows)
 
     def stage(self, events, batch_id=None):
-        return self.driver.service.keep(self.publication(events, batch_id))
+        matched = self.publication(events, batch_id)
+        with suppress(NeedsStepsError):
+            return self.driver.service.keep(matched)
+        at_once(matched.endings.ask())
+        return self.driver.service.keep(matched)
 
     def publication(self, events, batch_id=None):
         header, buffers, _ = payload_from_dicts(events)
@@ -80,6 +114,7 @@ class Site(Catalogue):
             matched_at=self.now_s * 10**6,
             events_json=partial(events_as_json, header, buffers),
             keys_of=partial(event_keys, header, buffers, ()),
+            endings=Endings(Conditions(events)),
         )
 
     def wait(self):
@@ -94,7 +129,7 @@ class Site(Catalogue):
         found = []
         self.wait()
         while items := self.driver.lease(name, max=1_000):
-            found += [(one.event["n"], handle - 1) for one in items for handle in one.handles]
+            found += [message_of(one, handle - 1) for one in items for handle in one.handles]
             self.driver.settle(name, "ack", items)
         return sorted(found)
 
@@ -104,7 +139,7 @@ def is_taken(settings, row):
     return owner in settings.get("owners", NAMES) and owner.startswith(settings.get("owner_prefix", ""))
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(16))
 def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(pairs, "RUN_LENGTH_MIN", 2)
     monkeypatch.setattr(pairs, "DIRECTORY_PAIRS_MIN", 8)
@@ -122,6 +157,8 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
             if draw.random() < 0.5:
                 liked[key] = sorted(draw.sample(range(9), draw.randrange(5)))
             events.append({"n": next(numbers), "k": key, "j": draw.randrange(3), "rows": liked[key]})
+            if seed % 2:
+                events[-1]["stays"] = draw.sample(range(9), 5)
         return events
 
     def failing(connection, jobs, state):
@@ -144,7 +181,7 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
                 for event in () if fails and record else events:
                     for name, model in models.items():
                         rows = [row for row in event["rows"] if is_taken(QUEUES[name], row)]
-                        model.take(event, rows, site.now_s)
+                        model.take(event, dict.fromkeys(rows), site.now_s, partial(ends, event))
             if draw.random() < 0.15:
                 site.restart()
                 if (
@@ -155,7 +192,17 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
                     assert not site.stage(batches[0], f"{step}-0")  # resent, because its reply was lost
             for name in names:
                 if draw.random() < 0.3 or step == 59:
-                    assert site.drain(name) == models[name].drain(), (step, name)
+                    found, expected = site.drain(name), models[name].drain()
+                    if (
+                        seed % 2 and models[name].replaces
+                    ):  # a notification that stays for one rule stays whole
+                        kept = {(n, row % len(NAMES)) for n, row in expected if row >= 4}
+                        found = [
+                            one
+                            for one in found
+                            if one in expected or (one[0], one[1] % len(NAMES)) not in kept
+                        ]
+                    assert found == expected, (step, name)
         site.now_s += 40 * 86_400
         site.driver.until(lambda: not site.memory.table.size)
         assert not site.memory.table.counts

@@ -58,7 +58,9 @@ def by_owner(site, name):
     site.wait()
     while items := site.driver.lease(name, max=1_000):
         for one in items:
-            found.setdefault(one.owner, []).append((one.event["n"], tuple(one.ids)))
+            found.setdefault(one.owner, []).append(
+                (one.event["n"], tuple(one.ids), *filter(None, [one.state]))
+            )
         site.driver.settle(name, "ack", items)
     return found
 
@@ -93,7 +95,7 @@ def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
                     draw.choice([None, 0, 0, 1, 2]),
                     *sorted(draw.sample(range(30), draw.choice([0, 3, 27]))),
                 )
-                | {"j": n % 4}
+                | {"j": n % 4, "stays": draw.sample(range(30), draw.choice([0, 3, 20]))}
                 for n in itertools.islice(numbers, draw.choice([1, 6]))
             ]
             kinds = outbox_store.StoredRecord, outbox_store.AddChunks, outbox_store.AddPairs

@@ -5,7 +5,6 @@ import { action, button, element, field, form, notice, select, slot } from "../d
 
 const PLAIN = {
   owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
-  key: ["Key", { placeholder: "An attribute, such as id" }],
   key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "30 days" }],
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
   digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
@@ -15,6 +14,7 @@ const PLAIN = {
   backlog_max: ["Largest backlog", { type: "number", placeholder: "10,000,000" }],
 };
 const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
+const SWITCHES = { notify_cleared: "Notify when cleared", repeat: "Repeat after each cooldown" };
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
 
 /** `stored` and `tag` are null for a new queue. `onClose` gets { name, secret, isDeleted } after a change. */
@@ -23,6 +23,10 @@ export function queueEditor({ stored, tag, onClose }) {
   const lines = (value, placeholder) =>
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
   const owners = lines(stored?.owners?.join("\n") ?? "", "All, or one on each line");
+  const keyParts = lines([stored?.key ?? []].flat().join("\n"), "None, or one attribute on each line");
+  const switches = Object.keys(SWITCHES).map((value) =>
+    element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
+  );
   const inputs = Object.fromEntries(
     Object.entries(PLAIN).map(([key, [, properties]]) => [
       key,
@@ -37,17 +41,18 @@ export function queueEditor({ stored, tag, onClose }) {
   const url = element("input", { type: "url", value: stored?.webhook?.url ?? "", placeholder: "None" });
   const hidden = stored?.webhook?.headers ?? [];
   const headers = lines(hidden.map((one) => `${one}: `).join("\n"), "Authorization: Bearer …");
-  const [initialOwners, outcome] = [owners.value, slot()];
+  const [initialOwners, initialKey, outcome] = [owners.value, keyParts.value, slot()];
 
   function settings() {
     const given = Object.entries(inputs).filter(([, input]) => input.value !== "");
-    const typed = owners.value.split("\n").filter(Boolean);
     return {
       ...Object.fromEntries(
         given.map(([key, input]) => [key, input.type === "number" ? input.valueAsNumber : input.value]),
       ),
-      // An owner's name may contain a line break, so the list is read from the form only if it was edited.
-      owners: owners.value === initialOwners ? stored?.owners : typed.length ? typed : null,
+      // A name may contain a line break, so a list is read from the form only if it was edited.
+      owners: owners.value === initialOwners ? stored?.owners : namesOf(owners.value),
+      key: keyParts.value === initialKey ? stored?.key : namesOf(keyParts.value),
+      ...Object.fromEntries(switches.map((box) => [box.value, box.checked])),
       include: included.filter((box) => box.checked).map((box) => box.value),
       on_full: onFull.value || null,
       webhook: url.value ? { ...stored?.webhook, url: url.value, headers: headersOf(headers.value) } : null,
@@ -69,7 +74,11 @@ export function queueEditor({ stored, tag, onClose }) {
     save,
     element("h2", title),
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
-    element("div.fields", row("key", "key_ttl_s", "cooldown_s")),
+    element("div.fields", field("Key", keyParts), row("key_ttl_s", "cooldown_s")),
+    element(
+      "div.row",
+      switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),
+    ),
     element("div.fields", row("digest_s", "digest_at", "time_zone")),
     element("div.fields", row("attempts_max", "backlog_max"), field("When full", onFull)),
     element("div.fields", field("Webhook URL", url), field("Webhook headers", headers)),
@@ -89,6 +98,11 @@ export function queueEditor({ stored, tag, onClose }) {
   );
   node.ariaLabel = title;
   return { node, focus: () => (stored ? owners : name).focus() };
+}
+
+function namesOf(text) {
+  const names = text.split("\n").filter(Boolean);
+  return names.length ? names : null;
 }
 
 function headersOf(text) {

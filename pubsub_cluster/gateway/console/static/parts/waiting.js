@@ -17,7 +17,7 @@ export const EVENT_COLUMN = [
   (one) =>
     element(
       "details.event",
-      element("summary", element("code", one.event)),
+      element("summary", element("code", one.state ? `${one.state}: ${one.event}` : one.event)),
       element("pre", one.event.endsWith("…") ? one.event : indented(one.event)),
     ),
   "excerpt",

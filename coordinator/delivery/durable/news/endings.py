@@ -1,0 +1,92 @@
+"""Finds the events that end matches, where `clear_when` or `notify_cleared` makes that a question.
+
+Only a thing that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
+only after matching: a decision that lacks a test raises `NeedsStepsError`, and is made again after `ask`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
+
+NEVER = NO_ROW = -1
+_Test = tuple[bytes, int, int, int]  # a condition, a key, and the first and the last event
+
+
+class Gaps(NamedTuple):
+    """Runs of a key's events that follow a match of a subscription and do not match it.
+
+    Gap i has the events ``events[start[i] : stop[i]]``, at least one.
+    """
+
+    events: I8
+    start: I8
+    stop: I8
+    key: U8
+    handle: U4
+    queue: U4
+
+
+class Conditions(Protocol):
+    """The subscriptions as one publication saw them; see `PublishedConditions`."""
+
+    @property
+    def exist(self) -> bool:
+        """Whether any subscription may have a `clear_when`."""
+
+    def of(self, handles: U4) -> tuple[I4, list[bytes | None]]:
+        """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
+
+    def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
+        """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
+
+
+class Endings:
+    """The tests of one publication: those that workers have answered, and those that are still needed."""
+
+    def __init__(self, conditions: Conditions) -> None:
+        self.conditions = conditions
+        self._known: dict[_Test, int] = {}  # the answer counts from the start of the gap
+        self._needed: tuple[Gaps, dict[_Test, int]] | None = None  # with a gap for each test
+
+    @property
+    def has_questions(self) -> bool:
+        """Whether `ask` has something to do."""
+        return self._needed is not None
+
+    def find(self, gaps: Gaps) -> tuple[I8, I4]:
+        """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
+        handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
+        rows, conditions = self.conditions.of(handles)
+        asked = np.fromiter(map(bool, conditions), np.bool_, len(conditions))[rule_idx].nonzero()[0]
+        start, ends = gaps.start[asked], gaps.start.copy()
+        columns = rule_idx[asked], gaps.key[asked], gaps.events[start], gaps.events[gaps.stop[asked] - 1]
+        tests = [
+            (conditions[rule] or b"", key, first, last)
+            for rule, key, first, last in zip(*[column.tolist() for column in columns], strict=True)
+        ]
+        known = self._known
+        if needed := {one: at for one, at in zip(tests, asked.tolist(), strict=True) if one not in known}:
+            self._needed = gaps, needed
+            raise NeedsStepsError
+        offsets = np.fromiter(map(known.__getitem__, tests), np.int64, len(tests))
+        ends[asked] = np.where(offsets < 0, NEVER, start + offsets)
+        return ends, rows[rule_idx]
+
+    def ask(self) -> Steps[None]:
+        """Have workers run the tests that the last `find` lacked; raises what refuses a batch."""
+        if self._needed is not None:
+            (gaps, needed), self._needed = self._needed, None
+            at, conditions = np.fromiter(needed.values(), np.int64), [one[0] for one in needed]
+            start = gaps.start[at]
+            found = yield from self.conditions.first_satisfying(conditions, gaps.events, start, gaps.stop[at])
+            self._known.update(zip(needed, (found - start).tolist(), strict=True))
+
+    def forget(self) -> None:
+        """Free the answers."""
+        self._known = {}

@@ -1,0 +1,147 @@
+"""Looks up the `clear_when` of subscriptions, and has workers test it on some events of a publication."""
+
+from __future__ import annotations
+
+import time
+import weakref
+from collections.abc import Sequence
+from itertools import pairwise
+
+import msgspec
+import numpy as np
+
+from pubsub_cluster.base.arrays import I4, I8, U4
+from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
+from pubsub_cluster.base.tenants import tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.grouping import run_starts
+from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW
+from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
+from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.scheduling.worker_pool import Work
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.batch.payload import Payload
+from pubsub_cluster.protocol.batch.slicing import take_payload
+from pubsub_cluster.protocol.pushes import split_text
+from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.buffers.results import matches_of
+from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
+from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
+from pubsub_cluster.shm.catalogue.rows import could_match
+from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing
+
+# These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
+TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_000, 4
+
+
+class ClearWhenService:
+    """Runs the workers' tests. `running` has the outcome of each task, once it has one, by batch number."""
+
+    def __init__(self, registry: Registry, scheduler: Scheduler, carry_out: CarryOut) -> None:
+        self.registry, self._scheduler, self._carry_out = registry, scheduler, carry_out
+        self.running: dict[int, bytes | PubSubError | None] = {}
+        self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
+
+    def run(self, tests: ClearTests, publisher: str, now_us: int) -> Steps[I4]:
+        """Return a worker's answers, or raise its error."""
+        moment = self.registry.catalogue.counts(), self.registry.version, now_us
+        work = Work(tests, line=publisher, sharing=Sharing.CLUSTER)
+        number, instructions = self._scheduler.batch_accepted(moment, work, time.monotonic())
+        self.running[number] = None
+        self._carry_out(instructions)
+        yield lambda: self.running[number] is not None
+        outcome = self.running.pop(number)
+        if isinstance(outcome, PoisonBatchError):  # its remedy names a file that only matching writes
+            raise ClusterError("a worker died twice while testing `clear_when`", remedy="See the log.")
+        if isinstance(outcome, PubSubError):
+            raise outcome
+        return matches_of(outcome or b"", 1)[1]
+
+
+class PublishedConditions(msgspec.Struct):
+    """The `Conditions` of a publication, which was matched against this state of the catalogue."""
+
+    service: ClearWhenService
+    publication: Publication
+    catalogue: CatalogueReader
+    counts: CatalogueCounts
+    version: int
+    now_us: int
+    # The last answer of `of`. A decision that is made again must not meet new edits each time.
+    last: tuple[bytes, I4, list[bytes | None]] | None = None
+
+    @property
+    def exist(self) -> bool:
+        """Whether any subscription has a `clear_when`."""
+        return any(self.service.registry.details.clear_when.parts)
+
+    def of(self, handles: U4) -> tuple[I4, list[bytes | None]]:
+        """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
+        if self.last is None or self.last[0] != handles.tobytes():
+            self.last = handles.tobytes(), *self._look_up(handles)
+        return self.last[1:]
+
+    def _look_up(self, handles: U4) -> tuple[I4, list[bytes | None]]:
+        catalogue, columns, registry = self.catalogue, self.catalogue.columns, self.service.registry
+        index = self.service.indexes.setdefault(catalogue, HandleRows())
+        rows = index.last_rows(columns.handle[: self.counts.rows], handles)
+        rows[~could_match(columns, rows.clip(0), self.counts.windows, self.version, self.now_us)] = NO_ROW
+        active = (rows != NO_ROW).nonzero()[0]
+        offsets, text = catalogue.subscription_ids(rows[active])
+        names = split_text(offsets.tolist(), text)
+        # One that has been removed since has lost its condition.
+        present = registry.rows_of(names) if registry.version > self.version or registry.is_holding else None
+        conditions: list[bytes | None] = [None] * len(rows)
+        known, tenant = registry.details.clear_when, self.publication.tenant
+        for number, (at, name) in enumerate(zip(active.tolist(), names, strict=True)):
+            if tenant_of(name) != tenant or (present is not None and present[number] < 0):
+                rows[at] = NO_ROW
+            else:
+                conditions[at] = known.part_of(name).get(name)
+        return rows, conditions
+
+    def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
+        """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
+        publication, size = self.publication, len(events) + 1
+        used = (np.bincount(start, minlength=size) - np.bincount(stop, minlength=size)).cumsum().nonzero()[0]
+        start, stop, found = used.searchsorted(start), used.searchsorted(stop), np.full(len(start), NEVER)
+        event_bytes = 1 + publication.size_bytes // publication.form.event_count
+        step = min(TASK_EVENTS, 1 + TASK_SIZE_BYTES // event_bytes)
+        whole = Payload(dict(publication.form.batch), list(publication.buffers), {})
+        for low in range(0, len(used), step):
+            asked = ((found == NEVER) & (start < low + step) & (stop > low)).nonzero()[0]
+            if len(asked):
+                answers = yield from self._test(
+                    take_payload(whole, events[used[low : low + step]]),
+                    [conditions[at] for at in asked.tolist()],
+                    np.maximum(start[asked] - low, 0),
+                    np.minimum(stop[asked] - low, step),
+                )
+                found[asked] = np.where(answers < 0, NEVER, used[low + answers])
+        return found
+
+    def _test(self, events: Payload, conditions: list[bytes], start: I8, stop: I8) -> Steps[I4]:
+        """Do `first_satisfying` for a few events, in tasks of bounded work."""
+        weights, buffers, answers = stop - start, list(map(bytes, events.buffers)), []
+        for condition, at in {one: at for at, one in enumerate(conditions)}.items():
+            weights[at] += TESTS_PER_BYTE * len(condition)
+        for first, end in pairwise([*run_starts(weights.cumsum() // TASK_TESTS).tolist(), len(weights)]):
+            distinct: dict[bytes, int] = {}
+            numbers = [distinct.setdefault(one, len(distinct)) for one in conditions[first:end]]
+            ranges = start[first:end].tolist(), stop[first:end].tolist()
+            tests = ClearTests(events.header, buffers, list(distinct), numbers, *ranges)
+            try:
+                answers.append((yield from self.service.run(tests, self.publication.key[1], self.now_us)))
+            except PubSubError as error:
+                if (number := error.fields.pop(CONDITION_FIELD, None)) is not None:
+                    self._blame(error, tests.conditions[number])
+                raise
+        return np.concatenate(answers)
+
+    def _blame(self, error: PubSubError, condition: bytes) -> None:
+        assert self.last is not None
+        catalogue, row = self.catalogue, self.last[1].item(self.last[2].index(condition))
+        name = unqualified(catalogue.subscription_id(row))
+        owner = unqualified(catalogue.owner_name(catalogue.columns.owner.item(row)))
+        error.remedy = f"It was testing that of subscription {name!r}. {error.remedy}"
+        error.fields.update(subscription_id=name, subscription_owner=owner)

@@ -1,0 +1,258 @@
+"""`clear_when`, `notify_cleared`, `repeat` and compound keys in a running cluster."""
+
+import datetime
+import itertools
+import json
+import random
+import runpy
+from dataclasses import dataclass
+
+import pyarrow
+import pytest
+
+from pubsub_cluster import Client, Cluster, attr
+from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.protocol.health import health
+from tests.integration.test_alerts import ROOT, drain
+from tests.support.clusters import WAIT_S_MAX, next_generation
+from tests.support.news_model import NewsModel, message_of
+
+pytestmark = pytest.mark.cluster
+_tenants = (f"t{number}" for number in itertools.count())
+QUEUES = {
+    f"q{number}": key | cooldown | {"notify_cleared": notifies} | digest
+    for number, (key, cooldown, notifies, digest) in enumerate(
+        itertools.product(
+            [{"key": "k", "key_ttl_s": 20}, {"key": ["k", "j"]}],
+            [{}, {"cooldown_s": 7}, {"cooldown_s": 7, "repeat": True}],
+            [False, True],
+            [{}, {"digest_s": 1e-6}],
+        )
+    )
+}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(pin=False, shards=2, replicas=1, batch_deadline_s=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.data_dir, tenant=next(_tenants), timeout_s=WAIT_S_MAX) as client:
+        client.queue_put("q", key="k", notify_cleared=True)
+        yield client
+
+
+def told(client, name="q"):
+    return [(one.state, *one.ids, one.event.get("v")) for one in drain(client, name)]
+
+
+@dataclass
+class Rule:
+    version: int
+    above: int
+    below: int | None
+    enabled: bool = True
+
+    def ends(self, event):
+        return (self.below is None or event.get("v", 9) < self.below) if self.enabled else None
+
+
+def edit(client, rules, draw, step):
+    name, choice = draw.choice([*rules, f"r{step}"][:5]), draw.random()
+    if name not in rules or choice < 0.15:
+        rule = rules[name] = Rule(step, draw.randrange(1, 8), draw.choice([None, 1, 3, 6]))
+        text, clear_when = f"v > {rule.above} AND v != {100 + step}", rule.below and f"v < {rule.below}"
+        client.subscribe(text, id=name, owner=name, clear_when=clear_when, replace=True)
+    elif choice < 0.2:
+        client.unsubscribe(name)
+        del rules[name]
+    elif choice < 0.3 or not rules[name].enabled:
+        rules[name].enabled ^= True
+        client.update(name, enabled=rules[name].enabled)
+    elif choice < 0.4:
+        rules[name].below = draw.randrange(1, 6)
+        client.update(name, clear_when=f"v < {rules[name].below}")
+    elif choice < 0.5:
+        client.update(name, metadata={"step": step})
+
+
+def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
+    draw, numbers, rules, now_s = random.Random(27), itertools.count(), {}, 1_000
+    models = {name: NewsModel(**settings) for name, settings in QUEUES.items()}
+    last_told, last_news_s = {name: {} for name in QUEUES}, {name: {} for name in QUEUES}
+
+    def publish(events, kills=False):
+        events = [one | {"n": next(numbers)} for one in events]
+        for event, model in itertools.product(events, models.values()):
+            matched = {
+                id: one.version for id, one in rules.items() if one.enabled and event.get("v", 0) > one.above
+            }
+            model.take(
+                event, matched, now_s, lambda id, event=event: rules[id].ends(event) if id in rules else None
+            )
+        pending = client.publish_soon(events, at=now_s * 10**6)
+        if kills:  # the client resends it, whether or not it was stored
+            for _ in range(draw.choice([0, 1, 20])):
+                client.status()
+            cluster.kill()
+            cluster.start()
+        pending.result()
+
+    def receive():
+        for name, model in models.items():
+            items = drain(client, name)
+            assert sorted(message_of(one, *one.ids) for one in items) == model.drain(), QUEUES[name]
+            for one in items:
+                pair = model.key_of(one.event), *one.ids
+                assert one.state != "cleared" or last_told[name][pair] == "matched"
+                last_told[name][pair], last_news_s[name][pair] = one.state, one.matched_at // 10**6
+
+    with Cluster(pin=False, injected_clock=True) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        for name, settings in QUEUES.items():
+            client.queue_put(name, **settings)
+        for step in range(60):
+            edit(client, rules, draw, step)
+            if kills := step % 20 == 9:
+                client.queue_purge("q0")  # answered once all acknowledgements are stored
+            for _ in range(2):
+                now_s += draw.choice([0, 1, 1, 9])
+                things = [
+                    {"k": draw.choice([None, 1, 2, "x"]), "j": draw.randrange(2)}
+                    for _ in range(draw.randint(1, 6))
+                ]
+                publish(
+                    [one | ({"v": draw.randrange(10)} if draw.random() < 0.8 else {}) for one in things],
+                    kills,
+                )
+                kills = False
+            if step == 40:
+                next_generation(client)
+            receive()
+
+        # The owner's view, without the model: flapping within a cooldown, and then a lasting state.
+        final = [{"k": k, "j": 0, "v": v} for k, v in [(1, 9), (2, 0), ("x", 9)]]
+        began_s = now_s = now_s + 8
+        publish([one | {"v": v} for v in (0, 9, 0, 9) for one in final])
+        receive()
+        now_s += 8
+        publish(final)
+        receive()
+    active = [id for id, rule in rules.items() if rule.enabled]
+    assert active
+    for (name, model), event, id in itertools.product(models.items(), final, active):
+        pair = model.key_of(event), id
+        if model.notifies:
+            assert last_told[name][pair] == ("matched" if event["v"] else "cleared")
+        if event["v"]:
+            assert last_news_s[name][pair] >= (now_s if model.cooldown_s and not model.replaces else began_s)
+
+
+def test_one_event_clears_one_rule_and_matches_another(client):
+    client.queue_put("q", key="k", notify_cleared=True, include=["metadata"])
+    client.queue_put("plain")
+    client.subscribe("v > 8", id="warm", metadata={"to": "ann"})
+    client.subscribe("v < 0", id="cold")
+    assert client.publish([{"k": 1, "v": 9}, {"k": 1, "v": -1}]).match_count == 2
+    assert client.queue_waiting("q")[1].metadata == [{"to": "ann"}]
+    client.queue_put("q", key="k")
+    assert told(client) == [("matched", "warm", 9), ("cleared", "warm", -1), ("matched", "cold", -1)]
+    assert told(client, "plain") == [(None, "warm", 9), (None, "cold", -1)]
+
+
+@pytest.mark.parametrize("how", ["expiry", "pause", "owners"])
+def test_a_rule_that_cannot_match_is_not_cleared(client, how):
+    client.subscribe("v > 8", id="a")
+    client.publish({"k": 1, "v": 9})
+    client.update("a", enabled=how != "pause", valid_until="2020-01-01" if how == "expiry" else None)
+    client.queue_put("q", key="k", notify_cleared=True, owners=["bob" if how == "owners" else "default"])
+    client.publish([{"k": 1, "v": 25}, {"k": 1, "v": 1}])
+    client.update("a", enabled=True, valid_until=None)
+    client.queue_put("q", key="k", notify_cleared=True, owners=["default"])
+    client.publish({"k": 1, "v": 2})
+    assert told(client) == [("matched", "a", 9), ("cleared", "a", 2)]
+
+
+def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
+    client.queue_put("q", key="k", notify_cleared=True, digest_s=1e-6)
+    client.subscribe_many({"id": id, "expr": "v > 8"} for id in "ab")
+    for v in (9, 1, 10):
+        client.publish({"k": 1, "v": v})
+    client.unsubscribe("b")
+    client.update("a", "v > 20")
+    client.publish({"k": 1, "v": 11})
+    assert told(client) == [
+        (state, "a", v) for state, v in zip(["matched", "cleared"] * 2, (9, 1, 10, 11), strict=True)
+    ]
+
+
+@pytest.mark.parametrize(
+    "form", [list, pyarrow.Table.from_pylist, lambda rows: json.dumps(rows, default=datetime.date.isoformat)]
+)
+def test_a_condition_holds_where_the_same_rule_matches(client, form):
+    day = datetime.date(2026, 1, 1)
+    conditions = [
+        "t MATCHES '^o+k'",
+        "t CONTAINS WORDS 'fine'",
+        "v * 2 < 3",
+        "t IS NULL",
+        "ANY xs (@ = 2)",
+        attr("d") > day,
+    ]
+    events = [
+        {"k": 1, "v": 9 - at, "t": t, "xs": [at, 7], "d": day + datetime.timedelta(at - 5)}
+        for at, t in enumerate(["ok", "a", "b", "ook", None, "is fine", "c", "d", "e"])
+    ]
+    for at, condition in enumerate(conditions):
+        client.subscribe("v = 9", id=f"a{at}", clear_when=condition)
+        client.subscribe(condition, id=f"b{at}")
+    matches = client.publish(form(events), ids=True)
+    first = {f"a{id[1]}": at for at in range(8, 0, -1) for id in matches.ids_of(at)}
+    items = [one for one in drain(client, "q") if one.state == "cleared"]
+    assert {id: one.event_index for one in items for id in one.ids if id[0] == "a"} == first
+    assert len(first) == len(conditions)
+
+
+def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client):
+    client.subscribe_many({"id": n, "expr": "v > 9000", "clear_when": f"v < {n}"} for n in range(1, 600))
+    client.publish([{"k": k, "v": 9999} for k in range(16)])
+    drain(client, "q")
+    client.publish([{"k": k, "v": v} for v in range(600, -1, -12) for k in range(16)])
+    found = sorted((one.event["k"], int(id), one.event["v"]) for one in drain(client, "q") for id in one.ids)
+    assert found == [(k, n, (n - 1) // 12 * 12) for k in range(16) for n in range(1, 600)]
+
+
+def test_a_slow_condition_refuses_its_batch_and_is_named(client):
+    slow = " OR ".join(f"ANY xs (@ = {-n})" for n in range(1, 200))
+    client.subscribe("v > 8", id="quick", clear_when="v < 6")
+    client.subscribe("v > 8", id="slow", clear_when=slow)
+    client.publish({"k": 1, "v": 9})
+    with pytest.raises(LimitError, match=r"(?s)clear_when.*'slow'"):
+        client.publish([{"k": 1, "v": 1, "xs": [0] * 1_000}] * 50)
+    client.publish({"k": 1, "v": 2, "xs": [-1]})
+    assert told(client) == [("matched", "quick", "slow", 9), ("cleared", "quick", "slow", 2)]
+
+
+def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):
+    def is_said():
+        with cluster.client() as operator:
+            return any("lack the key" in one for one in health(operator.status()).problems)
+
+    client.queue_put("q", key="k,j", cooldown_s=3_600)
+    client.subscribe("v > 8")
+    client.publish([{"k": k, "j": 0, "v": 9} for k in range(4)])
+    assert len(drain(client, "q")) == 4 and is_said()
+    client.queue_put("q", key=["k", "j"])
+    assert not is_said()
+    client.publish([{"k": 1, "j": 0, "v": 9}] * 9_000 + [{"v": 9}])
+    assert not is_said()
+    client.publish([{"k": 1, "v": 9}] * 1_100)
+    assert is_said()
+
+
+def test_the_cold_room_example_gives_two_messages(capsys):
+    runpy.run_path(str(ROOT / "examples/cold_rooms.py"), run_name="__main__")
+    first, second = capsys.readouterr().out.splitlines()
+    assert "room 0 is too warm" in first and "room 0 is back to normal" in second
