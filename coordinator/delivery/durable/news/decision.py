@@ -28,10 +28,11 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     pair_identities,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.policies import Policies, seconds_of
+from pubsub_cluster.coordinator.steps import Steps
 
 NO_KEY = 0
 NO_OFFER = -1
-FindEnds = Callable[[Gaps], tuple[I8, I4]]
+FindEnds = Callable[[Gaps], Steps[tuple[I8, I4]]]
 """As `Endings.find`, but with `NO_ROW` where the queue is not to notify."""
 _HALF = np.uint64(32)
 
@@ -101,8 +102,8 @@ def decide(
     now_us: int,
     is_waiting: Callable[[U4, I8], Mask],
     find_ends: FindEnds,
-) -> Decision:
-    """Judge the offers of one tenant's publication.
+) -> Steps[Decision]:
+    """Judge the offers of one tenant's publication. It pauses only where `find_ends` does.
 
     `find` returns the remembered pairs of keys, and `keys` has each event's key or `NO_KEY`.
     ``is_waiting(queues, sequences)`` says which notifications can still be withdrawn.
@@ -154,7 +155,7 @@ def decide(
         own = np.concatenate((np.arange(before.size), pair))[asked]
         handles = (before.rule[own] >> _HALF).astype(np.uint32)
         gaps = Gaps(by_key, start[asked], stop[asked], before.key[own], handles, before.queue[own])
-        ends, rows = find_ends(gaps)
+        ends, rows = yield from find_ends(gaps)
         has_ended[asked] = ends != NEVER
     starts = has_ended[before.size - 1 : -1].copy()
     starts[heads] = has_ended[:count]

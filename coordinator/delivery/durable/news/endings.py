@@ -1,18 +1,19 @@
 """Finds the events that end matches, where `clear_when` or `notify_cleared` makes that a question.
 
 Only a thing that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
-only after matching: a decision that lacks a test raises `NeedsStepsError`, and is made again after `ask`.
+only after matching: a decision that lacks a test pauses, and its caller must `ask` before it goes on.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Result, Steps, at_once
 
 NEVER = NO_ROW = -1
 _Test = tuple[bytes, int, int, int]  # a condition, a key, and the first and the last event
@@ -59,7 +60,7 @@ class Endings:
         """Whether `ask` has something to do."""
         return self._needed is not None
 
-    def find(self, gaps: Gaps) -> tuple[I8, I4]:
+    def find(self, gaps: Gaps) -> Steps[tuple[I8, I4]]:
         """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
         handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
         rows, conditions = self.conditions.of(handles)
@@ -73,7 +74,7 @@ class Endings:
         known = self._known
         if needed := {one: at for one, at in zip(tests, asked.tolist(), strict=True) if one not in known}:
             self._needed = gaps, needed
-            raise NeedsStepsError
+            yield None
         offsets = np.fromiter(map(known.__getitem__, tests), np.int64, len(tests))
         ends[asked] = np.where(offsets < 0, NEVER, start + offsets)
         return ends, rows[rule_idx]
@@ -87,6 +88,10 @@ class Endings:
             found = yield from self.conditions.first_satisfying(conditions, gaps.events, start, gaps.stop[at])
             self._known.update(zip(needed, (found - start).tolist(), strict=True))
 
-    def forget(self) -> None:
-        """Free the answers."""
+    def finish(self, decision: Steps[Result]) -> Steps[Result]:
+        """Run a decision that will not be made again, and `ask` whenever it pauses."""
         self._known = {}
+        while True:
+            with contextlib.suppress(NeedsStepsError):
+                return at_once(decision)
+            yield from self.ask()

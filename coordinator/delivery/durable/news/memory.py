@@ -27,7 +27,7 @@ from pubsub_cluster.coordinator.delivery.durable.news.decision import (
     decide,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Gaps
+from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Endings, Gaps
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
@@ -41,7 +41,7 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
 from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Policies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
-from pubsub_cluster.coordinator.steps import NeedsStepsError
+from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps, at_once
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
@@ -63,6 +63,12 @@ class Plan(NamedTuple):
     origin: int
     offered: U4
     without_key: U4
+
+
+class _Paused(NamedTuple):
+    endings: Endings
+    state: tuple[Policies, int]
+    steps: Steps[Plan | None]
 
 
 class Change(NamedTuple):
@@ -103,6 +109,7 @@ class Memory:
         self.log_weight = 0.0
         self.origins = Origins()
         self._staged: dict[int, Change] = {}  # by record
+        self._paused: _Paused | None = None
         self._policies, self._revision = Policies(()), -1
 
     @property
@@ -141,8 +148,19 @@ class Memory:
     def plan(self, matched: Matched, intake: QueueIntake) -> Plan | None:
         """Decide which matches are news; None if no queue needs to see the publication.
 
-        Raises `NeedsStepsError` if much is remembered of its keys, or as `Endings.find`.
+        Raises `NeedsStepsError` if much is remembered of its keys, or if its `endings` have questions.
+        Once these are answered, another call goes on from there, unless anything has changed meanwhile.
         """
+        state, paused, self._paused = (self.policies, self.table.revision), self._paused, None
+        is_valid = paused and paused.endings is matched.endings and paused.state == state
+        steps = paused.steps if paused and is_valid else self._plan(matched, intake)
+        try:
+            return at_once(steps)
+        finally:
+            if matched.endings is not None and matched.endings.has_questions:
+                self._paused = _Paused(matched.endings, state, steps)
+
+    def _plan(self, matched: Matched, intake: QueueIntake) -> Steps[Plan | None]:
         policies, tenant = self.policies, tenant_of(matched.publisher)
         if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
             return None
@@ -160,11 +178,11 @@ class Memory:
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
         find = partial(self.table.find, count_max=AT_ONCE_PAIRS_MAX)
 
-        def find_ends(gaps: Gaps) -> tuple[I8, I4]:
+        def find_ends(gaps: Gaps) -> Steps[tuple[I8, I4]]:
             gaps = gaps._replace(events=gaps.events % event_count) if len(keys) > event_count else gaps
             return ends_of(gaps, matched, intake, policies, AT_ONCE_GAPS_MAX)
 
-        decision = decide(
+        decision = yield from decide(
             find, policies, number, keys, offers, matched.matched_at, self.is_waiting, find_ends
         )
         told = decision.is_news.nonzero()[0]
@@ -346,14 +364,14 @@ class Memory:
 
 def ends_of(
     gaps: Gaps, matched: Matched, intake: QueueIntake, policies: Policies, count_max: float = math.inf
-) -> tuple[I8, I4]:
+) -> Steps[tuple[I8, I4]]:
     """A `FindEnds` for gaps whose events are numbered as in the publication; raises `NeedsStepsError`."""
     endings, notifies = matched.endings, policies.notifies_cleared[policies.slots(gaps.queue)]
     if endings is None or not (endings.conditions.exist or notifies.any()):
         return gaps.start, np.full(len(gaps.start), NO_ROW, np.int32)
     if len(gaps.start) > count_max:
         raise NeedsStepsError
-    ends, rows = endings.find(gaps)
+    ends, rows = yield from endings.find(gaps)
     active, is_idle = (rows != NO_ROW).nonzero()[0], np.ones(len(rows), np.bool_)
     is_idle[active] = ~intake.takes(matched, gaps.queue[active], rows[active])
     # That a paused rule has no match says nothing about the thing, so its owner must not hear "cleared".

@@ -205,12 +205,14 @@ class PairTable:
     size : int
     counts : Counter of int
         By queue.
+    revision : int
+        Grows with every change.
     """
 
     def __init__(self) -> None:
         self._runs: list[_Run] = []
         self._merging: _Merge | None = None  # it is among the runs, right after its sources
-        self.size = 0
+        self.size = self.revision = 0
         self.counts: Counter[int] = Counter()
 
     def find(self, keys: U8, is_wanted: RuleTest | None = None, count_max: float = math.inf) -> Found:
@@ -244,7 +246,7 @@ class PairTable:
 
     def replace(self, found: Found, is_removed: Mask, added: Pairs) -> None:
         """Remove some of the pairs that were just found, and add those of `added` that are not blank."""
-        first = 0
+        first, self.revision = 0, self.revision + 1
         for run, places in found.places:
             run.queue[places[is_removed[first : first + len(places)]]] = REMOVED
             first += len(places)

@@ -7,11 +7,10 @@ The table changes only after the commit, so nothing ever has to be taken back.
 
 from __future__ import annotations
 
-import contextlib
 import time
 from array import array
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import islice, zip_longest
 from typing import NamedTuple
@@ -37,7 +36,7 @@ from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
     sorted_into,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
+from pubsub_cluster.coordinator.steps import Steps
 
 OFFER_SIZE_BYTES = 150  # while `decide` runs
 NEWS_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
@@ -133,8 +132,7 @@ class StormNews:
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        attempt = partial(
-            decide,
+        steps = decide(
             partial(memory.table.find, is_wanted=_rules_of(bucket)),
             policies,
             policies.tenant_numbers[self._tenant],
@@ -144,7 +142,7 @@ class StormNews:
             memory.is_waiting,
             lambda gaps: ends_of(gaps._replace(events=events[gaps.events]), matched, self._intake, policies),
         )
-        decision = yield from self._with_answers(attempt)
+        decision = yield from steps if matched.endings is None else matched.endings.finish(steps)
         is_kept = memory.within_limit(decision, self._added)
         for name, queues in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
             self._figures.update({(name, number): count for number, count in counts_by_queue(queues)})
@@ -161,15 +159,6 @@ class StormNews:
             self._queue.frombytes(cleared.queue.tobytes())
             self._cleared_event.frombytes(events[cleared.event].astype(np.int32).tobytes())
             self._cleared_row.frombytes(cleared.row.tobytes())
-
-    def _with_answers(self, attempt: Callable[[], Decision]) -> Steps[Decision]:
-        if (endings := self._matched.endings) is None:
-            return attempt()
-        endings.forget()
-        while True:
-            with contextlib.suppress(NeedsStepsError):
-                return attempt()
-            yield from endings.ask()
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after

@@ -283,6 +283,24 @@ def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path,
         assert (1, 0) in site.drain("q")
 
 
+def test_a_decision_that_waited_for_a_worker_sees_a_failed_write(tmp_path, monkeypatch):
+    def failing(*_):
+        raise sqlite3.OperationalError("disk I/O error")
+
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k", notify_cleared=True)
+        matched = site.publication([event(1, "x") | {"stays": [5]}, event(2, "x", 5)])
+        with monkeypatch.context() as patch:
+            patch.setattr(outbox_store, "_write", failing)
+            site.stage([event(0, "x", 5)])
+            with pytest.raises(NeedsStepsError):
+                site.driver.service.keep(matched)
+            site.wait()
+        at_once(matched.endings.ask())
+        site.driver.service.keep(matched)
+        assert site.drain("q") == [(2, 5)]
+
+
 def test_updates_do_not_put_a_digest_off(tmp_path):
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1_000)
