@@ -183,6 +183,8 @@ class MaintenanceService:
             remove_cache(data_dir)
             raise CacheRemovedError from error
         check_stored(self.config, registry)
+        if self.snapshot_version:
+            registry.check_conditions(go_on)
         registry.start_at(max(store.end.version, registry.version), store.end.handle + 1)
         add_checksums(data_dir)
         self._needs_check = bool(registry.version)

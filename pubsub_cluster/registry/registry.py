@@ -15,11 +15,12 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.errors import PubSubError, StartError, UnknownIdError
+from pubsub_cluster.base.errors import CallerError, PubSubError, StartError, UnknownIdError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, MARK, Scope, qualified, tenant_key, tenant_of
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.names import check_name
+from pubsub_cluster.language.record import about_clear_when
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form, owned_form
 from pubsub_cluster.protocol.messages import Op
@@ -590,6 +591,16 @@ class Registry:
             ) from error
         self.version = self.staging.next_version - 1
         self.staging.forget(self.version)
+
+    def check_conditions(self, go_on: Callable[[], bool]) -> None:
+        """Raise `StartError` if a ``clear_when`` does not compile. A snapshot has them only as written."""
+        for number, (condition, names) in enumerate(self.details.ids_by_condition().items()):
+            if number % REPLAY_GROUP == 0 and not go_on():
+                return
+            try:
+                self.staging.expressions.form_of(condition)
+            except CallerError as error:
+                raise _cannot_take_over(names[0], about_clear_when(error)) from error
 
     def _changed_again(self, changes: Iterable[Change]) -> dict[str, int]:
         """Advance the version and handle counters; return the last version of each id changed again."""

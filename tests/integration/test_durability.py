@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from pubsub_cluster import Client, Cluster
-from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from tests.support.clusters import wait_until
@@ -27,6 +28,24 @@ def matched(client: Client, value: int) -> int:
 
 def snapshot_version(client: Client) -> int:
     return int(client.status()["durable"]["snapshot_version"])
+
+
+def test_clear_when_is_recovered_unless_the_limits_forbid_it(tmp_data_dir: Path) -> None:
+    data_dir, backup, condition = tmp_data_dir / "data", tmp_data_dir / "backup", f"x IN {tuple(range(50))}"
+    cluster = Cluster(data_dir)
+    with cluster, cluster.client() as client:
+        client.subscribe("x > 80", id="a", clear_when=condition)
+        cluster.kill()
+        cluster.start()
+        assert client.describe("a", expression=True)["clear_when"] == condition
+        client.backup(backup)
+        client.update("a", clear_when=None)
+        client.restore(backup)
+        assert snapshot_version(client) > 0
+        assert client.describe("a", expression=True)["clear_when"] == condition
+    limits = Limits(nodes_per_subscription_max=10)
+    with pytest.raises(StartError, match="in `clear_when`"), Cluster(data_dir, limits=limits):
+        pass
 
 
 def test_subscriptions_are_recovered_from_snapshot_and_backup(tmp_data_dir: Path) -> None:

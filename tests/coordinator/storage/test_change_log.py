@@ -120,16 +120,20 @@ def test_another_format_is_refused(tmp_path: Path) -> None:
         ChangeLog(tmp_path, "full")
 
 
-def test_log_of_format_4_opens_with_its_subscriptions_enabled_and_in_no_set(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("version", "field_count"), [("4", 9), ("5", 11)])
+def test_an_older_log_opens_with_the_defaults_of_later_fields(
+    tmp_path: Path, version: str, field_count: int
+) -> None:
     ChangeLog(tmp_path, "full").close()
     with contextlib.closing(sqlite3.connect(tmp_path / STORE_FILE)) as connection:
         with connection:
-            connection.execute("UPDATE meta SET value = '4' WHERE key = 'format'")
+            connection.execute("UPDATE meta SET value = ? WHERE key = 'format'", (version,))
             insert_rows(
-                connection, [Row(1, 1, msgspec.msgpack.encode([msgspec.structs.astuple(change(1))[:9]]))]
+                connection,
+                [Row(1, 1, msgspec.msgpack.encode([msgspec.structs.astuple(change(1))[:field_count]]))],
             )
         with contextlib.closing(ChangeLog(tmp_path, "full")) as store:
-            assert [(one.version, one.enabled, one.member) for one in store.replay()] == [(1, True, None)]
+            assert list(store.replay()) == [change(1)]
         assert connection.execute("SELECT value FROM meta WHERE key = 'format'").fetchone() == ("6",)
 
 
