@@ -21,7 +21,18 @@ if TYPE_CHECKING:
 
     from pubsub_cluster.client import Client
 
-LINE_KEYS = ("id", "owner", "dialect", "expr", "valid_from", "valid_until", "metadata", "enabled", "set")
+LINE_KEYS = (
+    "id",
+    "owner",
+    "dialect",
+    "expr",
+    "clear_when",
+    "valid_from",
+    "valid_until",
+    "metadata",
+    "enabled",
+    "set",
+)
 
 
 @click.command("list")
@@ -44,10 +55,10 @@ def list_(
     """Print subscriptions, one per line.
 
     Lists all subscriptions, oldest first, or those with the given ids. With or without --json, each line is
-    a JSON object that `load` accepts: id, owner, dialect, expr (as written), valid_from and valid_until
-    (microseconds since the epoch), metadata, and enabled if it is false. A member of a set has set and
-    enabled. Unset fields are omitted. An unknown id is reported on standard error, with --json also as an
-    object with "id" and "error", and the exit code is 1.
+    a JSON object that `load` accepts: id, owner, dialect, expr and clear_when (as written), valid_from and
+    valid_until (microseconds since the epoch), metadata, and enabled if it is false. A member of a set has
+    set and enabled. Unset fields are omitted. An unknown id is reported on standard error, with --json also
+    as an object with "id" and "error", and the exit code is 1.
 
     Concurrent changes may or may not appear. Use `backup` for a consistent snapshot.
 
@@ -97,7 +108,7 @@ def described(client: Client, ids: Iterable[str]) -> Iterator[list[tuple[str, di
 
 def line_of(description: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of an output line, omitting the handle and unset values."""
-    fields = description | item_fields(description["expr"])
+    fields = description | item_fields(description["expr"], description.get("clear_when"))
     if fields["enabled"] and fields.get("set") is None:  # all readers accept `set` if it comes with `enabled`
         del fields["enabled"]
     return {key: fields[key] for key in LINE_KEYS if fields.get(key) is not None}

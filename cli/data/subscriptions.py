@@ -18,6 +18,7 @@ from pubsub_cluster.cli.common import (
 )
 from pubsub_cluster.cli.inputs import dialect_option, print_note
 from pubsub_cluster.cli.output.render import counted, printable
+from pubsub_cluster.language.record import about_clear_when
 from pubsub_cluster.language.timestamps import parse_timestamp
 from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
 
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 @click.option("--metadata", metavar="JSON", help="A JSON object to store with the subscription.")
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
+@click.option("--clear-when", metavar="EXPRESSION", help="For keyed queues: when a thing is back to normal.")
 @click.option("--paused", is_flag=True, help="Create it paused (see `resume`).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
               show_default=True, help="Maximum number of matching retained events to print.")  # fmt: skip
@@ -52,6 +54,7 @@ def subscribe(
     paused: bool,
     retained: int,
     as_json: bool,
+    clear_when: str | None = None,
 ) -> None:
     """Add a subscription.
 
@@ -77,6 +80,7 @@ def subscribe(
             valid_until=parse_timestamp("--valid-until", valid_until),
             metadata=stored,
             enabled=not paused,
+            clear_when=None if clear_when is None else _parse_condition(clear_when, dialect),
             retained=retained,
         )
     _print_made("Subscribed", made, as_json)
@@ -91,6 +95,7 @@ def subscribe(
 )
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive); `none` clears it.")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive); `none` clears it.")
+@click.option("--clear-when", metavar="EXPRESSION", help="When a thing is back to normal; `none` removes it.")
 @cluster_options
 @json_option
 def update(
@@ -102,8 +107,9 @@ def update(
     valid_from: str | None,
     valid_until: str | None,
     as_json: bool,
+    clear_when: str | None = None,
 ) -> None:
-    """Change the expression, metadata or validity of a subscription.
+    """Change the expressions, metadata or validity of a subscription.
 
     The update is atomic: each event sees either the old or the new version. The owner and the handle are
     unchanged, as is whatever you omit. EXPRESSION and timestamps are as for `subscribe`.
@@ -121,9 +127,11 @@ def update(
     }
     if metadata is not None:
         given["metadata"] = None if metadata == "none" else _parse_metadata(metadata)
+    if clear_when is not None:
+        given["clear_when"] = None if clear_when == "none" else _parse_condition(clear_when, dialect)
     if expression is not None:
         given["expression"] = parse_expression(expression, dialect)
-    elif dialect or not given:
+    elif (dialect and clear_when is None) or not given:
         raise click.UsageError("Missing argument 'EXPRESSION'.")
     with connect() as client:
         made = client.update(subscription_id, **given)
@@ -164,6 +172,13 @@ def resume(connect: Callable[[], Client], ids: tuple[str, ...], as_json: bool) -
     with connect() as client:
         results = client.update_many([{"id": name, "enabled": True} for name in ids])
     _print_results(ids, results, "resumed", "Resumed", as_json)
+
+
+def _parse_condition(text: str, dialect: str | None) -> Any:
+    try:
+        return parse_expression(text, dialect)
+    except CallerError as error:
+        raise about_clear_when(error) from None
 
 
 def _parse_metadata(text: str) -> dict[str, Any]:

@@ -162,6 +162,7 @@ def _read_candidates(
     from pubsub_cluster.language.record import record_of
     from pubsub_cluster.preview.run import Candidate
     from pubsub_cluster.readers import BadLine, SubscriptionReader
+    from pubsub_cluster.registry.clear_conditions import check_condition
 
     if not _is_file(subjects[0]):
         note_unused_parameters(event_options)
@@ -191,7 +192,9 @@ def _read_candidates(
             if record.metadata is not None:
                 origin["metadata"] = item["metadata"]
             window = record.valid_from, record.valid_until
-            found.append((origin, Candidate(expression_json(item["expr"]), schema, limits, window)))
+            candidate = Candidate(expression_json(item["expr"]), schema, limits, window)
+            candidate.findings = [*candidate.findings, *check_condition(record.clear_when, schema, limits)]
+            found.append((origin, candidate))
             ids.add(record.id)
         except CallerError as error:
             reader.bad(BadLine(block.file, number, error, block.path))

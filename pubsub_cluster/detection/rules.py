@@ -34,6 +34,7 @@ from pubsub_cluster.readers.containers import UNREADABLE
 from pubsub_cluster.readers.csv_dialect import SAMPLE_SIZE_BYTES
 from pubsub_cluster.readers.encodings import detect_encoding
 from pubsub_cluster.readers.rules.file_kinds import YAML_SUFFIXES, is_sigma_text
+from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.sigma_rules.events import Normaliser
 from pubsub_cluster.sigma_rules.logsources import LogSource, default_logsources
 
@@ -310,6 +311,7 @@ def _subscription_book(
 
     known: set[str] = set()
     compiler, linter = ExpressionReader(schema, limits), Linter(schema)
+    conditions = ClearConditions(linter)
     reader = SubscriptionReader(
         paths, on_bad=on_bad, on_note=on_note, dialect=dialect, event_options=event_options
     )
@@ -322,6 +324,7 @@ def _subscription_book(
             tree = expression_from_any(expression, limits, schema)
             rule_id = str(item.get("id") or where)
             record, findings = _record(item, limits)
+            findings += conditions.check(record.clear_when, compiler.form_of)
             window = record.valid_from, record.valid_until
             if rule_id in known:
                 raise ExpressionError("a rule with this id already exists", seen=rule_id)

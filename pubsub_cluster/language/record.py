@@ -202,9 +202,13 @@ def record_of(item: Any, limits: Limits) -> Record:
 
 def _encoded_condition(value: Any) -> bytes:
     try:
-        return orjson.dumps(value) if type(value) is orjson.Fragment else msgspec.json.encode(value)
+        data = orjson.dumps(value) if type(value) is orjson.Fragment else msgspec.json.encode(value)
     except (TypeError, ValueError, RecursionError) as error:
         raise about_clear_when(ExpressionError("it cannot be encoded as JSON", seen=str(error))) from None
+    if not data.lstrip().startswith((b'"', b"{")):  # in a table's cell, `false` would pass for the text form
+        seen, remedy = data.decode(errors="replace"), "Give null for none."
+        raise about_clear_when(ExpressionError("expected text or a JSON object", seen=seen, remedy=remedy))
+    return data
 
 
 def about_clear_when(error: CallerError) -> CallerError:

@@ -123,6 +123,7 @@ def saved_rules(facts: dict[str, Any], groups: Iterable[list[Change]]) -> Rules:
             "valid_until": one.valid_until,
             "metadata": one.metadata and one.metadata.decode(),
             "enabled": one.enabled,
+            "clear_when": one.clear_when and one.clear_when.decode(),
             "handle": one.handle,
         }
         for group in groups

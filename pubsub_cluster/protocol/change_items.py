@@ -41,7 +41,7 @@ class ChangeItem(msgspec.Struct, forbid_unknown_fields=True, gc=False):
 
     def body(self) -> dict[str, Any]:
         """Return the members that are given; the expressions as they came."""
-        body = {"expr": self.expr}
+        body: dict[str, Any] = {"expr": self.expr}
         # Unrolled for speed: this runs for every line of a bulk load.
         if self.id is not msgspec.UNSET:
             body["id"] = self.id

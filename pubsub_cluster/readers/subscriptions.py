@@ -13,7 +13,7 @@ from typing import IO, Any, TypeAlias
 
 from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError, PubSubError, WindowError
-from pubsub_cluster.language.dialects import check_dialect
+from pubsub_cluster.language.dialects import EXPRESSION_KEYS, check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete, is_export
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS
 from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
@@ -358,9 +358,10 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool, is_workbook: bo
         raise ExpressionError(
             "the row has no expression", seen=[*item, *extra], remedy="Put it in a column named expr."
         )
-    expression = item["expr"]
-    if isinstance(expression, str) and expression.startswith("{") and not item.get("dialect", dialect):
-        item["expr"] = parse_line(expression.encode())
+    for key in EXPRESSION_KEYS:
+        expression = item.get(key)
+        if isinstance(expression, str) and expression.startswith("{") and not item.get("dialect", dialect):
+            item[key] = parse_line(expression.encode())
     if extra and isinstance(metadata := item.get("metadata", {}), dict):
         item["metadata"] = extra | metadata
     return encode_record(item)

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.record import DEFAULT_OWNER, IN_CLEAR_WHEN, about_clear_when
-from pubsub_cluster.language.subscription import Form, owned_form
+from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.language.subscription import Form, compile_within_budget, owned_form
 
 KEPT_MAX, KEPT_SIZE_BYTES_MAX = 4_096, 4 << 20
 
@@ -45,3 +47,12 @@ class ClearConditions:
         # The last one stays whatever its size, so that its answer does not compile it again.
         self._valid.add(None, key, found, min(len(condition), KEPT_SIZE_BYTES_MAX))
         return found
+
+
+def check_condition(condition: bytes | None, schema: Schema, limits: Limits) -> tuple[Finding, ...]:
+    """Do what `ClearConditions.check` does, for a preview of one subscription."""
+    if condition is None:
+        return ()
+    return ClearConditions(Linter(schema)).check(
+        condition, lambda one: compile_within_budget(one, schema, limits)
+    )

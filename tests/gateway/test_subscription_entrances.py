@@ -10,7 +10,7 @@ from types import MappingProxyType
 import numpy as np
 import pytest
 
-from pubsub_cluster import AsyncClient, Engine, PubSubError
+from pubsub_cluster import AsyncClient, Engine, PubSubError, attr
 from tests.cli.rules.test_check import run
 from tests.support.gateways import tenant_client
 from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, VALID, stored_fields
@@ -18,7 +18,7 @@ from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, V
 pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
 
 ITEMS = VALID | INVALID
-KEYWORDS = {"id", "dialect", "owner", "valid_from", "valid_until", "metadata", "enabled"}
+KEYWORDS = {"id", "dialect", "owner", "valid_from", "valid_until", "metadata", "enabled", "clear_when"}
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ def test_python_values_are_converted_alike(target):
     for id, valid_from in ((np.int64(7), moment), (key, date(2020, 1, 1)), (np.str_("x"), np.int64(since))):
         fields = {"id": id, "owner": id, "valid_from": valid_from, "metadata": MappingProxyType({"a": 1})}
         expected = {"expr": "x = 1", "owner": str(id), "valid_from": since, "valid_until": None}
-        expected |= {"metadata": {"a": 1}, "enabled": True}
+        expected |= {"metadata": {"a": 1}, "enabled": True, "clear_when": None}
         for call in (subscribe_with_keywords, lambda target, item: target.subscribe_many([item])):
             call(target, {"expr": "x = 1", **fields})
             assert stored_in(target) == {str(id): expected}
@@ -231,9 +231,82 @@ def test_whatever_is_accepted_can_be_matched_explained_verified_and_backed_up(
         assert stored_in(copy) == STORED
 
 
+def condition_of(target, id="a"):
+    return target.describe(id, expression=True).get("clear_when", "absent")
+
+
+def test_clear_when_is_updated_by_itself(target):
+    target.subscribe_many([{"id": "a", "expr": "x > 8", "clear_when": attr("x") < 6}])
+    target.update("a", enabled=False)
+    assert condition_of(target) == {"attr": "x", "op": "<", "value": 6}
+    target.update("a", clear_when="x < 5", dialect="sql")
+    for invalid in ("x <", object(), {"attr": "x", "op": "<", "value": float("nan")}):
+        with pytest.raises(PubSubError, match="in `clear_when`"):
+            target.update("a", clear_when=invalid)
+    assert condition_of(target) == {"dialect": "sql", "filter": "x < 5"}
+    target.update("a", clear_when=None)
+    assert condition_of(target) == "absent"
+
+
+def test_an_expression_and_a_clear_when_may_both_need_the_compiler(client):
+    long = [f"x IN {tuple(range(first, 1_200))}" for first in range(3)]
+    items = [{"id": id, "expr": long[0], "clear_when": one} for id, one in zip("ab", long[1:], strict=True)]
+    client.subscribe_many(items[:1])
+    client.apply("all", items[1:])
+    assert [condition_of(client, id) for id in "ab"] == long[1:]
+    client.apply("all", [{"id": "b", "expr": "x = 1"}])
+    assert condition_of(client, "b") == "absent"
+
+
+def test_a_large_set_stores_and_lints_clear_when(client):
+    rule = {"expr": "x = 1", "clear_when": "x < 1 AND x > 2"}
+    assert len(client.apply("all", [rule | {"id": number} for number in range(300)]).warnings) == 300
+    assert condition_of(client, "299") == rule["clear_when"]
+
+
+def test_clear_when_in_commands_and_tables(served, tenant, client, tmp_path):
+    cluster, table = ("--data", served.data_dir, "--tenant", tenant), tmp_path / "rules.csv"
+    run("subscribe", "x > 8", "--id", "a", "--clear-when", "x < 6", *cluster)
+    assert condition_of(client) == "x < 6"
+    run("update", "a", "--clear-when", "x < 5", "--dialect", "sql", *cluster)
+    assert condition_of(client) == {"dialect": "sql", "filter": "x < 5"}
+    run("update", "a", "--clear-when", "none", *cluster)
+    table.write_text('id;expr;Clear when\nb;x > 8;x < 6\nc;x > 8;\nd;x > 8;{"attr":"x","op":"<","value":6}\n')
+    run("load", table, *cluster)
+    expected = ["absent", "x < 6", "absent", {"attr": "x", "op": "<", "value": 6}]
+    assert [condition_of(client, id) for id in "abcd"] == expected
+
+
+@pytest.mark.parametrize("id", [name for name in VALID if name.startswith("clear_when")])
+def test_clear_when_survives_http_and_the_console(http, client, id):
+    client.subscribe_many([VALID[id]])
+    path = f"/v1/subscriptions/{id}"
+    http.put(path, json=http.get(path).json()).raise_for_status()
+    http.patch(path, json={"enabled": True}).raise_for_status()
+    draft = http.get("/console/draft", params={"id": id}).json()
+    http.put("/console/draft", json=draft).raise_for_status()
+    assert stored_in(client) == {id: STORED[id]}
+    assert http.get("/console/search").json()["items"][0]["clear_when"]
+    http.patch(path, json={"expr": "bike", "dialect": "search"}).raise_for_status()
+    assert condition_of(client, id) == STORED[id]["clear_when"]
+    assert "clear_when" not in http.patch(path, json={"clear_when": None}).raise_for_status().json()
+    assert condition_of(client, id) == "absent"
+
+
+def test_the_console_previews_saves_and_removes_clear_when(http, client):
+    draft = {"id": "a", "text": "x = 1", "clear_when": "x < 1 AND x > 2"}
+    assert "clear_when" in http.post("/console/preview", json=draft).json()["warnings"][0]["message"]
+    assert "clear_when" in http.post("/console/preview", json=draft | {"clear_when": "x <"}).json()["detail"]
+    http.post("/console/draft", json=draft).raise_for_status()
+    assert condition_of(client) == draft["clear_when"]
+    http.put("/console/draft", json=draft | {"clear_when": " "}).raise_for_status()
+    assert condition_of(client) == "absent"
+
+
 def test_replace_agrees_with_a_dictionary(target):
     rng, model = Random(8), {}
     choices = {"owner": "ab", "metadata": [{"a": 1}, {"b": 2}], "enabled": [False], "valid_from": [1, 2]}
+    choices["clear_when"] = ["x = 3", "x = 4"]
     for _ in range(25):
         items = [
             {"id": rng.choice("pqrstuvw"), "expr": rng.choice(("x = 1", "x = 2", "x ="))}

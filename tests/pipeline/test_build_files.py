@@ -173,6 +173,7 @@ def test_change_files_hold_the_input_rows(found: Any, size: int, tmp_path_factor
             "metadata": row["metadata"] and row["metadata"].replace(" ", "").encode(),
             "enabled": True,
             "member": None,
+            "clear_when": None,
         }
         for number, row in enumerate(by_id, start=1)
     ]

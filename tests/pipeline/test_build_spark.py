@@ -177,6 +177,7 @@ def test_build_accepts_the_same_lines_as_load() -> None:
         "valid_until": None,
         "metadata": '{"n":1}',
         "enabled": True,
+        "clear_when": None,
         "file": None,
     }
     named = [row_of_line(b"a = 1")["id"], row_of_line(b" a = 1\n")["id"], row_of_line(b"a = 2")["id"]]

@@ -56,6 +56,35 @@ def test_build_and_prepare_read_each_column_type_alike(spark, tmp_path, far_from
     }
 
 
+def test_clear_when_is_read_in_the_dialect_of_its_row(spark, tmp_path):
+    from pubsub_cluster.pipeline.build.job import build
+    from pubsub_cluster.pipeline.io.positions import FILE, ROW
+    from pubsub_cluster.pipeline.prepare.subscriptions import SubscriptionPreparer
+    from pubsub_cluster.shm.files.layout_folder import map_changes
+
+    table = spark.sql(
+        f"SELECT *, 'x = 1' expr, 'f' `{FILE}`, 1L `{ROW}` FROM VALUES ('a', null, 'x < 1'), "
+        "('b', 'sql', 'x < 1'), ('c', 'sql', null), ('d', 'sql', ' '), ('e', null, '') "
+        "t(id, dialect, clear_when)"
+    )
+    expected = {"a": b'"x < 1"', "b": b'{"dialect":"sql","filter":"x < 1"}'}
+    cells = [*expected.values(), None, None, None]
+    [batch] = table.toArrow().combine_chunks().to_batches()
+    prepared = SubscriptionPreparer(EMPTY_SCHEMA).rows(batch)
+    assert prepared["id"].to_pylist() == list("abcde")
+    assert prepared["clear_when"].cast("binary").to_pylist() == cells
+    made = build(table, tmp_path / "layout")
+    assert [one.clear_when for one in changes_in(made)] == cells
+    stored = [map_changes(made.folder / one.file).details.clear_when for one in made.changes]
+    assert {name: text for one in stored for name, text in one.items()} == expected
+
+
+def test_a_row_without_an_id_keeps_the_id_of_the_releases(spark):
+    from pubsub_cluster.pipeline.rules.sources import _frame_rules
+
+    assert _frame_rules(spark.sql("SELECT 'x = 1' expr")).rows[0]["id"] == "dac3f625fe8bf1da110d6988"
+
+
 def test_refusals_never_replace_the_active_generation_by_an_empty_one(spark, tmp_path):
     from pubsub_cluster.pipeline.build.job import build
 

@@ -18,6 +18,7 @@ LINES = [json.dumps(item).encode() for item in ITEMS.values()]
 
 def fields_of(row):
     fields = {name: row[name] for name in ("valid_from", "valid_until", "enabled")}
+    fields["clear_when"] = json.loads(row["clear_when"] or "null")
     return fields | {"owner": row["owner"] or "default", "metadata": json.loads(row["metadata"] or "null")}
 
 

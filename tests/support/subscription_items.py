@@ -3,7 +3,7 @@
 EVENT = {"x": 1, "b": 2}
 YEAR_2020_US, YEAR_2099_US = 1_577_836_800 * 10**6, 4_070_908_800 * 10**6
 _DEFAULTS = {"expr": "x = 1", "owner": "default", "valid_from": None, "valid_until": None}
-_DEFAULTS |= {"metadata": None, "enabled": True}
+_DEFAULTS |= {"metadata": None, "enabled": True, "clear_when": None}
 _NATIVE = {"attr": "x", "op": "=", "value": 1}
 _SELECTOR = {"dialect": "sql", "filter": "b = 2"}
 _WITH_NULL = {"dialect": "eventbridge", "filter": {"b": [None]}}
@@ -35,6 +35,17 @@ _VALID = {
     "filter in and": ({"expr": {"and": [_NATIVE, _SELECTOR]}},) * 2,
     "filter in or": ({"expr": {"or": [_WITH_NULL, _SELECTOR]}},) * 2,
     "filter in not": ({"expr": {"not": _WITH_NULL}},) * 2,
+    "clear_when": ({"clear_when": "x < 1"},) * 2,
+    "clear_when in JSON form": ({"clear_when": _NATIVE},) * 2,
+    "clear_when in the dialect": (
+        {"expr": "b = 2", "clear_when": "b = 2", "dialect": "sql"},
+        {"expr": _SELECTOR, "clear_when": _SELECTOR},
+    ),
+    "clear_when in another dialect": (
+        {"expr": "b = 2", "clear_when": _WITH_NULL, "dialect": "sql"},
+        {"expr": _SELECTOR, "clear_when": _WITH_NULL},
+    ),
+    "clear_when in no dialect": ({"expr": _SELECTOR, "clear_when": "x < 1"},) * 2,
 }
 _INVALID = {
     **{f"id {kind}": {"id": value} for kind, value in (("list", ["c"]), ("true", True), ("float", 1.5))},
@@ -62,6 +73,11 @@ _INVALID = {
     "revision condition": {"if_revision": 1},
     "unknown dialect": {"dialect": "xpath"},
     "syntax": {"expr": "x ="},
+    "clear_when syntax": {"clear_when": "x <"},
+    "clear_when empty": {"clear_when": ""},
+    "clear_when false": {"clear_when": False},
+    "clear_when list": {"clear_when": ["x < 1"]},
+    "clear_when operator": {"clear_when": _NATIVE | {"op": "about"}},
     "null expression": {"expr": None},
     "number expression": {"expr": 5},
     "list expression": {"expr": ["x = 1"]},

@@ -12,7 +12,7 @@ interface Spellings {
   length: number | undefined;
 }
 
-/** An enumerable member of `expr` and `metadata`, so that `{ ...rule.metadata, seen: true }` copies it. */
+/** An enumerable member of expressions and `metadata`, so that `{ ...rule.metadata, seen: true }` copies it. */
 const SPELLINGS = Symbol.for("pubsub-cluster.numbers");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const EXACT_DIGITS_MAX = 15;
@@ -27,7 +27,7 @@ export function parseRules(text: string): unknown {
   if (marked.length === text.length) return body;
   const copies = rulesOf(JSON.parse(marked) as Container);
   for (const [index, rule] of rulesOf(body).entries()) {
-    for (const name of ["expr", "metadata"]) {
+    for (const name of ["expr", "clear_when", "metadata"]) {
       const [value, found] = [rule[name], spellingOf(rule[name], copies[index]?.[name])];
       if (isContainer(value) && typeof found === "object") value[SPELLINGS] = found;
     }

@@ -6,6 +6,7 @@ const RESULT_ONLY = new Set(["etag", "warnings", "handle", "revision", "set", "s
 /** Returns a rule as the gateway takes it, even if it is a result of this client. */
 export function sendable(rule: Rule): object {
   refuseRounded("expr", rule.expr);
+  refuseRounded("clear_when", rule.clear_when);
   // New metadata may hold any number. That of a result must not lose digits on its way back.
   if ("revision" in rule) refuseRounded("metadata", rule.metadata);
   const fields = Object.fromEntries(Object.entries(rule).filter(([name]) => !RESULT_ONLY.has(name)));

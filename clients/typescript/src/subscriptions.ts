@@ -43,6 +43,7 @@ export class Subscriptions {
   /** Changes the given fields. Null clears one, and `metadata` is merged in the same way. */
   async patch(id: string, changes: Body<"patch_subscription">, options: Change = {}) {
     refuseRounded("expr", changes.expr);
+    refuseRounded("clear_when", changes.clear_when);
     const call = { ...conditional(options), body: changes };
     return tagged((await this.#transport.change<Reply<"patch_subscription">>("PATCH", path(id), call)).body);
   }

@@ -13,6 +13,10 @@ Expression = Annotated[
     str | dict[str, Any], Field(description="Text or JSON form.", examples=["price > 100"])
 ]
 Dialect = Annotated[str | None, Field(description=f"The language of `expr`: {', '.join(DIALECTS)}.")]
+ClearWhen = Annotated[
+    str | dict[str, Any] | None,
+    Field(description="For keyed queues: when a thing is back to normal. `dialect` applies to it too."),
+]
 Time = Annotated[int | str | None, Field(description="RFC 3339, a date, or microseconds since the epoch.")]
 _IGNORED = Field(description="Ignored, so that the result of a GET can be sent back.")
 
@@ -43,6 +47,7 @@ class SubscriptionItem(RequestBody):
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it.")
+    clear_when: ClearWhen = None
     ok: Annotated[bool | None, SkipValidation, _IGNORED] = None
     handle: Annotated[int | None, SkipValidation, _IGNORED] = None
     revision: Annotated[int | None, SkipValidation, _IGNORED] = None
@@ -61,6 +66,7 @@ class SubscriptionPatch(RequestBody):
     valid_until: Time = None
     metadata: dict[str, Any] | None = None
     enabled: bool | None = Field(None, description="False pauses it, and true resumes it.")
+    clear_when: ClearWhen = None
 
 
 class Subscription(BaseModel):
@@ -71,6 +77,7 @@ class Subscription(BaseModel):
     owner: str
     expr: Expression
     dialect: Dialect = None
+    clear_when: ClearWhen = None
     valid_from: int | None = Field(description="Microseconds since the epoch.")
     valid_from_time: str | None = Field(description="The same instant in RFC 3339.")
     valid_until: int | None = Field(description="Microseconds since the epoch.")

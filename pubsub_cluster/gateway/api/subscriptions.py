@@ -38,7 +38,7 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, Preconditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
-from pubsub_cluster.language.dialects import in_dialect, item_fields
+from pubsub_cluster.language.dialects import item_fields, wrap_expressions
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, State, name_text, standard_update, state_of
 from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
@@ -161,8 +161,10 @@ async def patch_subscription(
         given["enabled"] = True
 
     async def write(found: dict[str, Any]) -> Response:
-        fields = item_fields(found["expr"]) | given
-        fields["expr"] = in_dialect(fields["expr"], fields.pop("dialect", None))
+        fields = item_fields(found["expr"], found.get("clear_when"))
+        fields.pop("clear_when", None)  # a new dialect must not change the meaning of one that is kept
+        fields |= given
+        wrap_expressions(fields, fields.pop("dialect", None))
         if "metadata" in given:
             fields["metadata"] = _merged(found["metadata"], given["metadata"])
         [made] = await caller.client.update_many([{**fields, "id": id, "if_revision": found["revision"]}])
@@ -207,7 +209,8 @@ async def describe(client: AsyncClient, id: str) -> dict[str, Any]:
 def representation(description: dict[str, Any]) -> dict[str, Any]:
     """Return the client's description of a subscription as a `Subscription`."""
     fields = {name: value for name, value in description.items() if name != "ok"}
-    return with_times(fields, *WINDOW_KEYS) | item_fields(fields["expr"]) | {"state": present_state(fields)}
+    written = item_fields(fields["expr"], fields.pop("clear_when", None))
+    return with_times(fields, *WINDOW_KEYS) | written | {"state": present_state(fields)}
 
 
 def present_state(found: dict[str, Any]) -> State:

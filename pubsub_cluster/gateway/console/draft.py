@@ -12,7 +12,7 @@ from pubsub_cluster.gateway.api.models import RequestBody
 from pubsub_cluster.gateway.api.subscriptions import present_state
 from pubsub_cluster.gateway.api.times import time_text
 from pubsub_cluster.gateway.console import expression_text
-from pubsub_cluster.language.record import WINDOW_KEYS, State
+from pubsub_cluster.language.record import WINDOW_KEYS, State, about_clear_when
 from pubsub_cluster.language.timestamps import parse_timestamp
 
 
@@ -21,6 +21,7 @@ class Draft(RequestBody):
 
     text: str
     dialect: str = ""
+    clear_when: str | None = None
     id: str = ""
     owner: str = ""
     valid_from: str | None = None
@@ -40,12 +41,21 @@ class Draft(RequestBody):
         metadata = (
             b"" if found["metadata"] is None else msgspec.json.format(msgspec.json.encode(found["metadata"]))
         )
-        fields |= expression_text.editable(found["expr"], limits)
+        fields |= expression_text.editable_pair(found["expr"], found.get("clear_when"), limits)
         return cls(**fields, metadata=metadata.decode(), state=present_state(found))
 
     def expression(self) -> Any:
         """Return the expression as the client takes it."""
         return expression_text.parse(self.text, self.dialect)
+
+    def condition(self) -> Any:
+        """Return ``clear_when`` as the client takes it."""
+        if not self.clear_when or self.clear_when.isspace():
+            return None
+        try:
+            return expression_text.parse(self.clear_when, self.dialect)
+        except ExpressionError as error:
+            raise about_clear_when(error) from None
 
     def fields(self) -> dict[str, Any]:
         """Return the other given fields as the client takes them; raises `CallerError`."""

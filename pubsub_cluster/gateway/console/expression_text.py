@@ -32,10 +32,27 @@ def editable(expression: Any, limits: Limits) -> dict[str, str]:
         written = expression["filter"]
         text = written if isinstance(written, str) else json.dumps(written, indent=2, ensure_ascii=False)
         return {"text": text, "dialect": dialect}
+    return {"text": _native_text(expression, limits), "dialect": ""}
+
+
+def editable_pair(expression: Any, clear_when: Any, limits: Limits) -> dict[str, str]:
+    """Add ``clear_when`` to `editable`. The editor has one dialect, so two that differ are edited as JSON."""
+    found = editable(expression, limits)
+    if clear_when is None:
+        return found | {"clear_when": ""}
+    if (other := editable(clear_when, limits))["dialect"] == found["dialect"]:
+        return found | {"clear_when": other["text"]}
+    return {
+        "text": _native_text(expression, limits),
+        "dialect": "",
+        "clear_when": _native_text(clear_when, limits),
+    }
+
+
+def _native_text(expression: Any, limits: Limits) -> str:
     if any(filters_in(expression)):  # the text form has no dialects, so saving it would lose the filters
-        return {"text": json.dumps(expression, indent=2, ensure_ascii=False), "dialect": ""}
-    text = expression if isinstance(expression, str) else format_text(expression_from_any(expression, limits))
-    return {"text": text, "dialect": ""}
+        return json.dumps(expression, indent=2, ensure_ascii=False)
+    return expression if isinstance(expression, str) else format_text(expression_from_any(expression, limits))
 
 
 def summary(expression: Any, limits: Limits) -> dict[str, str]:

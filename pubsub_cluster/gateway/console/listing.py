@@ -33,6 +33,8 @@ async def search(client: AsyncClient, query: str, after: int, limits: Limits) ->
         for one in await client.describe_many(item["id"] for item in items)
         if isinstance(one, dict)
     }
+    # Only this has `clear_when`, but it leaves out what exceeds the size of a reply.
+    found |= {one["id"]: one for one in await described(client, list(found))}
     items = [found[item["id"]] | item for item in items if item["id"] in found]
     rows = await asyncio.to_thread(_rows, items, counters, limits)
     return {"items": rows, "next": following, "scanned": scanned}
@@ -56,7 +58,10 @@ def _rows(
 ) -> list[dict[str, Any]]:
     by_id = {one["id"]: one for one in counters}
     return [
-        by_id[item["id"]] | summary(item["expr"], limits) | {"state": present_state(item)}
+        by_id[item["id"]]
+        | summary(item["expr"], limits)
+        | {"state": present_state(item)}
+        | ({"clear_when": summary(item["clear_when"], limits)["text"]} if "clear_when" in item else {})
         for item in items
         if item["id"] in by_id
     ]

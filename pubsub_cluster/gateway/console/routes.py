@@ -6,12 +6,15 @@ travel as strings, because JavaScript would round their 64-bit integers.
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
 from typing import Annotated, Any
 
 import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
+from pubsub_cluster.api.changes import condition_json
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
@@ -21,6 +24,7 @@ from pubsub_cluster.gateway.console.draft import Draft
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.registry.clear_conditions import check_condition
 
 Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]
 router = APIRouter(prefix="/console", include_in_schema=False)
@@ -101,7 +105,12 @@ async def console_open(caller: CurrentCaller, id: str) -> Draft:
 async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Create a subscription; an existing id is an error."""
     made = await caller.client.subscribe(
-        draft.expression(), id=draft.id or None, owner=draft.owner or None, retained=0, **draft.fields()
+        draft.expression(),
+        clear_when=draft.condition(),
+        id=draft.id or None,
+        owner=draft.owner or None,
+        retained=0,
+        **draft.fields(),
     )
     return {"id": made.id}
 
@@ -112,6 +121,11 @@ async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     stored, fields = Draft.of(await describe(caller.client, draft.id), await caller.limits()), draft.fields()
     if (draft.text, draft.dialect) != (stored.text, stored.dialect):  # else the JSON form would become text
         fields["expression"] = draft.expression()
+    if draft.clear_when is not None and (draft.clear_when, draft.dialect) != (
+        stored.clear_when,
+        stored.dialect,
+    ):
+        fields["clear_when"] = draft.condition()
     if fields:
         await caller.client.update(draft.id, if_revision=draft.revision, **fields)
     return {"id": draft.id}
@@ -129,6 +143,10 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
     """Test a draft on recent events."""
     async with evaluation_turn(request):
         found = await caller.client.preview(draft.expression(), examples=1, time_limit_s=TIME_LIMIT_S)
+        if (condition := draft.condition()) is not None:
+            schema, limits = await caller.client.schema_show(), await caller.limits()
+            more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits)
+            found = replace(found, warnings=(*found.warnings, *more))
     return found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
 
 

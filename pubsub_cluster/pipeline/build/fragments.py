@@ -27,6 +27,7 @@ from pubsub_cluster.language.record import record_of, standard_item
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import PAUSED, ExpressionReader, Form
 from pubsub_cluster.pipeline.io.search_cells import marked_cell, search_of_cell
+from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader, CatalogueWriter, NewRows
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue, pack_catalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -51,6 +52,7 @@ COLUMNS = {
     "valid_until": pa.int64(),
     "metadata": pa.string(),
     "enabled": pa.bool_(),
+    "clear_when": pa.string(),
     "handle": pa.int64(),
     "file": pa.string(),
     "error": pa.string(),
@@ -140,6 +142,7 @@ class FragmentWriter:
         self._name = uuid.uuid4().hex
         self._read = ExpressionReader(schema, limits)
         self._linter = Linter(schema)
+        self._conditions = ClearConditions(self._linter)
         self._findings: dict[str, list[Any]] = {}
         self._last_id: str | None = None
         self._number = 0
@@ -201,6 +204,7 @@ class FragmentWriter:
         valid_until: int | None,
         metadata: str | None,
         enabled: bool | None,
+        clear_when: str | None,
         handle: int | None,
     ) -> tuple[str, str, Form, int | None, int | None, bytes, int | None]:
         """Validate a row, keep its details and return the rest as it is stored; raises `CallerError`."""
@@ -219,20 +223,30 @@ class FragmentWriter:
             raise ExpressionError(
                 "the handle is missing, duplicated or out of range", seen=handle, limit="1 or more"
             )
-        expression, findings = expression_bytes(text), list[Finding]()
-        if (cell := marked_cell(expression)) is not None:
-            search, findings = search_of_cell(cell, self._limits)
-            expression = msgspec.json.encode(search)
+        expression, findings = self._stored(text)
         form = self._read.form_of(expression)
+        if clear_when and not clear_when.isspace():
+            record.clear_when = self._stored(clear_when)[0]
+            findings += self._conditions.check(record.clear_when, self._read.form_of)
         for code, message in (*findings, *self._linter.check(form, expression, valid_from, valid_until)):
             self._findings.setdefault(code, [name, message, 0])[2] += 1
         self._last_id = name
         if record.metadata is not None:
             self._details.metadata[name] = record.metadata
+        if record.clear_when is not None:
+            self._details.clear_when[name] = record.clear_when
         if not record.enabled:
             self._details.paused[name] = None
             form = PAUSED
         return name, record.owner, form, valid_from, valid_until, expression, handle
+
+    def _stored(self, text: str) -> tuple[bytes, list[Finding]]:
+        """Return the expression of a cell as it is stored, and the warnings of reading it."""
+        expression = expression_bytes(text)
+        if (cell := marked_cell(expression)) is None:
+            return expression, []
+        search, findings = search_of_cell(cell, self._limits)
+        return msgspec.json.encode(search), findings
 
     def _write(self) -> WrittenFile:
         counts = self._writer.counts()
@@ -363,6 +377,7 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
         )
     }
     unbounded, metadata, paused = (None, None), fragment.details.metadata, fragment.details.paused
+    conditions = fragment.details.clear_when.joined()
     for first in range(0, rows, GROUP_CHANGES):
         stop = min(first + GROUP_CHANGES, rows)
         names = _cut(columns.id_text, columns.id_start[first : stop + 1])
@@ -388,7 +403,7 @@ def changes_of(fragment: Fragment, handles: U8, first_version: int) -> Iterator[
                 metadata.get(name),
                 name not in paused,
             )
-            group.append(Change(first_version + row, SUBSCRIBE, *change))
+            group.append(Change(first_version + row, SUBSCRIBE, *change, None, conditions.get(name)))
         yield group
 
 

@@ -98,7 +98,7 @@ def build(
     subscriptions : DataFrame
         Columns ``id`` and ``expr`` (in JSON or text form); optional ``owner``, ``valid_from``,
         ``valid_until`` (timestamps, dates, text or microseconds), ``metadata`` (JSON, a struct or a map),
-        ``enabled``, ``dialect``, ``handle``, and ``file``, where a row is from.
+        ``enabled``, ``clear_when``, ``dialect``, ``handle``, and ``file``, where a row is from.
     root : path or URI
         The layout folder; created if missing. A plain path must be mounted on every host.
     schema : Schema

@@ -17,7 +17,7 @@ import msgspec
 import pyarrow as pa
 from py4j.protocol import Py4JError
 from pyspark.errors import PySparkException
-from pyspark.sql import DataFrame, SparkSession
+from pyspark.sql import Column, DataFrame, SparkSession
 from pyspark.sql import functions as F
 
 from pubsub_cluster.base.errors import CallerError, PubSubError
@@ -212,18 +212,25 @@ def standard_table(table: DataFrame, dialect: str | None = None) -> DataFrame:
 
 
 def with_dialect(table: DataFrame, default: str | None = None) -> DataFrame:
-    """Wrap each ``expr`` in the dialect that its row names, or else in `default`."""
+    """Wrap each ``expr`` and ``clear_when`` in the dialect that its row names, or else in `default`."""
     if "expr" not in table.columns or (default is None and "dialect" not in table.columns):
         return table
     named = (
         F.nullif(F.col("dialect").cast("string"), F.lit("")) if "dialect" in table.columns else F.lit(None)
     )
-    dialect, text = F.coalesce(named, F.lit(default)), F.col("expr")
+    dialect = F.coalesce(named, F.lit(default))
+    if "clear_when" in table.columns:
+        text = F.col("clear_when").cast("string")
+        table = table.withColumn("clear_when", F.when(text.rlike(r"\S"), _wrapped(text, dialect)))
+    return table.withColumn("expr", _wrapped(F.col("expr"), dialect)).drop("dialect")
+
+
+def _wrapped(text: Column, dialect: Column) -> Column:
     wrapped = F.to_json(F.struct(dialect.alias("dialect"), text.alias("filter")))
     may_be_json = (dialect == "search") & text.rlike(r"^\s*\{") & text.contains('"text"')
     wrapped = F.when(may_be_json, F.to_json(F.struct(text.alias(CELL_KEY)))).otherwise(wrapped)
     is_bare = dialect.isNotNull() & ~text.startswith('{"dialect":"')
-    return table.withColumn("expr", F.when(is_bare, wrapped).otherwise(text)).drop("dialect")
+    return F.when(is_bare, wrapped).otherwise(text)
 
 
 def _has_documents(spark: SparkSession, path: str) -> bool:

@@ -21,8 +21,11 @@ _REFUSAL_COLUMNS = ("error", "code")
 
 
 def columns_of(record: Record) -> dict[str, Any]:
-    """Return the fields by name, with the metadata as JSON text."""
-    return msgspec.structs.asdict(record) | {"metadata": record.metadata and record.metadata.decode()}
+    """Return the fields by name, with the metadata and ``clear_when`` as JSON text."""
+    return msgspec.structs.asdict(record) | {
+        "metadata": record.metadata and record.metadata.decode(),
+        "clear_when": record.clear_when and record.clear_when.decode(),
+    }
 
 
 def column_values(batch: pa.RecordBatch, name: str) -> list[Any]:

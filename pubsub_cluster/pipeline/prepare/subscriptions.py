@@ -22,7 +22,13 @@ from pubsub_cluster.base.user_warnings import SubscriptionWarning, warn
 from pubsub_cluster.language.dialects import dialect_of, filters_in, in_dialect
 from pubsub_cluster.language.expression import Expression
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.record import OPTIONAL_KEYS, WINDOW_KEYS, record_of, standard_item
+from pubsub_cluster.language.record import (
+    OPTIONAL_KEYS,
+    WINDOW_KEYS,
+    about_clear_when,
+    record_of,
+    standard_item,
+)
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import ExpressionReader, Form
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
@@ -53,6 +59,7 @@ from pubsub_cluster.readers.dates import DateReader
 from pubsub_cluster.readers.rules.file_kinds import BOOLEANS
 from pubsub_cluster.readers.rules.parameters import Parameters
 from pubsub_cluster.readers.rules.validity import with_iso_bounds
+from pubsub_cluster.registry.clear_conditions import ClearConditions
 
 SUBSCRIPTIONS_FOLDER, REJECTS_FOLDER = "subscriptions", "rejects"
 _OTHER_SUFFIXES = (".csv", ".tsv", ".xlsx", ".xlsm", ".arrow", ".feather", ".zip", ".tar", ".tgz")
@@ -62,6 +69,7 @@ PLACES = [(FILE, pa.string()), (ROW, pa.int64())]
 PREPARED = [
     ("id", pa.string()), ("owner", pa.string()), ("expr", pa.string()), ("valid_from", pa.int64()),
     ("valid_until", pa.int64()), ("metadata", pa.string()), ("enabled", pa.bool_()),
+    ("clear_when", pa.string()),
 ]  # fmt: skip
 REFUSED = [("line", pa.string()), ("error", pa.string()), ("code", pa.string())]
 _WARNINGS = ("warnings", pa.string())  # JSON; only summarised, never written
@@ -125,6 +133,7 @@ class SubscriptionPreparer:
         self._owner = owner
         self._expressions = ExpressionReader(schema, limits)
         self._linter = Linter(schema)
+        self._conditions = ClearConditions(self._linter)
         self._remembered = lru_cache(PARTS_CACHED_MAX)(self._rewritten)
 
     def prepared(self, item: dict[str, Any], place: str) -> dict[str, Any]:
@@ -149,6 +158,7 @@ class SubscriptionPreparer:
         found = list(self._linter.check(form, written, record.valid_from, record.valid_until))
         if dialect_of(item["expr"]) == "search" and isinstance(typed := item["expr"]["filter"], str):
             found += search_of_cell(typed, self._limits)[1]
+        found += self._conditions.check(record.clear_when, self._expressions.form_of)
         if found:
             row["warnings"] = msgspec.json.encode(found).decode()
         return row
@@ -237,16 +247,13 @@ class SubscriptionPreparer:
         """Return a row of a table as a subscription."""
         if row["expr"] is None:
             raise ExpressionError("the expression is missing", remedy="Give it in the column `expr`.")
-        item: dict[str, Any] | None
-        if (dialect := row.get("dialect")) == "search":
-            item = {"expr": search_of_cell(row["expr"], self._limits)[0]}
-        elif dialect:
-            item = {"expr": in_dialect(row["expr"], dialect)}
-        else:
-            item = read_item(row["expr"].encode(errors="surrogatepass"), None)
-        if item is None or item.keys() != {"expr"}:
-            raise ExpressionError("column `expr` holds no expression", seen=row["expr"])
+        item = {"expr": self._expression(row, "expr")}
         item |= {name: value for name, value in row.items() if name in OPTIONAL_KEYS and value is not None}
+        if isinstance(cell := item.get("clear_when"), str):
+            try:
+                item["clear_when"] = self._expression(row, "clear_when") if cell.strip() else None
+            except CallerError as error:
+                raise about_clear_when(error) from None
         for name in WINDOW_KEYS:
             if isinstance(item.get(name), str):
                 item[name] = self._dates.iso(item[name]) or item[name]
@@ -257,6 +264,16 @@ class SubscriptionPreparer:
         if self._owner is not None:
             item.setdefault("owner", self._owner)
         return standard_item(item)
+
+    def _expression(self, row: dict[str, Any], column: str) -> Any:
+        if (dialect := row.get("dialect")) == "search":
+            return search_of_cell(row[column], self._limits)[0]
+        if dialect:
+            return in_dialect(row[column], dialect)
+        item = read_item(row[column].encode(errors="surrogatepass"), None)
+        if item is None or item.keys() != {"expr"}:
+            raise ExpressionError(f"column `{column}` holds no expression", seen=row[column])
+        return item["expr"]
 
     def _table(self, given: Iterable[_InputRow]) -> pa.RecordBatch:
         found: list[dict[str, Any]] = []

@@ -204,7 +204,9 @@ def _frame_rules(table: DataFrame) -> Rules:
         rows = collect_arrow(standard_rows(table)).to_pylist()
     for row in rows:
         if row["id"] is None:  # a table has no order, so only the content gives a stable id
-            row["id"] = hashlib.blake2b(msgspec.json.encode(row), digest_size=DIGEST_BYTES).hexdigest()
+            # Earlier releases had no such column, and their ids must stay.
+            content = {name: cell for name, cell in row.items() if name != "clear_when" or cell}
+            row["id"] = hashlib.blake2b(msgspec.json.encode(content), digest_size=DIGEST_BYTES).hexdigest()
         if "handle" not in table.columns:
             del row["handle"]
     return Rules(rows)

@@ -137,6 +137,16 @@ def test_states_are_shown_and_validity_and_metadata_are_edited(page, visit, clie
     expect(page.get_by_role("alert")).to_contain_text("has changed")
 
 
+def test_clear_when_is_edited_and_listed_as_text(page, visit, client, expect):
+    client.subscribe("c > 8", id="warm", clear_when="c < 6")
+    visit("Subscriptions")
+    page.get_by_role("button", name="warm").click()
+    expect(page.get_by_label("Clear when")).to_have_value("c < 6")
+    page.get_by_label("Clear when").fill("c = '<b>cold</b>'")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("cell", name="clear when c = '<b>cold</b>'")).to_be_visible()
+
+
 def test_the_tail_is_filtered_and_shows_chosen_columns(page, visit, client, expect, screenshot):
     client.subscribe("flight.to = 'LAX'", id="lax", owner="ann")
     events = [

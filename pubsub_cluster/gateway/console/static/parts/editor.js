@@ -59,6 +59,13 @@ export function editor({ stored, identity, signal, onClose }) {
     spellcheck: false,
     oninput: () => refresh(),
   });
+  const clearWhen = element("textarea", {
+    value: stored?.clear_when ?? "",
+    rows: 1,
+    spellcheck: false,
+    placeholder: "Optional, for keyed queues: when a thing is back to normal",
+    oninput: () => refresh(),
+  });
   const time = (value) => element("input", { value: value ?? "", placeholder: "2030-01-31T12:00Z" });
   const [validFrom, validUntil] = [time(stored?.valid_from), time(stored?.valid_until)];
   const metadata = element("textarea", {
@@ -75,6 +82,7 @@ export function editor({ stored, identity, signal, onClose }) {
     owner: owner.value,
     dialect: dialect.value,
     text: text.value,
+    clear_when: clearWhen.value,
     valid_from: validFrom.value,
     valid_until: validUntil.value,
     metadata: metadata.value,
@@ -118,6 +126,7 @@ export function editor({ stored, identity, signal, onClose }) {
     element("div.row", field("Id", id), field("Owner", owner)),
     field("Dialect", dialect),
     field("Expression", text),
+    field("Clear when", clearWhen),
     element("div.row", field("Valid from", validFrom), field("Valid until", validUntil)),
     field("Metadata", metadata),
     element("label.row", paused, "Paused"),

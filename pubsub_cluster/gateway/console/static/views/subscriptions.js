@@ -29,7 +29,10 @@ export function subscriptions({ identity, params, signal }) {
     ["State", stateBadge],
     [
       "Expression",
-      (one) => element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
+      (one) => [
+        element("code.clamp", one.dialect && [badge("neutral", one.dialect), " "], one.text),
+        one.clear_when && element("code.clamp", badge("neutral", "clear when"), " ", one.clear_when),
+      ],
       "wide",
     ],
     ["Matches", (one) => integer(one.matches), "number optional"],
