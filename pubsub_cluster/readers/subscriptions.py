@@ -15,7 +15,7 @@ from pubsub_cluster.api.file_items import FileItems
 from pubsub_cluster.base.errors import CallerError, EventError, ExpressionError, PubSubError, WindowError
 from pubsub_cluster.language.dialects import EXPRESSION_KEYS, check_dialect
 from pubsub_cluster.language.dialects.exports import Incomplete, is_export
-from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS
+from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, about_clear_when
 from pubsub_cluster.protocol.repeated_keys import repeated_key_gap
 from pubsub_cluster.protocol.subscription_lines import COMMENT_STARTS, content_id, read_item
 from pubsub_cluster.readers.blocks import BadLine, Block, Note, OnBad, OnNote, parse_line
@@ -361,7 +361,10 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool, is_workbook: bo
     for key in EXPRESSION_KEYS:
         expression = item.get(key)
         if isinstance(expression, str) and expression.startswith("{") and not item.get("dialect", dialect):
-            item[key] = parse_line(expression.encode())
+            try:
+                item[key] = parse_line(expression.encode())
+            except CallerError as error:
+                raise error if key == "expr" else about_clear_when(error) from None
     if extra and isinstance(metadata := item.get("metadata", {}), dict):
         item["metadata"] = extra | metadata
     return encode_record(item)

@@ -275,6 +275,8 @@ def test_clear_when_in_commands_and_tables(served, tenant, client, tmp_path):
     run("load", table, *cluster)
     expected = ["absent", "x < 6", "absent", {"attr": "x", "op": "<", "value": 6}]
     assert [condition_of(client, id) for id in "abcd"] == expected
+    table.write_text("id;expr;clear_when\ne;x > 8;{x\n")
+    assert "in `clear_when`" in run("load", table, *cluster).stderr
 
 
 @pytest.mark.parametrize("id", [name for name in VALID if name.startswith("clear_when")])
