@@ -244,6 +244,9 @@ def test_clear_when_is_updated_by_itself(target):
         with pytest.raises(PubSubError, match="in `clear_when`"):
             target.update("a", clear_when=invalid)
     assert condition_of(target) == {"dialect": "sql", "filter": "x < 5"}
+    wide = {"dialect": "eventbridge", "filter": {"x": [2**63 - 1, 1.0, None]}}
+    target.update("a", clear_when=wide)
+    assert repr(condition_of(target)) == repr(wide)
     target.update("a", clear_when=None)
     assert condition_of(target) == "absent"
 

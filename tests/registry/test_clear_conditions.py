@@ -54,7 +54,7 @@ def test_a_bulk_load_shares_one_object_and_stores_no_predicate(monkeypatch, tmp_
         file.finish({})
     with opened(tmp_path / "file", "snapshot") as file:
         for details in (registry.details, registry.details.copy(), Details.read(file)):
-            assert len(details.clear_when) == 49
+            assert list(details.clear_when.values()) == [b'"c < 6"'] * 49
             assert len(set(map(id, details.clear_when.values()))) == 1
 
 

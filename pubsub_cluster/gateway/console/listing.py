@@ -33,7 +33,7 @@ async def search(client: AsyncClient, query: str, after: int, limits: Limits) ->
         for one in await client.describe_many(item["id"] for item in items)
         if isinstance(one, dict)
     }
-    # Only this has `clear_when`, but it leaves out what exceeds the size of a reply.
+    # `clear_when` comes only with the expressions. They may not all fit in a reply, hence both requests.
     found |= {one["id"]: one for one in await described(client, list(found))}
     items = [found[item["id"]] | item for item in items if item["id"] in found]
     rows = await asyncio.to_thread(_rows, items, counters, limits)
