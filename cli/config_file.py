@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any
 from pubsub_cluster.base.errors import StartError
 from pubsub_cluster.cli.inline import InlineJson
 from pubsub_cluster.readers.encodings import decode_text
-from pubsub_cluster.system.cpus import usable_cpu_count
 
 if TYPE_CHECKING:
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -74,7 +73,7 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     """
     from pubsub_cluster.base.limits import Limits
     from pubsub_cluster.cli.common import resolve_data_dir
-    from pubsub_cluster.coordinator.config import ClusterConfig
+    from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
 
     given = {name: value for name, value in settings.items() if value is not None}
     given["shards"], given["replicas"] = shards_and_replicas(
@@ -91,38 +90,6 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     if "schema" in given:
         given["schema"] = _given_schema(given["schema"], base_dir or Path.cwd())
     return ClusterConfig(**given)
-
-
-def shards_and_replicas(workers: int | None, shards: int | None, replicas: int | None) -> tuple[int, int]:
-    """Complete the two numbers from what was given; ``workers = shards * replicas``.
-
-    Without any, there is one shard for each CPU that this process may use, up to two, and one replica for
-    each of the pairs: a batch is then matched by two workers at once, and all CPUs are used.
-
-    Raises
-    ------
-    StartError
-        The numbers contradict each other.
-    """
-    from pubsub_cluster.coordinator.config import WORKERS_MAX
-
-    if workers is None:
-        if shards is None and replicas is None:
-            cpu_count = min(usable_cpu_count(), WORKERS_MAX)
-            shards = min(2, cpu_count)
-            replicas = max(1, cpu_count // shards)
-        return shards or 1, replicas or 1
-    if shards is None and replicas is None:
-        return (2, workers // 2) if workers % 2 == 0 and workers >= 2 else (workers, 1)
-    known = (shards or 1) * (replicas or 1)
-    if known < 1 or workers < known or workers % known or (shards and replicas and workers != known):
-        raise StartError(
-            "the number of workers is not shards times replicas",
-            seen=f"workers={workers} shards={shards} replicas={replicas}",
-            limit="workers = shards * replicas",
-            remedy="Specify only two of the three, or make them consistent.",
-        )
-    return (shards, workers // shards) if shards else (workers // known, known)
 
 
 def _given_schema(value: Any, base_dir: Path) -> Schema:

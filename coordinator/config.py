@@ -14,6 +14,7 @@ from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.schema.declarations import nearest
 from pubsub_cluster.protocol.paths import records_endpoint
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
+from pubsub_cluster.system.cpus import usable_cpu_count
 from pubsub_cluster.system.entry_points import engine_plugin
 from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
@@ -308,3 +309,33 @@ def _check_listen(endpoint: str) -> None:
         records_endpoint(endpoint)
     except CallerError as error:
         raise StartError(error.condition, seen=error.seen, limit="tcp://host:port") from None
+
+
+def shards_and_replicas(workers: int | None, shards: int | None, replicas: int | None) -> tuple[int, int]:
+    """Complete the two numbers from what was given; ``workers = shards * replicas``.
+
+    Without any, there is one shard for each CPU that this process may use, up to two, and one replica for
+    each of the pairs: a batch is then matched by two workers at once, and all CPUs are used.
+
+    Raises
+    ------
+    StartError
+        The numbers contradict each other.
+    """
+    if workers is None:
+        if shards is None and replicas is None:
+            cpu_count = min(usable_cpu_count(), WORKERS_MAX)
+            shards = min(2, cpu_count)
+            replicas = max(1, cpu_count // shards)
+        return shards or 1, replicas or 1
+    if shards is None and replicas is None:
+        return (2, workers // 2) if workers % 2 == 0 and workers >= 2 else (workers, 1)
+    known = (shards or 1) * (replicas or 1)
+    if known < 1 or workers < known or workers % known or (shards and replicas and workers != known):
+        raise StartError(
+            "the number of workers is not shards times replicas",
+            seen=f"workers={workers} shards={shards} replicas={replicas}",
+            limit="workers = shards * replicas",
+            remedy="Specify only two of the three, or make them consistent.",
+        )
+    return (shards, workers // shards) if shards else (workers // known, known)

@@ -16,13 +16,20 @@ import orjson
 
 from pubsub_cluster.base.errors import ClusterError, PubSubError, StartError, error_from_dict
 from pubsub_cluster.client import Client
-from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.system.child_process import child_environment
 from pubsub_cluster.system.entry_points import COORDINATOR_MODULE
 
 START_TIMEOUT_S = 180.0  # a first start compiles the kernels
 STOP_TIMEOUT_S = 15.0
+
+
+class _Default(int):
+    """A number that the caller has not given."""
+
+
+_ONE = _Default(1)
 
 
 class Cluster:
@@ -33,6 +40,8 @@ class Cluster:
     data_dir : path, optional
         Kept after the cluster stops. By default, a temporary directory is created and then removed.
     shards, replicas : int
+    workers : int, optional
+        Shards times replicas. It sets those of the two that are not given, as ``start --workers`` does.
     schema : Schema
     start_timeout_s : float
     **settings : object
@@ -49,12 +58,18 @@ class Cluster:
         self,
         data_dir: str | os.PathLike[str] | None = None,
         *,
-        shards: int = 1,
-        replicas: int = 1,
+        shards: int = _ONE,
+        replicas: int = _ONE,
+        workers: int | None = None,
         schema: Schema = EMPTY_SCHEMA,
         start_timeout_s: float = START_TIMEOUT_S,
         **settings: Any,
     ) -> None:
+        if workers is not None:
+            shards, replicas = shards_and_replicas(
+                workers, None if shards is _ONE else shards, None if replicas is _ONE else replicas
+            )
+        shards, replicas = (1 if one is _ONE else one for one in (shards, replicas))
         self._temporary = data_dir is None
         if data_dir is None:
             # A short prefix, because Unix socket paths are limited to 107 bytes.

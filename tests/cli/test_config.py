@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import StartError
-from pubsub_cluster.cli.config_file import cluster_config, read_settings, shards_and_replicas
+from pubsub_cluster.cli.config_file import cluster_config, read_settings
+from pubsub_cluster.coordinator.config import shards_and_replicas
 
 
 def write(tmp_path: Path, text: str) -> Path:
@@ -109,3 +111,17 @@ def test_invalid_schema_error_names_file_and_attribute(tmp_path: Path) -> None:
     assert str(path) in caught.value.condition
     assert "attribute 'price'" in caught.value.condition
     assert caught.value.remedy == "Did you mean 'integer'?"
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({"workers": 1}, (1, 1)),
+        ({"workers": 4}, (2, 2)),
+        ({"workers": 4, "shards": 1}, (1, 4)),
+        ({"workers": 4, "replicas": 1}, (4, 1)),
+    ],
+)
+def test_a_cluster_in_python_takes_workers_too(tmp_path, given, expected):
+    config = Cluster(tmp_path, **given).config
+    assert (config.shards, config.replicas) == expected

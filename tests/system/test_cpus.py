@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from pubsub_cluster.cli.config_file import shards_and_replicas
+from pubsub_cluster.coordinator.config import shards_and_replicas
 from pubsub_cluster.system import cpus
 
 V1 = {"cpu/cpu.cfs_quota_us": "400000\n", "cpu/cpu.cfs_period_us": "100000\n"}
