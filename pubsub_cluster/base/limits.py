@@ -16,7 +16,7 @@ LIKE_SEGMENTS_MAX = 4_096
 PATTERN_MEMORY_BYTES_MAX = 2 << 20
 """RE2 holds a compiled pattern and its cache of states within this."""
 PATTERN_STEPS_MAX = 4_096
-"""Instructions in a compiled regular expression, counting a character class as one.
+"""Instructions in a compiled regular expression, counting a class's further ranges as half each.
 
 When RE2's state cache misses, each costs about 15 ns per input character.
 """

@@ -35,6 +35,9 @@ from pubsub_cluster.language.values import fold
 TextTest: TypeAlias = Callable[[str], bool]
 
 _ESCAPE = re.compile(r"\\(?:x\{0*([0-9A-Fa-f]{3,})\}|.)", re.DOTALL)
+_CLASS = re.compile(
+    r"(\[\^?+\]?+(?:\[:\^?[a-z]++:\]|\\.|[^]\\])*+\]|\\[DsSwW])|\\Q.*?(?:\\E|\Z)|\\.", re.DOTALL
+)
 
 STEP_S = 1e-8  # per instruction and character, when RE2 cannot use its cache
 MEMORY_BYTES_MIN, MEMORY_BYTES_PER_STEP = 256 << 10, 4 << 10
@@ -429,19 +432,23 @@ def re2_options(ignore_case: bool) -> Any:
 
 
 def _steps(compiled: Any, pattern: str, ignore_case: bool) -> int:
-    """Count a pattern's instructions, with one for each character class.
+    """Count a pattern's instructions, weighted by their cost.
 
     A UTF-8 class compiles to hundreds, of which only one is active at a time, so count in Latin-1.
+    There a class has one for each range. Those after the first start no thread, and cost less than half.
     """
     steps: int = compiled.programsize
     if steps <= PATTERN_STEPS_MAX:
         return steps
     options = re2_options(ignore_case)
     options.encoding = re2.Options.Encoding.LATIN1
-    try:
-        return int(re2.compile(_ESCAPE.sub(_in_latin_1, pattern).encode(), options).programsize)
-    except re2.error:
-        return steps
+    pattern = _ESCAPE.sub(_in_latin_1, pattern)
+    with contextlib.suppress(re2.error):
+        steps = re2.compile(pattern.encode(), options).programsize
+        if steps > PATTERN_STEPS_MAX:
+            one_range_each = _CLASS.sub(lambda found: "[0-9]" if found[1] else found[0], pattern)
+            steps = (steps + re2.compile(one_range_each.encode(), options).programsize) // 2
+    return steps
 
 
 def _in_latin_1(escape: re.Match[str]) -> str:

@@ -124,6 +124,14 @@ def test_like_patterns_whose_cost_would_multiply_are_refused(pattern: str, seen:
     assert (refused.value.seen, refused.value.fields["limit_name"]) == (seen, "like_segment_max")
 
 
+def test_the_further_ranges_of_a_class_count_half() -> None:
+    for pattern in (r"token-[\w-]{50,1000}", r"(?i)token-[a-z0-9+/=]{1,1000}", r"token-\w{1,1000}\[?"):
+        assert compile_matches(pattern)("token-" + "a" * 60)
+    for pattern in (r"[\w-]{1000}" * 2, "[02468acegikmoqsuwy]{1000}"):
+        with pytest.raises(LimitError):
+            compile_matches(pattern)
+
+
 def test_regular_expressions_with_too_many_steps_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     many = "|".join(f".{{1,900}}{letter}" for letter in "abcdefghij")
     with pytest.raises(LimitError, match="regular expression") as refused:
