@@ -56,7 +56,7 @@ _FILE_NAME = re.compile(r"[\w./~-]+\.(txt|n?d?jsonl?|[ct]sv|xlsx|parquet|gz|zst|
 @click.option("--examples", type=click.IntRange(0), default=3, show_default=True, help="Matches to show.")
 @click.option("--time-limit", "time_limit_s", type=click.FloatRange(0), default=30.0, show_default=True,
               metavar="SECONDS", help="Stop testing events after this long.")  # fmt: skip
-@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning, except one about speed.")
+@click.option("--strict", is_flag=True, help="Exit with 1 if there is a warning, except an advisory one.")
 @dialect_option
 @schema_option
 @event_and_rule_options
@@ -89,7 +89,7 @@ def check(
       pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
-    from pubsub_cluster.language.lint.findings import COST_CODE
+    from pubsub_cluster.language.lint.findings import ADVISORY_CODES
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
     from pubsub_cluster.readers import Reader
@@ -140,7 +140,7 @@ def check(
         invalid_count
         or reader.bad_count
         or (events and previews[0].refused_count)
-        or (strict and any(one.code != COST_CODE for each in judged for one in each.warnings))
+        or (strict and any(one.code not in ADVISORY_CODES for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
 

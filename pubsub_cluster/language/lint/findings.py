@@ -9,7 +9,18 @@ from pubsub_cluster.language.syntax.text_lexer import quoted
 
 QUOTED_LENGTH_MAX = 60
 COST_CODE = "unindexed"
-"""The one finding that is about speed and not about a mistake. It never makes a call or a command fail."""
+"""The one finding that is about speed and not about a mistake."""
+ADVISORY_CODES = frozenset(
+    {
+        COST_CODE,
+        "ascii_boundary",
+        "field_value",
+        "network_as_string",
+        "open_repeat",
+        "pattern_path",
+    }
+)
+"""These never make a call or a command fail, so that rules which passed an earlier release still pass."""
 
 
 class Finding(NamedTuple):

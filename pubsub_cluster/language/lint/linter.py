@@ -31,7 +31,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.lint import rules, unindexed
-from pubsub_cluster.language.lint.findings import COST_CODE, Finding
+from pubsub_cluster.language.lint.findings import ADVISORY_CODES, COST_CODE, Finding
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -156,10 +156,11 @@ class Linter:
 
     def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
         for number in form.numbers:
-            if number in self._findings:
-                yield self._findings[number]
+            predicate, finding = form.vocabulary.predicates[number], self._findings.get(number)
+            if finding and not (finding.code in ADVISORY_CODES and rules.has_doubtful_name(predicate)):
+                yield finding
             elif self._attributes[number] is None:
-                yield from self._of_predicates([form.vocabulary.predicates[number]], expression)
+                yield from self._of_predicates([predicate], expression)
         yield rules.contradiction(map(self._span, form.numbers))
 
     def _of_normal_form(self, form: NormalForm, expression: bytes) -> Iterator[Finding | None]:
@@ -267,7 +268,11 @@ def _element_predicates(outline: list[Atom], constants: list[Any]) -> Iterator[P
         if atom.operator in TEXT_OPERATORS:  # `canonical_literal` would compile the pattern again
             pattern = ((ValueKind.TEXT, str(atom.value).encode()),)
             yield Predicate(
-                PredicateKind.TEXT, atom.attribute, constants=pattern, text_operator=atom.operator
+                PredicateKind.TEXT,
+                atom.attribute,
+                constants=pattern,
+                text_operator=atom.operator,
+                ignore_accents=atom.ignore_accents,
             )
         elif literal := canonical_literal(atom, EMPTY_SCHEMA):
             yield literal.predicate
@@ -290,5 +295,12 @@ def _is_text(expression: bytes) -> bool:
 
 
 def _first(findings: Iterable[Finding | None]) -> list[Finding]:
-    found = list(islice(filter(None, findings), FINDINGS_MAX))
-    return found and list(dict.fromkeys(found))
+    """Return the findings to report; advice never takes the place of one that fails a strict check."""
+    found: list[Finding] = []
+    advice: list[Finding] = []
+    for finding in filter(None, findings):
+        (advice if finding.code in ADVISORY_CODES else found).append(finding)
+        if len(found) == FINDINGS_MAX:
+            break
+    found += advice
+    return found and list(dict.fromkeys(found))[:FINDINGS_MAX]

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
 from pubsub_cluster.language.expression import Atom, Expression, Operator, paths_of, predicates_of
+from pubsub_cluster.language.lint import habits
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -66,6 +67,7 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
     name, lo, hi = predicate.attribute, predicate.lo, predicate.hi
     if predicate.kind is _RANGE and predicate.value_kind is not _TEXT:
         return _epoch_unit(predicate, schema) if schema.attributes else None
+    advice = None  # it must not hide a finding that fails a strict check
     for text in (
         (lo, hi) if predicate.kind is _RANGE else [one for _, one in predicate.constants[:_MEMBERS_MAX]]
     ):
@@ -77,8 +79,10 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
                 f"{_string(text)} looks like a path, but a backslash became a control character such as a "
                 "tab. Double the backslashes, or use a raw string: r'C:\\temp'.",
             )
+        if advice is None and habits.SIGNS.search(text):
+            advice = habits.string_finding(predicate, text.decode(errors="replace"))
         if predicate.text_operator == "like":
-            return _sql_wildcard(text.decode(), name is not None)
+            return _sql_wildcard(text.decode(), name is not None) or advice
         if lo == hi or _is_prefix(predicate):
             continue
         if _RELATIVE_TIME.fullmatch(text):
@@ -92,21 +96,23 @@ def constant_finding(predicate: Predicate, schema: Schema) -> Finding | None:
             if kind == "version" or schema.get(name or "") is None:
                 start = f"{cited(name)} is compared with {_string(text)} as a string"
                 return Finding(f"{kind}_as_string", f"{start}, {_ORDER_ADVICE[kind]}")
-    return None
+    return advice
 
 
 def is_harmless(atom: Atom, constant: object, schema: Schema) -> bool:
     """Return True if the atom's test of one constant surely has no `constant_finding` or doubtful name."""
-    if has_doubtful_name(atom):
+    if has_doubtful_name(atom) or (constant is True and ":" in (atom.attribute or "")):
         return False
     if isinstance(constant, str):
-        return atom.operator is Operator.EQ and constant.isprintable()
+        return atom.operator is Operator.EQ and constant.isprintable() and "/" not in constant[-4:]
     return schema.get(atom.attribute or "") is None
 
 
 def has_doubtful_name(predicate: Predicate | Atom) -> bool:
     """Return whether `name_finding` may find something."""
     if predicate.other is not None or _is_odd(predicate.attribute or ""):
+        return True
+    if predicate.lo is True and ":" in (predicate.attribute or ""):
         return True
     return type(predicate) is Predicate and any(map(_is_odd, predicate.also_in))
 
@@ -124,6 +130,8 @@ def name_finding(predicate: Predicate, text: str, schema: Schema) -> Finding | N
         name = name.rpartition(".")[2]
     if f"{name}`" in text or name not in text:
         return None
+    if predicate.other is None and not _is_odd(predicate.attribute or ""):
+        return habits.field_value_finding(name, text) if ":" in name else None
     confirm = "Put it in backquotes if it is right."
     if predicate.other is None:
         plain = cited(name.removeprefix("$.").removesuffix(":"))

@@ -79,6 +79,10 @@ _TOKEN: Final = re.compile(
 _ESCAPE: Final = re.compile(r"\\(?:u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.))|''|\"\"", re.DOTALL)
 _ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", '"': '"', "'": "'", "`": "`"}
 _CONNECTIVES: Final = {"&&": "AND", "||": "OR", "!": "NOT"}
+_STRING_ADVICE: Final = r"write \\ for a backslash, or use a raw string: r'...'."
+_GLOB_ADVICE: Final = (
+    r"for LIKE use a raw string, with \\ for a backslash and \* for a star: r'C:\\Users\\*'."
+)
 _INT_SIZE_MAX: Final = 20
 
 
@@ -92,8 +96,8 @@ def tokens_of(text: str) -> list[Token]:
             raise _no_token(text, position)
         group = str(found.lastgroup)
         start = found.start(group)
-        is_regex = bool(tokens) and tokens[-1].keyword == "MATCHES"
-        tokens.append(_token(text, group, found[group], start, is_regex))
+        keyword = tokens[-1].keyword if tokens else None
+        tokens.append(_token(text, group, found[group], start, keyword))
         position = found.end()
         if not len(tokens) % 1_024:
             check_tokens(len(tokens))
@@ -106,14 +110,16 @@ def quoted(text: str, quote: str = '"') -> str:
     return f"{quote}{body}{quote}"
 
 
-def _token(text: str, group: str, lexeme: str, start: int, is_regex: bool) -> Token:
+def _token(text: str, group: str, lexeme: str, start: int, keyword_before: str | None) -> Token:
     if group == "number":
         return Token(TokenKind.NUMBER, number_of(text, lexeme, start), start)
     if group == "infinity":
         return Token(TokenKind.NUMBER, float("-inf"), start)
     if group == "quoted":
         kind = TokenKind.NAME if lexeme[0] == "`" else TokenKind.STRING
-        return Token(kind, unquoted(text, lexeme, start, is_regex), start)
+        return Token(
+            kind, unquoted(text, lexeme, start, keyword_before == "MATCHES", keyword_before == "LIKE"), start
+        )
     if group == "raw":
         return Token(TokenKind.STRING, lexeme[2:-1], start)
     if group == "connective":
@@ -137,7 +143,7 @@ def number_of(text: str, lexeme: str, start: int) -> int | float:
     return number
 
 
-def unquoted(text: str, lexeme: str, start: int, is_regex: bool = False) -> str:
+def unquoted(text: str, lexeme: str, start: int, is_regex: bool = False, is_glob: bool = False) -> str:
     """Return the content of the quotes at `start` of `text`; raises `TextSyntaxError`.
 
     In a regular expression, unknown escapes are left to RE2.
@@ -160,8 +166,8 @@ def unquoted(text: str, lexeme: str, start: int, is_regex: bool = False) -> str:
                 start + 1 + escape.start(),
                 "unknown escape in quotes",
                 seen=escape[0],
-                advice=r"Valid escapes: \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; write \\ for a backslash, "
-                "or use a raw string: r'...'.",
+                advice=r"Valid escapes: \\ \" \' \` \n \t \r \uXXXX \UXXXXXXXX; "
+                + (_GLOB_ADVICE if is_glob else _STRING_ADVICE),
             )
         return char
 
