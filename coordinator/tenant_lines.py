@@ -23,6 +23,18 @@ ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05
 
 
+def check_waiting_size(size_bytes: int) -> None:
+    """Raise `BusyError` if a tenant that has so much waiting may add no more."""
+    if size_bytes > WAITING_SIZE_BYTES_MAX:
+        raise BusyError(
+            "too many bytes of this tenant's earlier requests are waiting",
+            seen=size_bytes,
+            limit=WAITING_SIZE_BYTES_MAX,
+            remedy="Retry after `retry_after_s`.",
+            retry_after_s=RETRY_AFTER_S,
+        )
+
+
 @dataclass(slots=True)
 class _Line:
     entries: deque[tuple[Steps[None], int]] = field(default_factory=deque)
@@ -47,20 +59,21 @@ class TenantLines:
     def check_room(self, tenant: str) -> None:
         """Raise `BusyError` if a tenant's line is full."""
         line = self._lines.get(tenant)
-        if line is not None and (size_bytes := line.size_bytes - line.entries[0][1]) > WAITING_SIZE_BYTES_MAX:
-            raise BusyError(
-                "too many bytes of this tenant's earlier requests are waiting",
-                seen=size_bytes,
-                limit=WAITING_SIZE_BYTES_MAX,
-                remedy="Retry after `retry_after_s`.",
-                retry_after_s=RETRY_AFTER_S,
-            )
+        if line is not None:
+            check_waiting_size(line.size_bytes - line.entries[0][1])
 
     def add(self, tenant: str, steps: Steps[None], size_bytes: int) -> None:
         """Append work, which must not raise, and which holds so much memory while it waits."""
         line = self._lines.setdefault(tenant, _Line())
         line.entries.append((steps, size_bytes + ENTRY_SIZE_BYTES))
         line.size_bytes += size_bytes + ENTRY_SIZE_BYTES
+
+    def start(self, tenant: str, steps: Steps[None], size_bytes: int) -> None:
+        """Like `add`, but take the first step at once if the line is empty."""
+        is_first = tenant not in self._lines
+        self.add(tenant, steps, size_bytes)
+        if is_first:
+            self._step(tenant)
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until the next slice is due."""
@@ -72,17 +85,20 @@ class TenantLines:
             return
         self._throttle.begin()
         while (tenant := self._next()) is not None:
-            line = self._lines[tenant] = self._lines.pop(tenant)
-            try:
-                line.waits_for = next(line.entries[0][0])
-            except StopIteration:
-                line.size_bytes -= line.entries.popleft()[1]
-                line.waits_for = None
-                if not line.entries:
-                    del self._lines[tenant]
+            self._step(tenant)
             if time.monotonic() - begin_s >= WORK_S:
                 break
         self._throttle.end()
+
+    def _step(self, tenant: str) -> None:
+        line = self._lines[tenant] = self._lines.pop(tenant)
+        try:
+            line.waits_for = next(line.entries[0][0])
+        except StopIteration:
+            line.size_bytes -= line.entries.popleft()[1]
+            line.waits_for = None
+            if not line.entries:
+                del self._lines[tenant]
 
     def _next(self) -> str | None:
         for tenant, line in self._lines.items():

@@ -49,6 +49,10 @@ class Intake:
         answer = ANSWERS.get(header.answer) if type(header.answer) is str else None
         if answer is None:
             raise ProtocolError("unknown `answer` mode", seen=header.answer, limit=list(Answer))
+        if header.after is not None and type(header.after) is not str:
+            raise ProtocolError("`after` must be a batch id", seen=header.after)
+        if type(header.ordered) is not bool:
+            raise ProtocolError("`ordered` must be true or false", seen=header.ordered)
         if header.at is not None:
             self._clock.check(header.at)
         form, buffers, size_bytes = self._forms.read(header.batch, header.sizes, frames)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 
 import msgspec
@@ -20,12 +20,13 @@ from pubsub_cluster.base.errors import BusyError, PoisonBatchError, PubSubError,
 from pubsub_cluster.base.tenants import Scope, tenant_key
 from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.activity.ledger import Ledger
-from pubsub_cluster.coordinator.events.batches import BatchService, plan_of
+from pubsub_cluster.coordinator.activity.ledger import STEP_MATCHES, Ledger
+from pubsub_cluster.coordinator.events.batches import GROUP_S_MAX, BatchService, plan_of
 from pubsub_cluster.coordinator.events.intake import Intake
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
 from pubsub_cluster.coordinator.events.publish_queue import Publication, PublishQueue
+from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
@@ -60,6 +61,7 @@ class PublishHandler:
     quotas: PublishQuotas
     ledger: Ledger
     carry_out: CarryOut
+    needs_order: Callable[[str], bool]  # whether a tenant's queues depend on the order of events
     release_chunk: Callable[[OpenBatch, float], None]  # of a matched batch; the tuner may sample it first
     report_latency: Callable[[float, float], None]  # of a matched batch, with the current time
 
@@ -68,6 +70,7 @@ class PublishHandler:
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
         self.lines = TenantLines(self.is_in_use)
+        self._order = PublisherOrder(lambda key: self.reply_cache.has_succeeded(key))
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""
@@ -75,7 +78,9 @@ class PublishHandler:
     @property
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
-        return not (self.batches.open or len(self.publish_queue) or self._awaiting_commit or self.lines)
+        return not (
+            self.batches.open or len(self.publish_queue) or self._awaiting_commit or self.lines or self._order
+        )
 
     def queue_depths(self) -> dict[str, int]:
         """Return how many publications wait for a worker, and for the commit of durable notifications."""
@@ -117,6 +122,9 @@ class PublishHandler:
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
+            is_delivered = not (publication.is_repeat or publication.is_dry_run)
+            if is_delivered and request.header.ordered and self.needs_order(tenant):
+                self._order.add(publication, request.header.after)
             if publication.small:
                 self.publish_queue.add(publication)
             else:
@@ -124,6 +132,7 @@ class PublishHandler:
                 self._place([publication], now_s, key[1])
         except Exception:
             reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
+            self._order.end(publication, None)
             raise
         self.ledger.accepted += 1
         if request.header.unopened is not None:
@@ -133,7 +142,7 @@ class PublishHandler:
         return None
 
     def place_waiting(self, now_s: float) -> None:
-        """Schedule queued publications while there is capacity; reply with an error on failure."""
+        """Schedule queued publications while there is capacity, and deliver those whose turn has come."""
         waiting, scheduler = self.publish_queue, self.scheduler
         while waiting and self.resources.slab.free_count and scheduler.has_room(waiting.is_short):
             if scheduler.slow_batches:  # their publishers wait for them, or they would take every chunk
@@ -142,7 +151,7 @@ class PublishHandler:
             else:
                 group = waiting.take()
             if not group:
-                return
+                break
             try:
                 self._place(group, now_s)
             except PubSubError as error:
@@ -150,6 +159,10 @@ class PublishHandler:
             except Exception as error:
                 reply = defect("the batch could not be scheduled", error)
                 self._answer([(publication, reply) for publication in group])
+        if self._order:
+            end_s = time.monotonic() + GROUP_S_MAX
+            for due in self._order.take_due():
+                (self.lines.start if time.monotonic() < end_s else self.lines.add)(*due)
 
     def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
         scheduler, batches, first = self.scheduler, self.batches, group[0]
@@ -191,8 +204,11 @@ class PublishHandler:
         """Finish a matched batch: notify, reply, then release or sample its chunk."""
         batch = self.batches.open.pop(batch_no)
         batch.result = result
-        answered, later = self.batches.answer(batch, self.lines)
+        answered, later = self.batches.answer(batch, self._waiting_tenants(batch))
         if later:
+            if batch.group[0] in self._order:  # most such batches wait, and bulk loads must still yield
+                now_s = time.monotonic()
+                self.report_latency(now_s - batch.group[0].received_s, now_s)
             self._put_in_lines(batch_no, batch, answered, later)
             return
         now_s = self._answer(answered)
@@ -203,6 +219,17 @@ class PublishHandler:
         self.report_latency(now_s - batch.group[0].received_s, now_s)
         self._record(batch_no, batch, answered, now_s)
         self.release_chunk(batch, now_s)
+
+    def _waiting_tenants(self, batch: OpenBatch) -> Container[str]:
+        """Return the tenants whose publications in a batch cannot all be delivered at once."""
+        lines, order = self.lines, self._order
+        if not order:
+            return lines
+        return {
+            one.tenant
+            for one in batch.group
+            if one.tenant in lines or order.is_behind(one) or order.refusal(one)
+        }
 
     def _record(self, batch_no: int, batch: OpenBatch, answered: Answered, now_s: float) -> None:
         if self.retained.active:
@@ -217,9 +244,12 @@ class PublishHandler:
         def deliver(at: int) -> Steps[None]:
             publication, reply = answered[at]
             try:
-                if at == later[0]:
+                if at == later[0] and batch.match_count > STEP_MATCHES:
                     yield from self.ledger.count_in_steps(batch)
-                reply = yield from self.batches.notify_in_steps(batch, publication, reply, spans[at])
+                if (refusal := self._order.refusal(publication)) is not None:
+                    reply = Reply({}, error=refusal)
+                else:
+                    reply = yield from self.batches.notify_in_steps(batch, publication, reply, spans[at])
             except Exception as error:
                 log.exception("batch %s could not be answered", publication.key)
                 reply = defect("the batch could not be answered", error)
@@ -231,13 +261,16 @@ class PublishHandler:
 
         for at in later:
             publication = batch.group[at]
+            size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
             try:
                 self.lines.check_room(publication.tenant)
+                if publication in self._order:
+                    self._order.hold(publication, deliver(at), size_bytes)
+                else:
+                    self.lines.add(publication.tenant, deliver(at), size_bytes)
             except BusyError as error:
                 answered[at] = publication, Reply({}, error=error.detached())
             else:
-                size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
-                self.lines.add(publication.tenant, deliver(at), size_bytes)
                 left.add(at)
         now_s = self._answer([one for at, one in enumerate(answered) if at not in left])
         if not left:
@@ -275,7 +308,10 @@ class PublishHandler:
         """Cache and send the replies that wait for no commit; return the time."""
         ledger, now_s = self.ledger, time.monotonic()
         answers: list[tuple[bytes, str, Reply]] = []
+        has_turns = bool(self._order)
         for publication, reply in answered:
+            if has_turns:
+                self._order.end(publication, reply)
             if reply.waits_for:
                 self._awaiting_commit[reply.waits_for] = publication, reply
                 continue

@@ -159,6 +159,11 @@ class ReplyCache:
         """Return whether a request was carried out before, even if its reply was too large to keep."""
         return self._replies.get(key) is not None
 
+    def has_succeeded(self, key: Key) -> bool:
+        """Return whether a request is known to have had a good reply."""
+        stored = self._replies.get(key)
+        return stored is not None and stored[0].error is None
+
     def finish(self, key: Key, reply: Reply, keep: bool = True) -> tuple[bytes, str]:
         """Store the reply (unless it says "try again"); return the connection and request that wait."""
         identity, request, fingerprint = self._waiting.pop(key)

@@ -106,6 +106,13 @@ class AsyncSession(Session):
         if self.connection.publications or (self.outgoing is not None and self.outgoing.is_busy):
             asyncio.run(self.wait_for_events())
 
+    async def _wait_for_connection(self, op: Op, start_s: float) -> None:
+        if op is not Op.PUBLISH:  # other tasks' batches would overtake it, and the event loop sends it anyway
+            await super()._wait_for_connection(op, start_s)
+
+    def _read_replies(self) -> None:
+        """Leave it to the event loop."""
+
     def keep_reading(self) -> None:
         """Have the event loop read the replies to `send`."""
         _sending.add(self)
@@ -124,7 +131,8 @@ class AsyncSession(Session):
         self._waiters[waiter] = done
         timer = None
         try:
-            if len(self._waiters) <= FEW_WAITERS:
+            # A task that read the handshake itself would overtake those that already wait for it.
+            if len(self._waiters) <= FEW_WAITERS and self.connection.hello is not None:
                 self._take_turn()
             else:  # a turn checks every waiter, so many share one
                 self._turn_soon()

@@ -2,7 +2,8 @@
 
 Each request has a fixed cost: a header, a reply and an entry in the reply cache. Batches with the same
 integer columns are therefore concatenated, and the reply is split. If the cluster rejects the coalesced batch
-(for too many matches, for example), its batches are retried one by one.
+(for too many matches, for example), its batches are retried one by one. So are those that it has refused in
+order to keep them behind that batch.
 
 Without this module, a list of W0 column batches takes 1.6 times as long at 100 events each, and 1.1 at 1,000.
 """
@@ -22,6 +23,7 @@ from pubsub_cluster.api.matches import Matches, matches_from_reply, split_reply
 from pubsub_cluster.base.errors import BusyError, LimitError, PoisonBatchError
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.client.transport.send_order import is_out_of_order
 from pubsub_cluster.protocol.messages import Op
 
 PARTS_IN_FLIGHT = 5
@@ -77,11 +79,14 @@ async def publish_list(
         while several := list(islice(source, at_once)):
             await _send(session, several, publisher, waiting)
             unanswered += len(several)
-            while unanswered > in_flight - at_once:
+            has_failed = False  # then a further batch would only be refused behind the waiting ones
+            while unanswered > (0 if has_failed else in_flight - at_once):
+                first = waiting[0].request
                 unanswered -= len(waiting[0].batches)
                 async with aclosing(_answers(session, waiting.popleft(), publisher)) as answers:
                     async for matches in answers:
                         yield matches
+                has_failed |= first.error is not None
         while waiting:
             async with aclosing(_answers(session, waiting.popleft(), publisher)) as answers:
                 async for matches in answers:
@@ -95,17 +100,22 @@ async def _send(
     session: Session, batches: Sequence[Batch], publisher: BatchPublisher, waiting: deque[InFlight]
 ) -> None:
     """Send batches in as few requests as possible and append those to `waiting`."""
+
+    async def send(publication: Publication) -> Request:
+        needs = waiting[-1].request.place if waiting else None
+        return await session.send(Op.PUBLISH, publication.fields, publication.buffers, needs)
+
     size = _coalesce_count(batches[0])
     for first in range(0, len(batches), size):
         stack = batches[first : first + size]
         publication = await publisher.stacked(stack) if len(stack) > 1 else None
         if publication is not None:
-            request = await session.send(Op.PUBLISH, publication.fields, publication.buffers)
+            request = await send(publication)
             waiting.append(InFlight(request, publication, stack, [_shape_of(batch)[1] for batch in stack]))
             continue
         for batch in stack:
             publication = await publisher.alone(batch)
-            request = await session.send(Op.PUBLISH, publication.fields, publication.buffers)
+            request = await send(publication)
             waiting.append(InFlight(request, publication, [batch], []))
 
 
@@ -130,8 +140,8 @@ async def _answers(
     publication, batches = sent.publication, sent.batches
     try:
         message = await session.wait(sent.request)
-    except (LimitError, PoisonBatchError, BusyError):
-        if len(batches) == 1:
+    except (LimitError, PoisonBatchError, BusyError) as error:
+        if len(batches) == 1 and not is_out_of_order(error):
             raise
         for batch in batches:
             yield await publisher.anew(batch)

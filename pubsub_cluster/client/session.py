@@ -45,6 +45,7 @@ from pubsub_cluster.client.transport.connection import (
 from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S, HeartbeatMonitor
 from pubsub_cluster.client.transport.multicast_reader import DELIVERY_MODES, reached_from
+from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.client.transport.sockets import Transport
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, MISSED_MAX, UNMATCHED, Buffer, Message, Op
 
@@ -56,6 +57,8 @@ UNLISTEN_S = 1.0
 RECONNECT_WAIT_S = 0.6
 # More than can be in flight, so that every queued reply is read before a request times out.
 MESSAGES_PER_ROUND_MAX = 1_024
+# An unread refusal holds back later batches, so a caller that only sends reads replies this often.
+UNREAD_S_MAX = 0.1
 ACK_DELAY_S = 0.01
 LARGE_PUSH_BYTES = 1 << 12
 INTERRUPTED = "Listeners may have missed an unknown number of notifications while they were disconnected."
@@ -276,18 +279,29 @@ class Session:
             self._checked_hello = self.connection.hello
         return self.connection.hello
 
-    async def send(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = ()) -> Request:
-        """Send a request without waiting for its answer."""
+    async def send(
+        self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer] = (), needs: Place | None = None
+    ) -> Request:
+        """Send a request without waiting for its answer; `Place` describes `needs`."""
         if self.connection.hello is not self._checked_hello or self.closed or self._pid != os.getpid():
             await self.hello()
         start_s = time.monotonic()
         if self._transport.is_lost and self._waited_after is not self.connection.hello:
-            # Perhaps long ago, and the caller may not come back to read the handshake. Once per outage.
-            self._waited_after = self.connection.hello
-            end_s = start_s + min(RECONNECT_WAIT_S, self.timeout_s / 2)
-            await self._pump(lambda: not (self._transport.is_lost or self.connection.is_reconnecting), end_s)
-            self.check_open()
-        return self._submit(op, fields, buffers, start_s)
+            await self._wait_for_connection(op, start_s)
+        if start_s - (self.connection.heard_at_s or start_s) > UNREAD_S_MAX and self.connection.is_publishing:
+            self._read_replies()
+        return self._submit(op, fields, buffers, start_s, needs)
+
+    async def _wait_for_connection(self, op: Op, start_s: float) -> None:
+        # Lost perhaps long ago, and the caller may not come back to read the handshake. Once per outage.
+        self._waited_after = self.connection.hello
+        end_s = start_s + min(RECONNECT_WAIT_S, self.timeout_s / 2)
+        await self._pump(lambda: not (self._transport.is_lost or self.connection.is_reconnecting), end_s)
+        self.check_open()
+
+    def _read_replies(self) -> None:
+        """Handle what has arrived, without waiting or running callbacks."""
+        self._turn()
 
     def submit(
         self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], timeout_s: float
@@ -297,10 +311,17 @@ class Session:
         self._do(instructions)
         return request
 
-    def _submit(self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float) -> Request:
+    def _submit(
+        self,
+        op: Op,
+        fields: Mapping[str, Any],
+        buffers: Sequence[Buffer],
+        now_s: float,
+        needs: Place | None = None,
+    ) -> Request:
         if self._acks:  # they precede an `unlisten`, for example
             self._send_acks()
-        request, instructions = self.connection.submit(op, fields, buffers, now_s, self.timeout_s)
+        request, instructions = self.connection.submit(op, fields, buffers, now_s, self.timeout_s, needs)
         self._do(instructions)
         return request
 

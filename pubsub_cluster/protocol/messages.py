@@ -107,7 +107,7 @@ REQUEST_FIELDS: dict[Op, Fields] = {
     Op.LIST: Fields(optional=frozenset({"after", "owner", "limit", "expired"})),
     Op.PUBLISH: Fields(
         frozenset({"batch", "batch_id", "publisher"}),
-        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run", "unopened"}),
+        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run", "unopened", "after", "ordered"}),
     ),
     Op.LISTEN: Fields(
         optional=frozenset({"owner", "durable", "window", "records", "unmatched", "all", "bulk"})
@@ -156,6 +156,7 @@ REPLY_FIELDS: dict[Op, frozenset[str]] = {
             "schema",
             "bulk",
             "unopened",
+            "ordered",
             "compiling",
             "working",
         }
@@ -358,6 +359,8 @@ class PublishHeader(msgspec.Struct, forbid_unknown_fields=True):
     sizes: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
     dry_run: Any = False
     unopened: Any = None
+    after: Any = None
+    ordered: Any = True
 
 
 class PublishRequest(NamedTuple):

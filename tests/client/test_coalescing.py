@@ -26,21 +26,17 @@ class Session:
     """Counts the batches that were sent and are not answered."""
 
     def __init__(self) -> None:
-        self.unanswered = self.most = self.requests = self.held = 0
+        self.unanswered = self.most = self.requests = 0
         self.connection = SimpleNamespace(forget=lambda _: None)
 
-    async def send(self, _: Any, fields: Mapping[str, Any], buffers: Any, hold: bool = False) -> int:
+    async def send(self, _: Any, fields: Mapping[str, Any], buffers: Any, needs: None) -> Any:
         self.requests += 1
-        self.held += hold
         self.unanswered += fields["batches"]
         self.most = max(self.most, self.unanswered)
-        return int(fields["batches"])
+        return SimpleNamespace(batches=fields["batches"], place=None, error=None)
 
-    def release(self) -> None:
-        self.held = 0
-
-    async def wait(self, batches: int) -> Message:
-        assert not self.held, "the wait would never end"
+    async def wait(self, request: Any) -> Message:
+        batches = request.batches
         self.unanswered -= batches
         counts = np.ones(EVENTS * batches, np.int64)
         header = {"event_count": len(counts), "match_count": len(counts), "generation": 1, "version": 1}

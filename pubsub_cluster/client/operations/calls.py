@@ -44,6 +44,7 @@ from pubsub_cluster.client.replacing import create_or_replace
 from pubsub_cluster.client.sending import OnSendError, SendBuffer, document_of, payload_of_documents
 from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.record import state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -508,7 +509,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         The cluster coalesces queued batches of up to a few thousand events, so a larger `in_flight` lowers
         the cost per batch (64 suits batches of 1,000 events on two workers). Large arrays are not copied: do
         not modify them until their matches are yielded. A rejected batch raises its error and ends the
-        stream.
+        stream. Queues with a key or a cooldown count the batches in order, and none after a rejected one.
 
         A list is sent a fifth of `in_flight` at a time, and its batches with the same integer columns are
         coalesced, so listeners see them under one batch id. Other iterables may block, so their batches are
@@ -532,11 +533,15 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                     yield report_refused(matches, strict)
             return
         sent: deque[Publication] = deque()
+        last: Place | None = None
 
         async def send(batch: Batch) -> Request:
+            nonlocal last
             publication = await self._publication(batch, answer, ids, None, None, valid_until)
             sent.append(publication)
-            return await self._session.send(Op.PUBLISH, publication.fields, publication.buffers)
+            request = await self._session.send(Op.PUBLISH, publication.fields, publication.buffers, last)
+            last = request.place
+            return request
 
         senders = (partial(send, batch) for batch in batches)
         async with aclosing(ask_in_order(self._session, senders, in_flight)) as finished:

@@ -38,6 +38,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import WORKER_START_S_MAX
 from pubsub_cluster.client.notifications import ListenKey, listen_key
+from pubsub_cluster.client.transport.send_order import Place, SendOrder, is_out_of_order
 from pubsub_cluster.protocol.messages import (
     BULK,
     ERROR,
@@ -86,6 +87,8 @@ class Request(msgspec.Struct, eq=False):
     may_renew : bool
         The cluster has said that it compiles, or works on a long batch of this tenant. So the deadline moves
         by `timeout_s` when it is reached.
+    place : Place or None
+        Of a publication whose order matters.
     """
 
     request_id: str
@@ -111,6 +114,7 @@ class Request(msgspec.Struct, eq=False):
     event_count: int = 0
     can_shrink: bool = False
     refusal: PubSubError | None = None
+    place: Place | None = None
 
 
 class Instructions(msgspec.Struct):
@@ -146,6 +150,7 @@ class Connection:
         self._silence_s = silence_s
         self._request_count = 0
         self._pending: dict[str, Request] = {}
+        self._order = SendOrder()
         self._listening: dict[ListenKey, Mapping[str, Any]] = {}
         self._unregistered: deque[ListenKey] = deque()  # waiting for their turn to be registered again
         self._relistens: dict[str, ListenKey] = {}  # by request id
@@ -180,25 +185,50 @@ class Connection:
         return [request for request in self._pending.values() if request.event_count]
 
     @property
+    def is_publishing(self) -> bool:
+        """Whether the next publication would come after an unanswered one."""
+        return self._order.last is not None
+
+    @property
+    def knows_order(self) -> bool:
+        """Whether the cluster takes the fields ``after`` and ``ordered``; older ones refuse them."""
+        return self.hello is not None and "ordered" in self.hello
+
+    @property
     def is_reconnecting(self) -> bool:
         """True from the end of a connection until the cluster has answered on a new one."""
         return self._greeting_new_socket
 
     def submit(
-        self, op: Op, fields: Mapping[str, Any], buffers: Sequence[Buffer], now_s: float, timeout_s: float
+        self,
+        op: Op,
+        fields: Mapping[str, Any],
+        buffers: Sequence[Buffer],
+        now_s: float,
+        timeout_s: float,
+        needs: Place | None = None,
     ) -> tuple[Request, Instructions]:
-        """Register a request and return it with the instruction to send it."""
+        """Register a request and return it with the instruction to send it; `Place` describes `needs`."""
         request_id = self._next_id()
         frames = request_frames(op, request_id, fields, buffers)
         request = Request(request_id, op, frames, now_s + timeout_s, now_s + self._silence_s, self._silence_s)
         request.submitted_s, request.timeout_s = now_s, timeout_s
         request.may_renew = now_s < self._compiles_until_s
         self._pending[request_id] = request
+        batch_id = fields.get("batch_id")
+        if isinstance(batch_id, str) and fields.get("ordered", True) and not fields.get("dry_run"):
+            request.place = Place(request_id, batch_id, bytes(frames[1]), needs)
+            self._order.append(request.place)
         self.due_s = min(self.due_s, request.deadline_s, request.check_at_s)
         if self._greeting_new_socket:
             return request, self.probe(now_s)
         request.is_sent = True
-        return request, Instructions(send=[request.frames])
+        return request, Instructions(send=[self._frames(request)])
+
+    def _frames(self, request: Request) -> list[Buffer]:
+        if (place := request.place) is not None:
+            request.frames[1] = place.current_header() if self.knows_order else place.header
+        return request.frames
 
     def is_pending(self, request: Request) -> bool:
         """Return whether a request is neither finished nor forgotten."""
@@ -206,7 +236,8 @@ class Connection:
 
     def forget(self, request: Request) -> None:
         """Stop waiting for a request; a later answer to it is a stray."""
-        self._pending.pop(request.request_id, None)
+        if self._pending.pop(request.request_id, None) is not None and request.place is not None:
+            self._order.remove(request.place, has_failed=True)
 
     def set_listening(self, fields: Mapping[str, Any], on: bool) -> None:
         """Add or remove a listener that is registered again after reconnects and restarts."""
@@ -290,7 +321,7 @@ class Connection:
                     silent |= now_s >= max(request.submitted_s, self._probed_at_s) + self._silence_s
                     request.resend_at_s = None
                     self._await_answer(request, now_s)
-                    instructions.send.append(request.frames)
+                    instructions.send.append(self._frames(request))
             elif now_s >= request.check_at_s:
                 silent = True
                 request.silent_checks += 1
@@ -361,6 +392,10 @@ class Connection:
         if isinstance(error, BusyError):
             is_queue_full = error.fields.get("limit_name") == "backlog_max"
             can_wait = not is_queue_full or (self.waits_for_full_queue and not request.can_shrink)
+        if request.place is not None and is_out_of_order(error):
+            can_wait = not request.place.is_stranded
+            if request.refusal is None:  # it must not fail for another's fault because the caller was away
+                request.deadline_s = max(request.deadline_s, now_s + request.timeout_s)
         if not (can_wait and self._retry_later(request, error, now_s)):
             self._finish(request, now_s, error=error)
 
@@ -370,6 +405,8 @@ class Connection:
         request.reply, request.error, request.finished_at_s = reply, error, now_s
         request.finished = True
         del self._pending[request.request_id]
+        if request.place is not None:
+            self._order.remove(request.place, has_failed=error is not None)
         if request.on_finish is not None:
             self.finished.append(request)
 
@@ -377,6 +414,8 @@ class Connection:
         pause_s = error.fields.get("retry_after_s", 0.0)
         pause_s = float(pause_s) if isinstance(pause_s, int | float) else 0.0
         resend_at_s = now_s + max(pause_s, 0.001)
+        if request.place is not None and request.place.earlier is not None and is_out_of_order(error):
+            resend_at_s = self._pending[request.place.earlier.request_id].resend_at_s or resend_at_s
         # A full queue or a quota has nothing to do with the compilation, so it gets no more time.
         lacks_workers = isinstance(error, BusyError) and error.fields.get("limit_name") != "backlog_max"
         if resend_at_s >= request.deadline_s and not (request.may_renew and lacks_workers):
@@ -416,7 +455,7 @@ class Connection:
                 request.resend_count += not new_place
                 request.resend_at_s, request.is_sent = None, True
                 self._await_answer(request, now_s)
-                resent.append(request.frames)
+                resent.append(self._frames(request))
         # Listeners first, so that they hear the matches of the resent batches.
         return Instructions(send=self._next_listens(now_s) + resent)
 

@@ -197,7 +197,7 @@ def publish_rows(
             is_throttled = True
             again.append(piece)
         elif half := rows.num_rows // 2:
-            again.extend([_Piece(first, rows.slice(0, half)), _Piece(first + half, rows.slice(half))])
+            again.extendleft([_Piece(first + half, rows.slice(half)), _Piece(first, rows.slice(0, half))])
         else:
             done.events += 1
             done.refuse(_name_of(rows, 0, first, options.event_id), error)

@@ -1,0 +1,119 @@
+"""Has each publisher's batches delivered in the order sent, although they are matched in any order.
+
+A publication takes a *turn* when it is accepted. Once matched, it is held until the publisher's earlier turns
+have ended. It waits only for work that the cluster has accepted, never for a client.
+
+A refused batch comes again later, so the order of arrival is not enough. A request may therefore name the
+batch that it comes `after`. If that one is missing or fails, this one is refused too, and the client resends
+it (`client.transport.send_order`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from pubsub_cluster.base.errors import BusyError
+from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.tenant_lines import ENTRY_SIZE_BYTES, check_waiting_size
+from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply
+
+
+@dataclass(slots=True, eq=False)
+class _Turn:
+    tenant: str
+    batch_id: str
+    after: _Turn | None
+    has_failed: bool = False
+    delivery: Steps[None] | None = None  # while it is held
+    size_bytes: int = 0
+
+
+class PublisherOrder:
+    """The turns of unanswered publications. `has_succeeded` says whether a batch had a good reply."""
+
+    def __init__(self, has_succeeded: Callable[[Key], bool]) -> None:
+        self._has_succeeded = has_succeeded
+        self._turns: dict[Key, _Turn] = {}
+        self._undelivered: dict[str, OrderedDict[_Turn, None]] = {}  # by publisher
+        self._due: deque[_Turn] = deque()
+        self._held_bytes: Counter[str] = Counter()  # by tenant
+
+    def __bool__(self) -> bool:
+        return bool(self._turns)
+
+    def __contains__(self, publication: Publication) -> bool:
+        return publication.key in self._turns
+
+    def add(self, publication: Publication, after: str | None) -> None:
+        """Give a publication the next turn; raise `BusyError` if it is early, or too much is held."""
+        kind, publisher, batch_id = publication.key
+        earlier = None
+        if after is not None:
+            earlier = self._turns.get(key := (kind, publisher, after))
+            if earlier is None and not self._has_succeeded(key):
+                raise _out_of_order(after)
+        if publisher in self._undelivered:
+            check_waiting_size(self._held_bytes[publication.tenant])
+        turn = self._turns[publication.key] = _Turn(publication.tenant, batch_id, earlier)
+        self._undelivered.setdefault(publisher, OrderedDict())[turn] = None
+
+    def is_behind(self, publication: Publication) -> bool:
+        """Return whether an earlier publication of its publisher is still to be delivered."""
+        turn = self._turns.get(publication.key)
+        return turn is not None and turn is not next(iter(self._undelivered[publication.key[1]]))
+
+    def refusal(self, publication: Publication) -> BusyError | None:
+        """Return the error for a publication that comes after one that has failed."""
+        turn = self._turns.get(publication.key)
+        if turn is None or turn.after is None or not turn.after.has_failed:
+            return None
+        return _out_of_order(turn.after.batch_id)
+
+    def hold(self, publication: Publication, delivery: Steps[None], size_bytes: int) -> None:
+        """Keep a publication's delivery for `take_due`; raise `BusyError` if too much is held."""
+        turn = self._turns[publication.key]
+        if self.is_behind(publication):
+            check_waiting_size(self._held_bytes[turn.tenant])
+        else:
+            self._due.append(turn)
+        turn.delivery, turn.size_bytes = delivery, size_bytes
+        self._held_bytes[turn.tenant] += size_bytes + ENTRY_SIZE_BYTES
+
+    def take_due(self) -> Iterator[tuple[str, Steps[None], int]]:
+        """Yield the tenant, the delivery and the size of each held publication whose turn has come."""
+        while self._due:
+            turn = self._due.popleft()
+            delivery, turn.delivery = turn.delivery, None
+            if delivery is not None:
+                self._held_bytes[turn.tenant] -= turn.size_bytes + ENTRY_SIZE_BYTES
+                yield turn.tenant, delivery, turn.size_bytes
+
+    def end(self, publication: Publication, reply: Reply | None) -> None:
+        """End a publication's turn, if it has one; without a reply, it was not accepted after all.
+
+        The next need not wait for its commit, because a commit that fails takes the later ones with it.
+        """
+        key = publication.key
+        if (turn := self._turns.get(key)) is None:
+            return
+        turn.after, turn.has_failed = None, reply is None or reply.error is not None
+        if reply is None or not reply.waits_for:
+            del self._turns[key]
+        if (turns := self._undelivered.get(key[1])) is not None:
+            turns.pop(turn, None)
+            if not turns:
+                del self._undelivered[key[1]]
+            elif (first := next(iter(turns))).delivery is not None:
+                self._due.append(first)
+
+
+def _out_of_order(after: str) -> BusyError:
+    return BusyError(
+        "an earlier batch of this publisher has not been accepted",
+        remedy="Retry that batch first, then this one.",
+        retry_after_s=BUSY_RETRY_AFTER_S,
+        after=after,
+    )

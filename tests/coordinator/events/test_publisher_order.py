@@ -1,0 +1,45 @@
+"""The limits of `PublisherOrder`; `tests/integration/test_publisher_order.py` tests the order itself."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
+from pubsub_cluster.coordinator.tenant_lines import WAITING_SIZE_BYTES_MAX
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
+
+
+def added(order, batch_id, after=None, publisher="p"):
+    publication = SimpleNamespace(key=("batch", publisher, batch_id), tenant="t")
+    order.add(publication, after)
+    return publication
+
+
+def test_held_batches_are_bounded_but_a_first_batch_always_passes():
+    order = PublisherOrder(lambda _: False)
+    first, second, third = (added(order, name) for name in "abc")
+    order.hold(second, "b", WAITING_SIZE_BYTES_MAX)
+    with pytest.raises(BusyError, match="too many bytes"):
+        order.hold(third, "c", 1)
+    with pytest.raises(BusyError, match="too many bytes"):
+        added(order, "d")
+    other = added(order, "a", publisher="q")
+    order.hold(other, "other", 1)
+    order.end(first, Reply({}))
+    assert [due[1] for due in order.take_due()] == ["other", "b"]
+    for publication in (second, third, other, added(order, "d")):
+        order.end(publication, Reply({}))
+    assert not (order or order._undelivered or order._held_bytes.total())
+
+
+def test_the_next_batch_does_not_wait_for_a_commit_but_fails_with_it():
+    order = PublisherOrder(lambda _: False)
+    order.end(first := added(order, "a"), Reply({}, waits_for=1))
+    second = added(order, "b", after="a")
+    assert not (order.is_behind(second) or order.refusal(second))
+    order.end(first, Reply({}, error=StoreError("no room")))
+    added(order, "a")  # its retry is now behind the second
+    assert order.refusal(second).fields["after"] == "a"
