@@ -89,7 +89,7 @@ def check(
       pubsub-cluster check 'price > 100' --events '[{"price": 120}, {"price": "80"}]'
       pubsub-cluster check alerts.ndjson --events listings.csv --strict
     """
-    from pubsub_cluster.language.lint.findings import ADVISORY_CODES
+    from pubsub_cluster.language.lint.findings import ADVICE_CODES
     from pubsub_cluster.preview.run import preview_all
     from pubsub_cluster.protocol.disabled_rules import is_disabled_rule
     from pubsub_cluster.readers import Reader
@@ -140,7 +140,7 @@ def check(
         invalid_count
         or reader.bad_count
         or (events and previews[0].refused_count)
-        or (strict and any(one.code not in ADVISORY_CODES for each in judged for one in each.warnings))
+        or (strict and any(one.code not in ADVICE_CODES for each in judged for one in each.warnings))
     ):
         raise SystemExit(EXIT_ERROR)
 

@@ -8,7 +8,7 @@ from pubsub_cluster.api.changes import Subscription
 from pubsub_cluster.api.matches import Matches
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.user_warnings import RefusedEventWarning, SubscriptionWarning, warn
-from pubsub_cluster.language.lint.findings import ADVISORY_CODES
+from pubsub_cluster.language.lint.findings import ADVICE_CODES
 
 
 def report_refused(matches: Matches, strict: bool) -> Matches:
@@ -34,6 +34,6 @@ def report_findings(results: Iterable[Subscription | PubSubError], reported: set
                     warn(
                         f"subscription {result.id!r}: {finding}",
                         SubscriptionWarning,
-                        finding.code not in ADVISORY_CODES,
+                        finding.code not in ADVICE_CODES,
                     )
             reported.update(finding.code for finding in result.warnings)

@@ -10,7 +10,7 @@ from pubsub_cluster.language.syntax.text_lexer import quoted
 QUOTED_LENGTH_MAX = 60
 COST_CODE = "unindexed"
 """The one finding that is about speed and not about a mistake."""
-ADVISORY_CODES = frozenset(
+ADVICE_CODES = frozenset(
     {
         COST_CODE,
         "ascii_boundary",

@@ -31,7 +31,7 @@ from pubsub_cluster.language.expression import (
     with_full_names,
 )
 from pubsub_cluster.language.lint import rules, unindexed
-from pubsub_cluster.language.lint.findings import ADVISORY_CODES, COST_CODE, Finding
+from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -157,7 +157,7 @@ class Linter:
     def _of_conjunction(self, form: Conjunction, expression: bytes) -> Iterator[Finding | None]:
         for number in form.numbers:
             predicate, finding = form.vocabulary.predicates[number], self._findings.get(number)
-            if finding and not (finding.code in ADVISORY_CODES and rules.has_doubtful_name(predicate)):
+            if finding and not (finding.code in ADVICE_CODES and rules.has_doubtful_name(predicate)):
                 yield finding
             elif self._attributes[number] is None:
                 yield from self._of_predicates([predicate], expression)
@@ -299,7 +299,7 @@ def _first(findings: Iterable[Finding | None]) -> list[Finding]:
     found: list[Finding] = []
     advice: list[Finding] = []
     for finding in filter(None, findings):
-        (advice if finding.code in ADVISORY_CODES else found).append(finding)
+        (advice if finding.code in ADVICE_CODES else found).append(finding)
         if len(found) == FINDINGS_MAX:
             break
     found += advice
