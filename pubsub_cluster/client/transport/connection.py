@@ -236,8 +236,9 @@ class Connection:
 
     def forget(self, request: Request) -> None:
         """Stop waiting for a request; a later answer to it is a stray."""
-        if self._pending.pop(request.request_id, None) is not None and request.place is not None:
+        if request.place is not None and self.is_pending(request):
             self._order.remove(request.place, has_failed=True)
+        self._pending.pop(request.request_id, None)
 
     def set_listening(self, fields: Mapping[str, Any], on: bool) -> None:
         """Add or remove a listener that is registered again after reconnects and restarts."""
@@ -404,9 +405,9 @@ class Connection:
     ) -> None:
         request.reply, request.error, request.finished_at_s = reply, error, now_s
         request.finished = True
-        del self._pending[request.request_id]
-        if request.place is not None:
+        if request.place is not None:  # first, or Ctrl-C could leave a place that no deadline ends
             self._order.remove(request.place, has_failed=error is not None)
+        del self._pending[request.request_id]
         if request.on_finish is not None:
             self.finished.append(request)
 
