@@ -137,7 +137,6 @@ class Components:
         self.registry.linter.clock_us = clock.peek_us
         self.matched = MatchCounters(lambda: self.registry.next_handle)
         self._open_queues(outbox, clock, is_log_new=not (had_log and self.store.end.version))
-        self.clear_when = ClearWhenService(self.registry, self.scheduler, self.carry_out)
         self.batches = BatchService(
             config, resources.slab, self.delivery, self.durable, self.groups, clock, self.clear_when
         )
@@ -199,6 +198,9 @@ class Components:
     def _open_queues(self, outbox: OutboxStore, clock: Clock, is_log_new: bool) -> None:
         config, frontend = self.config, self.frontend
         texts = RuleTextCache(self.resources, self.registry, self.store)
+        self.clear_when = ClearWhenService(
+            self.registry, texts.changes_of, self.scheduler, self.carry_out, config.batch_deadline_s
+        )
         self.durable = DurableService(
             outbox,
             OutboxQuotas.of(config),

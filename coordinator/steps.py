@@ -23,3 +23,16 @@ def at_once(steps: Steps[Result]) -> Result:
         result: Result = end.value
         return result
     raise NeedsStepsError
+
+
+def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> Steps[Result]:
+    """Run work, and raise in it the first error that `error_of` returns after a step."""
+    try:
+        yield next(steps)
+        while (error := error_of()) is None:
+            yield next(steps)
+        yield steps.throw(error)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    return (yield from steps)

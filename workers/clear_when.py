@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import mmap
+import time
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.deadline import DEADLINE_REMEDY, Watch, check_deadline
+from pubsub_cluster.base.deadline import Watch, check_deadline
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.documents import decode_json
 from pubsub_cluster.language.reference.naive import Test, compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import exact_values
-from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
+from pubsub_cluster.workers.messages import ClearTests, slow_condition
 
 CACHED_SIZE_BYTES_MAX, ENTRY_SIZE_BYTES = 1 << 20, 40  # of the conditions as written
 BYTE_S = 1e-6  # to parse a condition
@@ -41,13 +42,16 @@ class ClearTester:
         for values in exact_values(tests.header, tests.buffers, range(low, high), schema, self._limits):
             check_deadline(steps[0])
             events.append(values)
-        answers = [-1] * len(tests.condition_idx)
+        answers, spent_s, began_s = [-1] * len(tests.start), [0.0] * len(holds), time.thread_time()
         for at, number in enumerate(tests.condition_idx):
+            spent_s[number] -= time.monotonic()
             for event in range(tests.start[at], tests.stop[at]):
                 check_deadline(steps[number])
                 if holds[number](events[event - low]):
                     answers[at] = event
                     break
+            spent_s[number] += time.monotonic()
+        answers += min(round(1e6 * (time.thread_time() - began_s)), 2**31 - 1), spent_s.index(max(spent_s))
         return np.array([0, len(answers)]), np.array(answers, np.int32)
 
     def _compile(self, condition: bytes, step: str, schema: Schema) -> Test:
@@ -75,11 +79,4 @@ class SlowCondition(Watch):
 
     def error(self) -> LimitError:
         """Return the error for a fork that was ended at the deadline."""
-        error = LimitError(
-            "the batch passed its deadline while testing a `clear_when`",
-            limit=f"{self._deadline_s:g} s of CPU time",
-            remedy=DEADLINE_REMEDY,
-            limit_name="batch_deadline_s",
-        )
-        error.fields[CONDITION_FIELD] = int.from_bytes(self._number[:])
-        return error
+        return slow_condition(self._deadline_s, int.from_bytes(self._number[:]))

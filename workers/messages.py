@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, cast
 
 import msgspec
 
-from pubsub_cluster.base.errors import ClusterError, PubSubError
+from pubsub_cluster.base.deadline import DEADLINE_REMEDY
+from pubsub_cluster.base.errors import ClusterError, LimitError, PubSubError
 from pubsub_cluster.system.memory import COPIED_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -117,7 +118,8 @@ class ClearTests(_Message, tag="clear", frozen=True):
     """A payload, and tests of `clear_when` conditions on it. Any one worker can run them.
 
     Test i asks for the first event from ``start[i]`` up to ``stop[i]`` that satisfies
-    ``conditions[condition_idx[i]]``, or -1. The answers are the rows of a result with one event.
+    ``conditions[condition_idx[i]]``, or -1. The answers are the rows of a result with one event. They are
+    followed by the tests' CPU time in microseconds, and the index of the condition that took longest.
     """
 
     header: dict[str, Any]
@@ -336,6 +338,18 @@ class ReaderWork(NamedTuple):
 
     generation: int
     work: tuple[float, float, float]
+
+
+def slow_condition(deadline_s: float, condition_idx: int) -> LimitError:
+    """Return the error for `ClearTests` that have used up their batch's time."""
+    error = LimitError(
+        "the batch passed its deadline while testing a `clear_when`",
+        limit=f"{deadline_s:g} s of CPU time",
+        remedy=DEADLINE_REMEDY,
+        limit_name="batch_deadline_s",
+    )
+    error.fields[CONDITION_FIELD] = condition_idx
+    return error
 
 
 def error_body(error: Exception) -> dict[str, Any]:

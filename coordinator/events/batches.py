@@ -21,8 +21,8 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
+from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -13,8 +13,8 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
 from pubsub_cluster.base.tenants import tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.delivery.durable.grouping import run_starts
-from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
@@ -27,8 +27,9 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import matches_of
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
-from pubsub_cluster.shm.catalogue.rows import could_match
-from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing
+from pubsub_cluster.shm.catalogue.rows import is_visible
+from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests, Sharing, slow_condition
 
 # These keep a usual task within a worker's time slice. A byte of a new condition costs as much as some tests.
 TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_000, 4
@@ -37,8 +38,16 @@ TASK_EVENTS, TASK_SIZE_BYTES, TASK_TESTS, TESTS_PER_BYTE = 512, 256 << 10, 10_00
 class ClearWhenService:
     """Runs the workers' tests. `running` has the outcome of each task, once it has one, by batch number."""
 
-    def __init__(self, registry: Registry, scheduler: Scheduler, carry_out: CarryOut) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        changes_of: Callable[[CatalogueReader, I4], Steps[list[Change]]],
+        scheduler: Scheduler,
+        carry_out: CarryOut,
+        deadline_s: float,
+    ) -> None:
         self.registry, self._scheduler, self._carry_out = registry, scheduler, carry_out
+        self.changes_of, self.deadline_s = changes_of, deadline_s
         self.running: dict[int, bytes | PubSubError | None] = {}
         self.indexes: weakref.WeakKeyDictionary[CatalogueReader, HandleRows] = weakref.WeakKeyDictionary()
 
@@ -49,8 +58,10 @@ class ClearWhenService:
         number, instructions = self._scheduler.batch_accepted(moment, work, time.monotonic())
         self.running[number] = None
         self._carry_out(instructions)
-        yield lambda: self.running[number] is not None
-        outcome = self.running.pop(number)
+        try:
+            yield lambda: self.running[number] is not None
+        finally:
+            outcome = self.running.pop(number)
         if isinstance(outcome, PoisonBatchError):  # its remedy names a file that only matching writes
             raise ClusterError("a worker died twice while testing `clear_when`", remedy="See the log.")
         if isinstance(outcome, PubSubError):
@@ -67,38 +78,47 @@ class PublishedConditions(msgspec.Struct):
     counts: CatalogueCounts
     version: int
     now_us: int
-    # The last answer of `of`. A decision that is made again must not meet new edits each time.
-    last: tuple[bytes, I4, list[bytes | None]] | None = None
+    rows: dict[bytes, int] = {}  # one for each of the conditions that were last looked up
+    spent_s: float = 0.0  # by workers, on tests
 
     @property
     def exist(self) -> bool:
-        """Whether any subscription has a `clear_when`."""
-        return any(self.service.registry.details.clear_when.parts)
+        """Whether any subscription may have a `clear_when`."""
+        return self.service.registry.details.has_had_conditions
 
-    def of(self, handles: U4) -> tuple[I4, list[bytes | None]]:
+    def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
-        if self.last is None or self.last[0] != handles.tobytes():
-            self.last = handles.tobytes(), *self._look_up(handles)
-        return self.last[1:]
-
-    def _look_up(self, handles: U4) -> tuple[I4, list[bytes | None]]:
-        catalogue, columns, registry = self.catalogue, self.catalogue.columns, self.service.registry
+        catalogue, columns = self.catalogue, self.catalogue.columns
         index = self.service.indexes.setdefault(catalogue, HandleRows())
         rows = index.last_rows(columns.handle[: self.counts.rows], handles)
-        rows[~could_match(columns, rows.clip(0), self.counts.windows, self.version, self.now_us)] = NO_ROW
-        active = (rows != NO_ROW).nonzero()[0]
-        offsets, text = catalogue.subscription_ids(rows[active])
+        rows[~is_visible(columns, rows.clip(0), self.counts.windows, self.version, self.now_us)] = NO_ROW
+        visible = (rows != NO_ROW).nonzero()[0]
+        offsets, text = catalogue.subscription_ids(rows[visible])
         names = split_text(offsets.tolist(), text)
-        # One that has been removed since has lost its condition.
-        present = registry.rows_of(names) if registry.version > self.version or registry.is_holding else None
+        details = yield from self._details(rows[visible], names)
         conditions: list[bytes | None] = [None] * len(rows)
-        known, tenant = registry.details.clear_when, self.publication.tenant
-        for number, (at, name) in enumerate(zip(active.tolist(), names, strict=True)):
-            if tenant_of(name) != tenant or (present is not None and present[number] < 0):
-                rows[at] = NO_ROW
+        for at, name, (is_enabled, condition) in zip(visible.tolist(), names, details, strict=True):
+            if is_enabled and tenant_of(name) == self.publication.tenant:
+                conditions[at] = condition
             else:
-                conditions[at] = known.part_of(name).get(name)
+                rows[at] = NO_ROW
+        self.rows = {one: row for one, row in zip(conditions, rows.tolist(), strict=True) if one}
         return rows, conditions
+
+    def _details(self, rows: I4, names: list[str]) -> Steps[list[tuple[bool, bytes | None]]]:
+        """Return whether each row is enabled, and its condition. Only the log has those of a replaced row."""
+        registry = self.service.registry
+        paused, known = registry.details.paused, registry.details.clear_when
+        found = [(name not in paused, known.part_of(name).get(name)) for name in names]
+        if names and (registry.version > self.version or registry.is_holding):
+            present = np.array(registry.rows_of(names), np.int32)
+            is_same = present >= 0
+            is_same[is_same] = registry.row_versions.versions_of(present[is_same]) <= self.version
+            if len(replaced := (~is_same).nonzero()[0]):
+                changes = yield from self.service.changes_of(self.catalogue, rows[replaced])
+                for at, change in zip(replaced.tolist(), changes, strict=True):
+                    found[at] = change.enabled, change.clear_when
+        return found
 
     def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
         """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
@@ -131,7 +151,11 @@ class PublishedConditions(msgspec.Struct):
             ranges = start[first:end].tolist(), stop[first:end].tolist()
             tests = ClearTests(events.header, buffers, list(distinct), numbers, *ranges)
             try:
-                answers.append((yield from self.service.run(tests, self.publication.key[1], self.now_us)))
+                result = yield from self.service.run(tests, self.publication.key[1], self.now_us)
+                answers.append(result[:-2])
+                self.spent_s += result.item(-2) / 1e6
+                if self.spent_s > self.service.deadline_s:
+                    raise slow_condition(self.service.deadline_s, result.item(-1))
             except PubSubError as error:
                 if (number := error.fields.pop(CONDITION_FIELD, None)) is not None:
                     self._blame(error, tests.conditions[number])
@@ -139,8 +163,7 @@ class PublishedConditions(msgspec.Struct):
         return np.concatenate(answers)
 
     def _blame(self, error: PubSubError, condition: bytes) -> None:
-        assert self.last is not None
-        catalogue, row = self.catalogue, self.last[1].item(self.last[2].index(condition))
+        catalogue, row = self.catalogue, self.rows[condition]
         name = unqualified(catalogue.subscription_id(row))
         owner = unqualified(catalogue.owner_name(catalogue.columns.owner.item(row)))
         error.remedy = f"It was testing that of subscription {name!r}. {error.remedy}"

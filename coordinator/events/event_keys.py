@@ -20,6 +20,7 @@ from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.event_tree import flattened, members_at, tree_of_document
 from pubsub_cluster.language.expression import Path
@@ -29,13 +30,17 @@ from pubsub_cluster.language.timestamps import iso_text
 from pubsub_cluster.language.values import encode_texts
 from pubsub_cluster.protocol.batch import Buffer, column_views
 from pubsub_cluster.protocol.batch.datetimes import iso_texts
-from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS
+from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, Payload
+from pubsub_cluster.protocol.batch.slicing import pieces_of
 from pubsub_cluster.protocol.batch.validation import ColumnView
 from pubsub_cluster.protocol.queues import Key
 
 _INTEGER, _TEXT, _OTHER = map(np.uint64, (0x243F6A8885A308D3, 0x13198A2E03707344, 0xA4093822299F31D0))
 _WORD_MASKS = np.array([(1 << 8 * size) - 1 for size in range(9)], np.uint64)
 KEPT_HASHES_MAX = 1 << 20
+STEP_KEYS = 1 << 16  # plain attributes in one turn of the loop
+# A name with dots, or with positions, takes as long as so many of those in events of up to this size.
+STEPS_WEIGHT, TREE_WEIGHT, WEIGHED_SIZE_BYTES = 6, 40, 1_024
 _MSGPACK_ARRAY = b"\xdd"
 _first = operator.attrgetter("m0")
 
@@ -48,13 +53,29 @@ class BatchKeys(msgspec.Struct):
     refused: Collection[int]
     known: dict[Key, U8] = {}
 
-    def __call__(self, key: Key) -> U8:
+    def __call__(self, key: Key) -> Steps[U8]:
         """Return the hashes, which must not be changed."""
         if (keys := self.known.get(key)) is None:
-            keys = event_keys(self.header, self.buffers, self.refused, key)
+            keys = yield from self._read(key)
             if len(self.known) * len(keys) <= KEPT_HASHES_MAX:
                 self.known[key] = keys
         return keys
+
+    def _read(self, key: Key) -> Steps[U8]:
+        header, count = self.header, self.header["event_count"]
+        names = (key,) if isinstance(key, str) else key
+        weight = len(names)
+        if header["format"] != "columns":
+            nested = sum([TREE_WEIGHT if "[" in one else STEPS_WEIGHT * ("." in one) for one in names])
+            weight += nested * (1 + len(self.buffers[1]) // max(count * WEIGHED_SIZE_BYTES, 1))
+        if count <= (step := max(STEP_KEYS // weight, 1)):
+            return event_keys(header, self.buffers, self.refused, key)
+        parts = []
+        for first, piece in pieces_of(Payload(dict(header), list(self.buffers), {}), step):
+            yield None
+            refused = {at for at in range(step) if first + at in self.refused} if self.refused else ()
+            parts.append(event_keys(piece.header, piece.buffers, refused, key))
+        return np.concatenate(parts)
 
 
 def event_keys(

@@ -32,7 +32,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.steps import Steps, guarded
 from pubsub_cluster.coordinator.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
@@ -248,8 +248,9 @@ class PublishHandler:
                     yield from self.ledger.count_in_steps(batch)
                 if (refusal := self._order.refusal(publication)) is not None:
                     reply = Reply({}, error=refusal)
-                else:
-                    reply = yield from self.batches.notify_in_steps(batch, publication, reply, spans[at])
+                else:  # the commit of the one before may still fail
+                    steps = self.batches.notify_in_steps(batch, publication, reply, spans[at])
+                    reply = yield from guarded(steps, lambda: self._order.refusal(publication))
             except Exception as error:
                 log.exception("batch %s could not be answered", publication.key)
                 reply = defect("the batch could not be answered", error)

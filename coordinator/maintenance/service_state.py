@@ -179,6 +179,7 @@ def install(
     """
     warnings: list[str] = []
     added, account_count = [], 0
+    _mark_foreign_pairs(state, outbox)
     if state is not None:
         account_count = _install_accounts(state, data_dir, warnings)
         # An account of the same name may be someone else's, and the queue's own may have been revoked.
@@ -224,6 +225,14 @@ def install(
     }
 
 
+def _mark_foreign_pairs(state: ServiceState | None, outbox: OutboxStore) -> None:
+    """Tell keyed queues that handles have changed, unless a queue shows that the backup was taken here."""
+    present = [definition for _, definition in outbox.queues() if definition is not None]
+    if state is None or {one.token for one in present}.isdisjoint(one.token for _, one in state.queues):
+        keyed = [one for one in present if one.settings.key is not None]
+        outbox.add_queues([replace(one, has_foreign_pairs=True).safe_to_clear() for one in keyed])
+
+
 def _install_accounts(state: ServiceState, data_dir: Path, warnings: list[str]) -> int:
     """Add the quotas of tenants that have none, and the accounts if the cluster has never had any."""
     stored = read_accounts(data_dir)
@@ -254,7 +263,12 @@ def _renewed(
     """Return the definition of a new queue that takes the place of one in a backup."""
     # Its sequences begin again, so it needs another token to keep receipts and webhook ids distinct.
     definition = replace(
-        definition, number=number, token=secrets.token_hex(6), last_command=None, moved_through=0
+        definition,
+        number=number,
+        token=secrets.token_hex(6),
+        last_command=None,
+        moved_through=0,
+        has_foreign_pairs=False,
     )
     if (webhook := definition.settings.webhook) is None:
         return definition

@@ -16,10 +16,12 @@ import numpy as np
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.row_versions import RowVersions
 from pubsub_cluster.shm.catalogue import CatalogueReader
+from pubsub_cluster.shm.files.change_groups import Change
 
 CACHE_SIZE_BYTES_MAX = 512 << 20
 UNSWEPT_SIZE_BYTES_MAX = 1 << 20
@@ -52,11 +54,8 @@ class RuleTextCache:
         StoreError
             The change log cannot be read.
         """
-        if is_present := catalogue is self._resources.catalogue_reader:
-            self._versions[catalogue] = self._registry.row_versions
-        elif catalogue not in self._versions:
-            raise compacted()
-        versions, texts = self._versions[catalogue].versions_of(rows).tolist(), self._texts
+        is_present = catalogue is self._resources.catalogue_reader
+        versions, texts = self._versions_of(catalogue, rows), self._texts
         found = {version: entry[:2] if (entry := texts.get(version)) else None for version in versions}
         if is_present and not needs_expr:
             names, details = list(map(catalogue.subscription_id, rows.tolist())), self._registry.details
@@ -85,6 +84,29 @@ class RuleTextCache:
         if len(known) < len(versions):
             raise compacted()
         yield from known
+
+    def changes_of(self, catalogue: CatalogueReader, rows: I4) -> Steps[list[Change]]:
+        """Return the change that made each row, without caching it; raises as `of`."""
+        versions, found = self._versions_of(catalogue, rows), dict[int, Change]()
+        wanted = set(versions)
+        for version in sorted(wanted):
+            if version not in found:
+                if found:
+                    yield None
+                found |= {
+                    one.version: one for one in self._store.changes_near([version]) if one.version in wanted
+                }
+                if version not in found:
+                    raise compacted()
+        return [found[version] for version in versions]
+
+    def _versions_of(self, catalogue: CatalogueReader, rows: I4) -> list[int]:
+        if catalogue is self._resources.catalogue_reader:
+            self._versions[catalogue] = self._registry.row_versions
+        elif catalogue not in self._versions:
+            raise compacted()
+        versions: list[int] = self._versions[catalogue].versions_of(rows).tolist()
+        return versions
 
     def _sweep(self, count: int, needed: Container[int]) -> None:
         """Drop the outdated ones of the first entries, and move the others to the end."""

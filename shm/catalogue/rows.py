@@ -63,11 +63,11 @@ def is_removed(columns: CatalogueColumns, rows: Any, version: int) -> npt.NDArra
     return found
 
 
-def could_match(
+def is_visible(
     columns: CatalogueColumns, rows: I4, window_count: int, version: int, now_us: int
 ) -> npt.NDArray[np.bool_]:
-    """Return which rows are not removed at `version`, not paused, and valid at `now_us`."""
-    is_active = ~is_removed(columns, rows, version) & (clause_ranges(columns, rows)[1] > 0)
+    """Return which rows are not removed at `version`, and valid at `now_us`."""
+    is_active = ~is_removed(columns, rows, version)
     if window_count:
         at = np.minimum(columns.window_row[:window_count].searchsorted(rows), window_count - 1)
         is_within = (columns.window_from[at] <= now_us) & (now_us < columns.window_until[at])

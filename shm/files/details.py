@@ -128,6 +128,11 @@ class Details:
             (one.subscription_id, self._shared(one.clear_when)) for one in changes if one.clear_when
         )
 
+    @property
+    def has_had_conditions(self) -> bool:
+        """Whether any subscription has a ``clear_when``, or has had one since the start."""
+        return bool(self._conditions) or any(self.clear_when.parts)
+
     def _shared(self, condition: bytes) -> bytes:
         if condition not in self._conditions:
             if len(self._conditions) >= SHARED_MAX or self._conditions_size_bytes >= SHARED_SIZE_BYTES_MAX:

@@ -5,12 +5,13 @@ import itertools
 import json
 import random
 import runpy
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pyarrow
 import pytest
 
-from pubsub_cluster import Client, Cluster, attr
+from pubsub_cluster import Client, Cluster, Engine, attr
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.protocol.health import health
 from tests.integration.test_alerts import ROOT, drain
@@ -233,6 +234,64 @@ def test_a_slow_condition_refuses_its_batch_and_is_named(client):
         client.publish([{"k": 1, "v": 1, "xs": [0] * 1_000}] * 50)
     client.publish({"k": 1, "v": 2, "xs": [-1]})
     assert told(client) == [("matched", "quick", "slow", 9), ("cleared", "quick", "slow", 2)]
+
+
+def test_the_deadline_covers_all_tests_of_a_batch(client):
+    client.subscribe("v > 8", id="wide", clear_when=" OR ".join(f"a{n} = 1" for n in range(1_000)))
+    with pytest.raises(LimitError, match="'wide'"):
+        client.publish([{"k": 1, "v": 9}] + [{"k": 1}] * 60_000)
+
+
+@pytest.mark.parametrize(("count", "rounds"), [(1, 30), (3_000, 1)])
+def test_a_batch_sees_the_condition_of_the_rule_that_it_was_matched_against(client, cluster, count, rounds):
+    def apply(above, clear_when):
+        rules = [
+            {"id": k, "expr": f"k = {k} AND v > {above}", "clear_when": clear_when} for k in range(count)
+        ]
+        client.apply("s", rules)
+
+    apply(8, "v < 6")
+    client.publish([{"k": k, "v": 9} for k in range(0, count, 50)])
+    with ThreadPoolExecutor(1) as pool, cluster.client(tenant=client.queue_get("q")["tenant"]) as publisher:
+        edits = pool.submit(lambda: [apply(*one) for one in [(6, None), (8, "v < 6")] * rounds])
+        while not edits.done():  # 7 ends the match under neither
+            publisher.publish([{"k": k, "v": 7} for k in range(0, count, 50)])
+        edits.result()
+    assert {one.state for one in drain(client, "q")} == {"matched"}
+
+
+def test_a_rule_that_is_edited_to_match_nothing_is_cleared(client):
+    for expression in "v > 8", "FALSE":
+        client.subscribe(expression, id="a", replace=True)
+        client.publish({"k": 1, "v": 9})
+    assert told(client) == [("matched", "a", 9), ("cleared", "a", 9)]
+
+
+def test_alarms_outlast_their_own_backup_but_clear_no_rule_of_another(tmp_path):
+    engine = Engine()
+    engine.subscribe("public = 1", id="b", owner="bob")
+    engine.save(tmp_path / "other")
+    with Cluster(pin=False, workers=1) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+        client.queue_put("q", key="k", notify_cleared=True)
+        client.queue_put("later", key="k")
+        client.subscribe("v > 8", id="a", clear_when="v < 6")
+        client.publish([{"k": 1, "v": 9}, {"k": 2, "v": 10}])
+        client.backup(tmp_path / "own")
+        client.restore(tmp_path / "own")
+        client.publish([{"k": 1, "v": 7}, {"k": 1, "v": 5}])
+        client.restore(tmp_path / "other")
+        client.queue_put("later", key="k", notify_cleared=True)
+        client.publish({"k": 2, "v": 4})
+        assert told(client) == [*told(client, "later"), ("cleared", "a", 5)]
+
+
+def test_a_costly_key_is_read_in_steps_around_refused_events(client):
+    client.queue_put("q", key=["d[0].id", "k"], notify_cleared=True)
+    client.subscribe("v > 8", id="a")
+    values = {0: 9, 4_000: float("nan"), 4_500: 1}
+    events = [{"d": [{"id": at in values}], "k": 1, "v": values.get(at, 0)} for at in range(5_000)]
+    assert list(client.publish(events).refused) == [4_000]
+    assert told(client) == [("matched", "a", 9), ("cleared", "a", 1)]
 
 
 def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):

@@ -1032,13 +1032,14 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | null;
+            key: string | string[] | null;
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
+            notify_cleared: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1050,6 +1051,7 @@ export interface components {
             refused: number;
             /** @description Pairs of a key and a subscription. */
             remembered: number;
+            repeat: boolean;
             size_bytes: number;
             /** @description Matches that were no news, or came during a cooldown. */
             suppressed: number;
@@ -1196,6 +1198,13 @@ export interface components {
          * @description A subscription after a change, which is now durable.
          */
         Patched: {
+            /**
+             * Clear When
+             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             */
+            clear_when?: string | {
+                [key: string]: unknown;
+            } | null;
             /**
              * Dialect
              * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
@@ -1454,13 +1463,14 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | null;
+            key: string | string[] | null;
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
+            notify_cleared: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1472,6 +1482,7 @@ export interface components {
             refused: number;
             /** @description Pairs of a key and a subscription. */
             remembered: number;
+            repeat: boolean;
             size_bytes: number;
             /** @description Matches that were no news, or came during a cooldown. */
             suppressed: number;
@@ -1528,6 +1539,8 @@ export interface components {
             /** @default null */
             receipt?: string | null;
             sequence: number;
+            /** @default null */
+            state?: ("cleared" | "matched") | null;
         };
         /**
          * QueueList
@@ -1554,9 +1567,11 @@ export interface components {
             /** @default [] */
             include?: ("expr" | "metadata")[];
             /** @default null */
-            key?: string | null;
+            key?: string | string[] | null;
             /** @default 2592000 */
             key_ttl_s?: number;
+            /** @default false */
+            notify_cleared?: boolean;
             /**
              * @default refuse
              * @enum {unknown}
@@ -1566,6 +1581,8 @@ export interface components {
             owner_prefix?: string | null;
             /** @default null */
             owners?: string[] | null;
+            /** @default false */
+            repeat?: boolean;
             /** @default UTC */
             time_zone?: string;
             /** @default null */
@@ -1860,13 +1877,14 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | null;
+            key: string | string[] | null;
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
             name: string;
             /** @description Matches beyond `remembered_max`, which will repeat. */
             not_remembered: number;
+            notify_cleared: boolean;
             oldest_age_s: number | null;
             /** @enum {unknown} */
             on_full: "drop_oldest" | "refuse";
@@ -1878,6 +1896,7 @@ export interface components {
             refused: number;
             /** @description Pairs of a key and a subscription. */
             remembered: number;
+            repeat: boolean;
             /**
              * @description Of a new webhook. It cannot be shown again.
              * @default
@@ -1901,6 +1920,13 @@ export interface components {
          * @description A stored subscription, with its expression as it was written.
          */
         Subscription: {
+            /**
+             * Clear When
+             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             */
+            clear_when?: string | {
+                [key: string]: unknown;
+            } | null;
             /**
              * Dialect
              * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
@@ -1968,6 +1994,13 @@ export interface components {
          * @description A subscription, as in a file for `load`.
          */
         SubscriptionItem: {
+            /**
+             * Clear When
+             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             */
+            clear_when?: string | {
+                [key: string]: unknown;
+            } | null;
             /**
              * Dialect
              * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.
@@ -2061,6 +2094,13 @@ export interface components {
          * @description A JSON merge patch (RFC 7396): null removes a member, and `metadata` is merged. `expr` is replaced.
          */
         SubscriptionPatch: {
+            /**
+             * Clear When
+             * @description For keyed queues: when a thing is back to normal. `dialect` applies to it too.
+             */
+            clear_when?: string | {
+                [key: string]: unknown;
+            } | null;
             /**
              * Dialect
              * @description The language of `expr`: eventbridge, sns, sql, servicebus, search.

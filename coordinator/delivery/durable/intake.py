@@ -7,10 +7,12 @@ from itertools import compress, pairwise
 from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.grouping import (
     is_uniform,
     lengths_of,
@@ -18,8 +20,6 @@ from pubsub_cluster.coordinator.delivery.durable.grouping import (
     run_starts,
     with_end,
 )
-from pubsub_cluster.coordinator.delivery.durable.news.endings import Endings
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
@@ -43,6 +43,11 @@ PLACES_PER_MATCH, EVENT_BYTES_PER_MATCH = 16, 64
 _INTEGER_BOUNDS, _INTEGER_SIZES = np.array([1 << 7, 1 << 8, 1 << 16]), np.array([1, 2, 3, 5])  # MessagePack
 RuleTexts = Callable[[CatalogueReader, I4, bool], Iterable[tuple[bytes | None, bytes | None] | None]]
 """Yields the metadata and the expression of catalogue rows, and None at the end of a step of reading."""
+
+
+def _no_keys(_: Key) -> Steps[U8]:
+    yield from ()
+    return np.zeros(0, np.uint64)
 
 
 class Matched(NamedTuple):
@@ -75,7 +80,7 @@ class Matched(NamedTuple):
     owner_count: int
     events_json: Callable[[list[int]], list[bytes]]
     version: int = 0
-    keys_of: Callable[[Key], U8] = lambda _: np.zeros(0, np.uint64)
+    keys_of: Callable[[Key], Steps[U8]] = _no_keys
     size_bytes: int = 0
     endings: Endings | None = None
 
@@ -93,7 +98,7 @@ class News(NamedTuple):
     event: I8
     row: I4
     queue: U4
-    is_cleared: Mask
+    is_cleared: npt.NDArray[np.bool_]
 
 
 class Routed(NamedTuple):
@@ -186,7 +191,7 @@ class QueueIntake:
             match, queue = match[order], queue[order]
         return QueueMatches(match, queue)
 
-    def takes(self, matched: Matched, queue: U4, rows: I4) -> Mask:
+    def takes(self, matched: Matched, queue: U4, rows: I4) -> npt.NDArray[np.bool_]:
         """Return whether each of some queues, which take only news, takes the owner of its row."""
         tenant, routes = tenant_of(matched.publisher), self._filtering
         of_all = {one.number for one in self._queues.taking_all(tenant) if one.filters}

@@ -63,6 +63,8 @@ class Definition(msgspec.Struct, frozen=True):
         An account that is bound to `sole_owner` has made or changed it.
     moved_through : int
         The last sequence from before the outbox was moved to another change log, whose handles differ.
+    has_foreign_pairs : bool
+        It may remember pairs from another change log.
     """
 
     number: int
@@ -80,6 +82,13 @@ class Definition(msgspec.Struct, frozen=True):
     key_changes: int = 0
     is_bound: bool = False
     moved_through: int = 0
+    has_foreign_pairs: bool = False
+
+    def safe_to_clear(self) -> Definition:
+        """Forget foreign pairs if they could be cleared: their handles may now be other owners'."""
+        if not (self.has_foreign_pairs and self.settings.notify_cleared):
+            return self
+        return msgspec.structs.replace(self, key_changes=self.key_changes + 1, has_foreign_pairs=False)
 
     def __repr__(self) -> str:
         return f"Definition({self.number})"  # it has secrets

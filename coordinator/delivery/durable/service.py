@@ -244,11 +244,10 @@ class DurableService:
         """
         changed = []
         for queue in [one for one in self.outbox.queues if one.definition is not None]:
-            # Its pairs' handles may now be those of other subscriptions, whose owners must get no clearing.
-            forgets = queue.defined.settings.notify_cleared and queue.number in self.memory.table.counts
-            if queue.waiting_count or forgets:
-                key_changes = queue.defined.key_changes + forgets
-                queue.definition = replace(queue.defined, moved_through=queue.kept, key_changes=key_changes)
+            has_pairs = queue.number in self.memory.table.counts
+            if queue.waiting_count or has_pairs:
+                moved = replace(queue.defined, moved_through=queue.kept, has_foreign_pairs=has_pairs)
+                queue.definition = moved.safe_to_clear()
                 changed.append(queue.defined)
         self._store.add_queues(changed)
         if self.memory.table.size:

@@ -237,11 +237,15 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
 
     page.get_by_role("button", name="Edit").click()
     page.get_by_label("Cooldown (s)").fill("60")
+    page.get_by_label("Key", exact=True).fill("host\ndisk")
+    page.get_by_label("Notify when cleared").check()
+    page.get_by_label("Repeat after each cooldown").check()
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("alert")).to_contain_text("X-Key has no value")
     page.get_by_label("Webhook headers").fill("X-Key: c")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved hook.")).to_be_visible()
+    stored |= {"key": ["host", "disk"], "notify_cleared": True, "repeat": True}
     assert client.queue_get("hook") == stored | {"cooldown_s": 60, "consumers": ANY}
 
     page.get_by_role("button", name="Edit").click()

@@ -18,8 +18,8 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW, Gaps
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed, run_starts, with_end
-from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Gaps
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     NO_PAIRS,
     Found,

@@ -16,6 +16,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW, Endings, Gaps
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
@@ -27,7 +28,6 @@ from pubsub_cluster.coordinator.delivery.durable.news.decision import (
     decide,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, NO_ROW, Endings, Gaps
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
@@ -188,8 +188,9 @@ class Memory:
         told = decision.is_news.nonzero()[0]
         news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
         if (cleared := decision.cleared) is not None:
-            added = News(*cleared, np.ones(len(cleared.row), np.bool_))
-            news = News._make(map(np.append, news, added))
+            own: list[np.ndarray] = [news.event, news.row, news.queue, news.is_cleared]
+            added: list[np.ndarray] = [*cleared, np.ones(len(cleared.row), np.bool_)]
+            news = News._make(map(np.append, own, added))
         if len(keys) > event_count:
             news = news._replace(event=news.event % event_count)
         return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
@@ -206,7 +207,7 @@ class Memory:
         keys = np.zeros((len(sources), event_count), np.uint64)
         for at in needed:
             if (key := sources[at].key) is not None:
-                keys[at] = salted(keys_of(key), sources[at])
+                keys[at] = salted(at_once(keys_of(key)), sources[at])
         return keys.ravel()
 
     def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:

@@ -97,7 +97,7 @@ class StormNews:
         for source_idx, source in enumerate(self._sources):
             keys = np.zeros(len(offer_counts), np.uint64)
             if source.key is not None:
-                keys = salted(self._matched.keys_of(source.key), source)
+                keys = salted((yield from self._matched.keys_of(source.key)), source)
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
 

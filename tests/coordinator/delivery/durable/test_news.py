@@ -16,11 +16,11 @@ import pytest
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
+from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, Endings
 from pubsub_cluster.coordinator.delivery.durable.news import pairs, sweep
-from pubsub_cluster.coordinator.delivery.durable.news.endings import NEVER, Endings
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.coordinator.steps import NeedsStepsError, at_once
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
@@ -54,6 +54,7 @@ class Conditions:
         self.events, self.exist = events, any("stays" in one for one in events)
 
     def of(self, handles):
+        yield from ()
         rows = handles.astype(np.int32) - 1
         return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
 
@@ -113,7 +114,7 @@ class Site(Catalogue):
             batch_id=batch_id or uuid.uuid4().hex,
             matched_at=self.now_s * 10**6,
             events_json=partial(events_as_json, header, buffers),
-            keys_of=partial(event_keys, header, buffers, ()),
+            keys_of=BatchKeys(header, buffers, ()),
             endings=Endings(Conditions(events)),
         )
 

@@ -40,7 +40,7 @@ class Conditions(Protocol):
     def exist(self) -> bool:
         """Whether any subscription may have a `clear_when`."""
 
-    def of(self, handles: U4) -> tuple[I4, list[bytes | None]]:
+    def of(self, handles: U4) -> Steps[tuple[I4, list[bytes | None]]]:
         """Return the row and the `clear_when` of each handle; `NO_ROW` and None if it could not match."""
 
     def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
@@ -63,7 +63,7 @@ class Endings:
     def find(self, gaps: Gaps) -> Steps[tuple[I8, I4]]:
         """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
         handles, rule_idx = np.unique(gaps.handle, return_inverse=True)
-        rows, conditions = self.conditions.of(handles)
+        rows, conditions = yield from self.conditions.of(handles)
         asked = np.fromiter(map(bool, conditions), np.bool_, len(conditions))[rule_idx].nonzero()[0]
         start, ends = gaps.start[asked], gaps.start.copy()
         columns = rule_idx[asked], gaps.key[asked], gaps.events[start], gaps.events[gaps.stop[asked] - 1]
@@ -94,4 +94,5 @@ class Endings:
         while True:
             with contextlib.suppress(NeedsStepsError):
                 return at_once(decision)
+            yield None
             yield from self.ask()
