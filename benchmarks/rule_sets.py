@@ -27,7 +27,7 @@ from pubsub_cluster.benchmarks.cluster_level import (
     index_for_timing,
     latencies,
     raise_first,
-    settle,
+    sample_and_build,
 )
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
@@ -116,7 +116,7 @@ def applying(size: int, rounds: int, seconds: float) -> Results:
     ):
         file = RuleFile(Path(folder, "rules.ndjson"), list(expressions(workload.rules(), 0, size)))
         results.add("first apply", "s", timed(lambda: client.apply("rules", file.read())).wall_s)
-        settle(client, [events])
+        sample_and_build(client, [events])
         index_for_timing(client)
         add_times(results, client, file, rounds)
         edits = itertools.count(1_000, 1_000)

@@ -390,7 +390,7 @@ class Components:
             steps.callback(self.incidents.flush)
             steps.callback(self.access.audit.tick, math.inf)
             steps.callback(self.resources.close)
-            steps.callback(self.ledger.settle)
+            steps.callback(self.ledger.flush)
             steps.callback(self.frontend.close)
             steps.callback(self.multicast.close)
             steps.callback(self.durable.close)

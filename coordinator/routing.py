@@ -105,7 +105,7 @@ class RequestRouter:
             return None
         self.may_have_started_work = True
         if message.op not in WITHOUT_FIGURES:
-            parts.ledger.settle()
+            parts.ledger.flush()
         log.debug("request %s: %s", message.request, message.op)
         header = message.header
         match Op(message.op):

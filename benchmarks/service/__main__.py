@@ -19,7 +19,7 @@ from pathlib import Path
 
 from benchmarks.service.sites import SITES
 from benchmarks.service.summary import Phases, name_and_unit, results_of
-from benchmarks.service.traffic import BATCHES_PER_S, Plan
+from benchmarks.service.traffic import BATCHES_PER_S, TrafficPlan
 from pubsub_cluster.benchmarks.record import ROOT, rounded, run_name
 from pubsub_cluster.benchmarks.runner import (
     Options,
@@ -41,7 +41,7 @@ def _checkout(text: str) -> Path:
     return Path(text).resolve()
 
 
-def run(plan: Plan, checkout: Path) -> Phases:
+def run(plan: TrafficPlan, checkout: Path) -> Phases:
     """Run all phases in a new process, with this benchmark and the client and cluster of `checkout`."""
     note(f"{run_name(plan.site, plan.size)} with {checkout}")
     phases: Phases = {}
@@ -84,7 +84,9 @@ def main(options: Options) -> Iterator[Results]:
         raise UsageError(f"--rate must be a multiple of {BATCHES_PER_S}, the batches in a second")
     checkouts, failures = {"ours": options.checkout, "baseline": options.baseline}, []
     for size, site in itertools.product(options.sizes, options.sites):
-        plan = Plan(site, size, options.seconds, options.rate, options.edits, options.seed, options.timeout)
+        plan = TrafficPlan(
+            site, size, options.seconds, options.rate, options.edits, options.seed, options.timeout
+        )
         calls = {name: partial(run, plan, path) for name, path in checkouts.items() if path}
         try:
             rounds = alternate(calls, options.rounds)

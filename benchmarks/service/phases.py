@@ -1,4 +1,4 @@
-"""One run of one site, through the public API. It takes a `Plan` as JSON, and writes a line per phase."""
+"""One run of one site, through the public API. It reads a JSON `TrafficPlan` and writes a line per phase."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from benchmarks.disk_probe import bare_syncs_s
 from benchmarks.service.meter import Figures, Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Form
-from benchmarks.service.traffic import QUEUE, RECEIVE_MAX, Plan, Traffic, prepare, sleep_until
+from benchmarks.service.traffic import QUEUE, RECEIVE_MAX, Traffic, TrafficPlan, prepare, sleep_until
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
@@ -42,7 +42,7 @@ def percentiles(what: str, seconds: list[float]) -> Figures:
 class Run:
     """A site's users, and the phases that its cluster goes through."""
 
-    def __init__(self, plan: Plan, clients: list[ProcessPoolExecutor]) -> None:
+    def __init__(self, plan: TrafficPlan, clients: list[ProcessPoolExecutor]) -> None:
         self._plan, self._clients = plan, clients
         self._events = plan.events("checked")
         self._edited: list[Form] = []  # a sample, from before and after each edit
@@ -57,19 +57,19 @@ class Run:
     def phases(self) -> Iterator[tuple[str, Figures]]:
         """Yield each phase as it ends; raise `WrongAnswer` at the first wrong answer."""
         with self._cluster():
-            self._settle()
+            self._await_index()
             yield "empty", self._lap()
             yield "load", self._load()
             self._check(list(islice(self._events, 1)))
             first_s = self._watch.wall_s()
-            self._settle()
+            self._await_index()
             yield "settle", {"first answer [s]": first_s} | self._lap()
             self._publish(list(islice(self._events, WARM_UP_EVENTS)))
-            self._settle()
+            self._await_index()
             yield "warm-up", self._lap()
             yield "batches", self._batches()
             self._client.queue_put(QUEUE, key="id")
-            self._settle()
+            self._await_index()
             yield "steady", self._traffic("steady", edits=0)
             yield "trickle", self._trickle()  # before any edit, since a swap resets what a worker has counted
             yield "edited", self._traffic("edited", self._plan.edits)
@@ -78,7 +78,7 @@ class Run:
             self._check([next(self._events) | self._edited[-1].wanted()])
             first_s = self._watch.wall_s()
             self._check_edits()
-            self._settle()  # a build after the start counts towards the peaks
+            self._await_index()  # a build after the start counts towards the peaks
             yield "restart", {"first answer [s]": first_s} | self._lap()
 
     @contextlib.contextmanager
@@ -104,7 +104,7 @@ class Run:
         """Leave what happened since the last phase out of the next, except for its peaks."""
         self._peaks = {name: size for name, size in self._lap().items() if name.startswith("peak")}
 
-    def _settle(self) -> None:
+    def _await_index(self) -> None:
         """Wait until the cluster is idle and has indexed its rules, or shows no intention to."""
         watch, idle, pid = Stopwatch(), Stopwatch(), self._client.status()["pid"]
         while watch.wall_s() < WAIT_S_MAX:
@@ -222,7 +222,7 @@ def main() -> None:
         spawn = multiprocessing.get_context("spawn")
         clients = [cleanup.enter_context(ProcessPoolExecutor(1, spawn)) for _ in range(3)]
         started = [client.submit(prepare) for client in clients]
-        run = Run(Plan(*json.loads(sys.argv[1])), clients)
+        run = Run(TrafficPlan(*json.loads(sys.argv[1])), clients)
         for one in started:
             one.result()
         for phase in run.phases():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from benchmarks.service.meter import MIB, Figures
-from benchmarks.service.traffic import Plan
+from benchmarks.service.traffic import TrafficPlan
 from pubsub_cluster.benchmarks.runner import Results
 
 Phases = dict[str, Figures]
@@ -60,7 +60,7 @@ def name_and_unit(label: str) -> tuple[str, str]:
     return name, unit
 
 
-def results_of(plan: Plan, rounds: list[Phases], baseline: list[Phases]) -> Results:
+def results_of(plan: TrafficPlan, rounds: list[Phases], baseline: list[Phases]) -> Results:
     """Return every figure of every phase, then the summary, then its ratios to the baseline's rounds."""
     targets = TARGETS | (LARGE_TARGETS if plan.size >= LARGE_RULES else {})
     results = Results(plan.site, plan.size, plan.seed, targets)

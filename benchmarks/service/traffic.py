@@ -21,7 +21,7 @@ RECEIVE_MAX, RECEIVE_WAIT_S, LEASE_S = 1_000, 1, 600
 PHASE_S_MAX = 3_600
 
 
-class Plan(NamedTuple):
+class TrafficPlan(NamedTuple):
     """The settings of one run. `rate` and `edits` are per second, and `folder` is for its files."""
 
     site: str
@@ -52,7 +52,7 @@ class Plan(NamedTuple):
 class Traffic(NamedTuple):
     """One phase of a run, which begins at `start_s` on the monotonic clock."""
 
-    plan: Plan
+    plan: TrafficPlan
     name: str
     start_s: float
 

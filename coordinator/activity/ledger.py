@@ -1,6 +1,6 @@
 """Counts and samples finished batches in bulk, after their replies have been sent.
 
-`settle` runs on the coordinator's timer and before any request that could show a figure, so nobody who asks
+`flush` runs on the coordinator's timer and before any request that could show a figure, so nobody who asks
 sees one that lacks an answered batch.
 """
 
@@ -40,7 +40,7 @@ class Ledger:
     Attributes
     ----------
     accepted, refused : int
-        Publications since the last `settle`.
+        Publications since the last `flush`.
     latencies_s : list of float
         Of the publications answered since then, also the refused ones.
     """
@@ -64,10 +64,10 @@ class Ledger:
         self._finished.append((batch, answered, now_s))
         self._size_bytes += len(batch.result) + batch.group[0].size_bytes * len(batch.group)
         if self._size_bytes > HELD_SIZE_BYTES_MAX:
-            self.settle()
+            self.flush()
 
     def count_in_steps(self, batch: OpenBatch) -> Steps[None]:
-        """Count the matches of a storm by subscription, which would make `settle` take long."""
+        """Count the matches of a storm by subscription, which would make `flush` take long."""
         rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
         for first in range(0, len(rows), STEP_MATCHES):
             self.matched.add(handles.take(rows[first : first + STEP_MATCHES]), batch.now_us // 1_000_000)
@@ -77,9 +77,9 @@ class Ledger:
     def tick(self, now_s: float) -> None:
         """Settle, unless only a few recent batches are waiting."""
         if not 0 < len(self._finished) <= HELD_BATCHES_MAX or now_s - self._finished[0][2] >= HELD_S_MAX:
-            self.settle()
+            self.flush()
 
-    def settle(self) -> None:
+    def flush(self) -> None:
         """Bring all statistics up to date."""
         count = self.count
         if self.accepted or self.latencies_s:

@@ -198,7 +198,7 @@ class QueueHandler:
         """Answer a request that has changed notifications after the next checkpoint."""
         if command.result["count"]:  # otherwise a resend would be its first effect
             self.durable.outbox.carried_out(command)
-        self.durable.when_settled(partial(self._respond, identity, message, command.result))
+        self.durable.after_checkpoint(partial(self._respond, identity, message, command.result))
 
     def _change(
         self, identity: bytes, message: Message, scope: Scope, account: str, digest: str

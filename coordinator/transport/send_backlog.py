@@ -64,7 +64,7 @@ class SendBacklog:
         held = 0 if peer is None else peer.followed_bytes
         if held + size_bytes <= self._peer_max and self.size_bytes + size_bytes <= self._all_max // 2:
             return True
-        self.settle()
+        self.release_sent()
         peer = self._peers.get(identity)
         held = 0 if peer is None else peer.followed_bytes
         if not held:
@@ -101,7 +101,7 @@ class SendBacklog:
         if peer is not None:
             self.size_bytes -= peer.followed_bytes
 
-    def settle(self) -> None:
+    def release_sent(self) -> None:
         """Release completed messages and drop peers without a backlog."""
         for identity, peer in list(self._peers.items()):
             while peer.followed and peer.followed[0][0].done:

@@ -78,7 +78,7 @@ class CatalogueCompactor:
         self._build: wire.Built | None = None
         self._move: CatalogueCutover | None = None
         self._leftovers = registry.staging.leftovers
-        self._is_settling = False
+        self._is_renumbering = False
         self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
         self._tidy_up_throttle = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
         self._is_level = False  # the copy had caught up at the last check
@@ -107,7 +107,7 @@ class CatalogueCompactor:
         """Whether there is work that can run now."""
         if self._move is not None:
             return not self._is_level
-        return bool(self._leftovers) or self._is_settling
+        return bool(self._leftovers) or self._is_renumbering
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until the next slice is due."""
@@ -157,7 +157,7 @@ class CatalogueCompactor:
         instructions = self._scheduler.release_held()
         self.moves += 1
         self._leftovers += old.take_dictionaries()
-        self._is_settling = True
+        self._is_renumbering = True
         old.close()
         _release_later(move)
         self.last = {
@@ -169,8 +169,8 @@ class CatalogueCompactor:
 
     def _tidy_up(self) -> None:
         """Free the objects of the old epoch and of large sets in slices, to avoid a long pause."""
-        if self._is_settling:
-            self._is_settling = self._registry.settle(INDEX_BUCKETS)
+        if self._is_renumbering:
+            self._is_renumbering = self._registry.renumber_some(INDEX_BUCKETS)
         else:
             free_some(self._leftovers)
 

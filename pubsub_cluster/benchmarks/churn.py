@@ -47,7 +47,7 @@ from pubsub_cluster.benchmarks.cluster_level import (
     await_generation,
     await_idle,
     expressions,
-    settle,
+    sample_and_build,
 )
 from pubsub_cluster.benchmarks.open_loop import for_seconds, publish_on_schedule
 from pubsub_cluster.benchmarks.runner import (
@@ -187,7 +187,7 @@ def loaded_cluster(results: Results, rate: int) -> Iterator[tuple[Cluster, Clien
     ):
         client.publish(batches[0])
         load(cluster, client, rules, results)
-        settle(client, slices)
+        sample_and_build(client, slices)
         await_idle(client)
         base = [checksums.of_replies([client.publish(columns)]) for columns in batches]
         checksums.confirm(base[0], rules, slices[0], CHECKED)

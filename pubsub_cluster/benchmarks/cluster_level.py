@@ -151,7 +151,7 @@ def run_cluster(
         watch = Stopwatch()
         subscribe_rules(client, rules)
         load_s = watch.wall_s()
-        build_s = settle(client, batches)
+        build_s = sample_and_build(client, batches)
         note(f"cluster: generation built in {build_s:.1f} s, timing")
         name = f"cluster, {shards} x {replicas}"
         await_idle(client)
@@ -201,7 +201,7 @@ def _latency_figures(us: Any) -> dict[str, Any]:
     }
 
 
-def settle(client: Any, batches: list[Events]) -> float:
+def sample_and_build(client: Any, batches: list[Events]) -> float:
     """Publish until the tuner has a sample, then index all subscriptions; return the build's seconds."""
     enough = min(SAMPLED_EVENTS_MIN, sum(batch.size for batch in batches))
     for turn in range(SAMPLE_TURNS_MAX):

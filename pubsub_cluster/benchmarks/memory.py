@@ -25,7 +25,7 @@ from pubsub_cluster.benchmarks.cluster_level import (
     await_idle,
     expressions,
     memory_bytes,
-    settle,
+    sample_and_build,
 )
 from pubsub_cluster.benchmarks.runner import Options, Results, benchmark, option
 from pubsub_cluster.benchmarks.workloads import WORKLOADS
@@ -89,7 +89,7 @@ def measure(workload: str, subscriptions: int, seed: int = 1) -> dict[str, Any]:
         with Cluster(name, start_timeout_s=START_TIMEOUT_S, **SHAPE) as cluster, cluster.client() as client:
             start_s = watch.wall_s()
             await_generation(client)  # matching is slow until then
-            build_s = settle(client, batches)
+            build_s = sample_and_build(client, batches)
             for batch in batches:
                 client.publish(batch.columns())
             await_idle(client)

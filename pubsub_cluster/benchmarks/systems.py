@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.cluster_level import ClusterRun, settle, subscribe_rules
+from pubsub_cluster.benchmarks.cluster_level import ClusterRun, sample_and_build, subscribe_rules
 from pubsub_cluster.benchmarks.passes import time_passes
 from pubsub_cluster.benchmarks.runner import (
     Options,
@@ -62,7 +62,7 @@ def measure(engines: Sequence[str], subscriptions: int, rounds: int) -> Results:
             client = running.enter_context(cluster.client(timeout_s=ANSWER_S))
             subscribe_rules(client, rules)
             if engine == LAYOUT_ENGINE:
-                settle(client, batches)
+                sample_and_build(client, batches)
             runs[engine] = ClusterRun(client, batches * (1 if engine in SLOW else REPEATS))
             ClusterRun(client, batches).run()  # loads the subscriptions and compiles
         sums = runs["naive"].run()()

@@ -21,7 +21,7 @@ from pubsub_cluster.client.notifications import Notification, head_of, notificat
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED
-from pubsub_cluster.protocol.multicast import Record
+from pubsub_cluster.protocol.multicast import MulticastRecord
 
 if TYPE_CHECKING:
     import asyncio
@@ -165,7 +165,7 @@ class BaseListener:
 
     def tick(self, now_s: float) -> None:
         """Deliver what follows the gaps that are known to be losses."""
-        for ready in self.ordering.settle():
+        for ready in self.ordering.give_up_gaps():
             self._queue.put(ready)
 
     def ended_by_cluster(self, why: str) -> None:
@@ -340,7 +340,7 @@ class ListenerTable:
         self._by_number = {one.number: one for one in listeners if one.number is not None}
         self._numbers = np.array(sorted(self._by_number), np.int32)
 
-    def hear(self, record: Record, now_s: float) -> list[BaseListener]:
+    def hear(self, record: MulticastRecord, now_s: float) -> list[BaseListener]:
         """Deliver a record to the listeners it addresses and return them. The event is decoded once."""
         entries = record.entries(self._numbers)
         if not entries.numbers:

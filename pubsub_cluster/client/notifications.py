@@ -16,7 +16,7 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED, Message
-from pubsub_cluster.protocol.multicast import Entries, Record
+from pubsub_cluster.protocol.multicast import Entries, MulticastRecord
 from pubsub_cluster.protocol.pushes import DurablePush, Push, columns_of, decode_durable_push, decode_push
 
 _ANY_SIZE = replace(DEFAULT_LIMITS, name_size_bytes_max=sys.maxsize)
@@ -142,7 +142,7 @@ def _notifications(fields: Iterable[tuple[Any, ...]]) -> list[Notification]:
     return list(map(tuple.__new__, repeat(Notification), fields))  # `_make` runs Python code for each
 
 
-def head_of(record: Record) -> dict[str, Any]:
+def head_of(record: MulticastRecord) -> dict[str, Any]:
     """Return a record's event and its origin.
 
     Raises

@@ -24,7 +24,7 @@ from pubsub_cluster.language.dialects.exports import is_filter_criteria
 from pubsub_cluster.language.expression import And, Expression
 from pubsub_cluster.language.lint.findings import Finding
 from pubsub_cluster.language.lint.linter import Linter
-from pubsub_cluster.language.record import NAME_KEYS, Record, record_of
+from pubsub_cluster.language.record import NAME_KEYS, SubscriptionRecord, record_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any
@@ -343,7 +343,7 @@ def _subscription_book(
     return book
 
 
-def _record(item: dict[str, Any], limits: Limits) -> tuple[Record, list[Finding]]:
+def _record(item: dict[str, Any], limits: Limits) -> tuple[SubscriptionRecord, list[Finding]]:
     """Validate an item. An invalid id, owner or metadata only gives a warning: matching needs none."""
     try:
         return record_of(item, limits), []

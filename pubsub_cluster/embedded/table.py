@@ -41,7 +41,7 @@ DEAD_ROWS_MIN = 2_048
 DEAD_SHARE_MAX = 0.5  # of the live rows, so compaction copies at most two rows per change
 DEAD_SHARE_SLOWED = 0.75
 """From here on changes wait a little for a compaction, which they could otherwise outrun."""
-SETTLED_BUCKETS = 1 << 11
+RENUMBERED_BUCKETS = 1 << 11
 BULK_STEPS_S = 10 * STEPS_S  # a compaction has to gain on bulk changes
 ROOM_ROWS_FIRST = 1 << 13
 """The size of a new catalogue. Its pages count towards `ulimit -d` even while they are untouched."""
@@ -304,7 +304,7 @@ class SubscriptionTable:
             if index is not None:
                 replaced += index.install()
             yield
-            while registry.settle(SETTLED_BUCKETS):
+            while registry.renumber_some(RENUMBERED_BUCKETS):
                 yield
         except GeneratorExit:
             raise

@@ -1,7 +1,7 @@
 """The fields of a subscription, and the one validator that every entrance uses.
 
 An *item* is a subscription as a user writes it, such as ``{"id": 7, "expr": "a > 1", "owner": null}``. It
-becomes a `Record` in two steps:
+becomes a `SubscriptionRecord` in two steps:
 
 1. `standard_item` converts each accepted spelling to the one that the wire protocol has. Here it returns
    ``{"id": "7", "expr": "a > 1"}``. Clients and file readers call it.
@@ -34,7 +34,7 @@ IN_CLEAR_WHEN = "in `clear_when`: "  # begins its errors and warnings
 State: TypeAlias = Literal["active", "paused", "pending", "expired"]
 
 
-class Record(msgspec.Struct, gc=False):
+class SubscriptionRecord(msgspec.Struct, gc=False):
     """The valid fields of a subscription, apart from its expression.
 
     Attributes
@@ -60,12 +60,12 @@ class Record(msgspec.Struct, gc=False):
     clear_when: bytes | None = None
 
 
-OPTIONAL_KEYS: tuple[str, ...] = Record.__struct_fields__
+OPTIONAL_KEYS: tuple[str, ...] = SubscriptionRecord.__struct_fields__
 NAME_KEYS, WINDOW_KEYS = ("id", "owner"), ("valid_from", "valid_until")
 WIRE_KEYS = frozenset({"expr", *OPTIONAL_KEYS})
 ITEM_KEYS = WIRE_KEYS | {"dialect"}
 CHANGEABLE_KEYS = WIRE_KEYS.difference(NAME_KEYS)
-DEFAULTS = {name: getattr(Record(), name) for name in OPTIONAL_KEYS if name in CHANGEABLE_KEYS}
+DEFAULTS = {name: getattr(SubscriptionRecord(), name) for name in OPTIONAL_KEYS if name in CHANGEABLE_KEYS}
 """What a replacement gives to the fields that it omits."""
 
 _UNCONVERTED_KEYS = frozenset({"expr", *NAME_KEYS})
@@ -172,7 +172,7 @@ def members_of(item: Any, keys: frozenset[str] = WIRE_KEYS) -> dict[str, Any]:
     return body
 
 
-def record_of(item: Any, limits: Limits) -> Record:
+def record_of(item: Any, limits: Limits) -> SubscriptionRecord:
     """Validate an item as `standard_item` returns it.
 
     Raises
@@ -182,7 +182,7 @@ def record_of(item: Any, limits: Limits) -> Record:
     body = item
     if type(item) is not dict or not WIRE_KEYS.issuperset(item):
         body = members_of(without_reported(item) if isinstance(item, dict) else item)
-    record = Record()
+    record = SubscriptionRecord()
     if "owner" in body:
         record.owner = check_name(body["owner"], what="owner", limits=limits)
     if (name := body.get("id")) is not None:

@@ -30,7 +30,7 @@ from pubsub_cluster.pipeline.matching.feeds import EventInput, frame_input, list
 from pubsub_cluster.pipeline.matching.flattening import check_structure
 from pubsub_cluster.pipeline.matching.kept import Keep, kept_names
 from pubsub_cluster.pipeline.matching.needs import Needs
-from pubsub_cluster.pipeline.matching.plan import Plan, choose_plan
+from pubsub_cluster.pipeline.matching.plan import MatchPlan, choose_plan
 from pubsub_cluster.pipeline.matching.reporting import reporter
 from pubsub_cluster.pipeline.matching.shape import Shape, opens_envelopes
 from pubsub_cluster.pipeline.matching.task import CLOCK, Forward, MatchOptions, match_batches
@@ -301,8 +301,8 @@ def match_input(
     return with_inputs(result, [*events.places, generation.location])
 
 
-def explain(layout: RuleSource, room_bytes: int | None = None) -> Plan:
-    """Return the plan that a job would follow; its `Plan.explain` says why."""
+def explain(layout: RuleSource, room_bytes: int | None = None) -> MatchPlan:
+    """Return the plan that a job would follow; its `MatchPlan.explain` says why."""
     spark = SparkSession.getActiveSession()
     return choose_plan(open_rules(layout, spark), room_bytes, spark)
 

@@ -127,7 +127,7 @@ def encode_record(head: dict[str, Any], columns: Columns) -> list[bytes]:
     ]
 
 
-class Record:
+class MulticastRecord:
     """A received multicast record. The constructor raises `ProtocolError` if it is malformed."""
 
     def __init__(self, data: bytes) -> None:

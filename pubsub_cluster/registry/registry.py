@@ -304,9 +304,9 @@ class Registry:
         self.catalogue, self._reader, self._tenants = catalogue, reader, RowTenants(reader)
         self._live.id_of = reader.id_bytes
 
-    def settle(self, bucket_count: int) -> bool:
+    def renumber_some(self, bucket_count: int) -> bool:
         """Renumber a slice of the id index after a cutover; return False when done."""
-        return self._live.settle(bucket_count)
+        return self._live.renumber_some(bucket_count)
 
     def _ensure_capacity(self, needed: CatalogueCounts) -> None:
         self.catalogue.ensure_capacity(needed)
@@ -401,7 +401,7 @@ class Registry:
         else:
             self._apply_one(change, self._append_one(change, form))
         self.version = change.version
-        self.staging.settle((change,))
+        self.staging.drop_applied((change,))
         self.live_count = len(self._live)
 
     def _apply(self, changes: list[Change], forms: Sequence[Form | None]) -> None:
@@ -423,7 +423,7 @@ class Registry:
 
     def _show(self, written: list[Change]) -> None:
         self.version = written[-1].version
-        self.staging.settle(written)
+        self.staging.drop_applied(written)
         self.live_count = len(self._live)
 
     def _append_one(self, change: Change, form: Form) -> int:
@@ -524,7 +524,7 @@ class Registry:
         else:
             self._live.fill(list(itertools.compress(names, is_live.tolist())))
             self._live.renumber(np.flatnonzero(is_live).astype(np.int32), self._reader.id_bytes)
-            while self._live.settle(len(names)):
+            while self._live.renumber_some(len(names)):
                 pass
         self.details = details
         self.live_count = len(self._live)

@@ -42,7 +42,7 @@ from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.record import (
     CHANGEABLE_KEYS,
     DEFAULT_OWNER,
-    Record,
+    SubscriptionRecord,
     members_of,
     record_of,
 )
@@ -73,7 +73,7 @@ KEPT_FORMS_MAX, KEPT_SIZE_BYTES_MAX = 512, 1_024
 
 Answer: TypeAlias = dict[str, Any]
 
-_DEFAULT_RECORD = Record()
+_DEFAULT_RECORD = SubscriptionRecord()
 _id_of = attrgetter("subscription_id")
 _UNUSUAL = ChangeItem(msgspec.Raw())
 # This skips the constructor of the named tuple, which is a Python function.
@@ -160,7 +160,7 @@ def _change_of(
     handle: int,
     name: str,
     expression: bytes,
-    record: Record,
+    record: SubscriptionRecord,
     member: tuple[str, int] | None = None,
 ) -> Change:
     return Change(
@@ -205,7 +205,7 @@ class _Plain(NamedTuple):
     ids: list[str]
     forms: list[Form | None]
     expressions: list[bytes]
-    records: list[Record]
+    records: list[SubscriptionRecord]
 
 
 class Staging:
@@ -422,7 +422,7 @@ class Staging:
                 return _Plain(ids[:stop], forms[:stop], expressions[:stop], records[:stop])
         return _Plain(ids, forms, expressions, records)
 
-    def _plain_record(self, item: ChangeItem) -> Record:
+    def _plain_record(self, item: ChangeItem) -> SubscriptionRecord:
         """Validate an item; raises `NotQuick` if its owner or its condition needs `subscribe`."""
         record = record_of(item.body(), self.limits)
         if not record.owner.isascii() or MARK in record.owner:
@@ -769,7 +769,7 @@ class Staging:
         return self._changes.copy()
 
     def take(self, change_count: int) -> tuple[list[Change], list[Form | None]]:
-        """Return the next staged changes, which are durable, and their forms; `settle` them when applied."""
+        """Return the next staged changes, which are durable, and their forms; `drop_applied` follows."""
         if change_count == len(self._changes):  # copying a large set would take long
             taken, self._changes, self._forms = (self._changes, self._forms), [], []
             return taken
@@ -777,7 +777,7 @@ class Staging:
         del self._changes[:change_count], self._forms[:change_count]
         return taken
 
-    def settle(self, changes: Sequence[Change]) -> None:
+    def drop_applied(self, changes: Sequence[Change]) -> None:
         """Drop applied changes, at least one, from the staging state."""
         overlay, reservations, version = self._overlay, self._reservations, changes[-1].version
         if version == self.next_version - 1:  # nothing else is staged

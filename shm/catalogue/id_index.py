@@ -197,7 +197,7 @@ class IdIndex:
         return rows
 
     def renumber(self, new_row: I4, id_of: Callable[[int], bytes]) -> None:
-        """Renumber all rows lazily; see `settle`.
+        """Renumber all rows lazily; see `renumber_some`.
 
         Parameters
         ----------
@@ -208,14 +208,14 @@ class IdIndex:
         """
         # Buckets are not merged here: that reads ids, and `self.id_of` may already be for the new rows.
         while self._has_old:
-            self.settle(self._bucket_count)
+            self.renumber_some(self._bucket_count)
         self.id_of = id_of
         self._new_row = new_row
         self._full, self._old_full = {}, self._full
         self._is_old[: self._bucket_count] = self._has_old = True
         self._settled = 0
 
-    def settle(self, bucket_count: int) -> bool:
+    def renumber_some(self, bucket_count: int) -> bool:
         """Renumber or merge up to `bucket_count` buckets; return False when done."""
         if self._has_old:
             first, self._settled = self._settled, self._settled + bucket_count

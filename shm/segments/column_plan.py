@@ -24,7 +24,7 @@ class Span(NamedTuple):
     item_count: int
 
 
-class Plan(NamedTuple):
+class ColumnPlan(NamedTuple):
     """All offsets of one segment of a family.
 
     Attributes
@@ -69,7 +69,7 @@ def lengths_span(family: str) -> Span:
     return Span(HEADER_SIZE_BYTES, np.dtype(np.int64), len(length_symbols(family)))
 
 
-def plan(family: str, lengths: Mapping[str, int]) -> Plan:
+def plan(family: str, lengths: Mapping[str, int]) -> ColumnPlan:
     """Return the offset of every column, and the size of the segment.
 
     Parameters
@@ -98,11 +98,11 @@ def plan(family: str, lengths: Mapping[str, int]) -> Plan:
         spans[column.name] = Span(offset_bytes, dtype, count)
         end_bytes = offset_bytes + count * dtype.itemsize
     if not frame.cell_symbol:
-        return Plan(spans, _aligned(end_bytes, CACHE_LINE_BYTES))
+        return ColumnPlan(spans, _aligned(end_bytes, CACHE_LINE_BYTES))
     cells_offset_bytes = _aligned(first_bytes, frame.cell_align_bytes)
     cell_size_bytes = _aligned(end_bytes, frame.cell_align_bytes)
     size_bytes = cells_offset_bytes + lengths[frame.cell_symbol] * cell_size_bytes
-    return Plan(spans, size_bytes, cells_offset_bytes, cell_size_bytes)
+    return ColumnPlan(spans, size_bytes, cells_offset_bytes, cell_size_bytes)
 
 
 def length_in(length_symbol: str, lengths: Mapping[str, int]) -> int:

@@ -13,7 +13,13 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.errors import SegmentError
-from pubsub_cluster.shm.segments.column_plan import Plan, layout_version, length_symbols, lengths_span, plan
+from pubsub_cluster.shm.segments.column_plan import (
+    ColumnPlan,
+    layout_version,
+    length_symbols,
+    lengths_span,
+    plan,
+)
 from pubsub_cluster.shm.segments.columns import PAGE_SIZE_BYTES
 from pubsub_cluster.shm.segments.segment import AnySegment, Owner, PrivateSegment, Segment
 from pubsub_cluster.system.fault_points import fault_point
@@ -32,7 +38,9 @@ class FamilySegment:
     plan : Plan
     """
 
-    def __init__(self, family: str, segment: AnySegment, lengths: dict[str, int], offsets: Plan) -> None:
+    def __init__(
+        self, family: str, segment: AnySegment, lengths: dict[str, int], offsets: ColumnPlan
+    ) -> None:
         self.family = family
         self.segment = segment
         self.lengths = lengths

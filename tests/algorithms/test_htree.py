@@ -19,7 +19,7 @@ from pubsub_cluster.algorithms.htree import (
     tama_kernels,
 )
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Axis, Plan, chosen_plan, index_of, most_popular, spread
+from pubsub_cluster.algorithms.htree.plan import Axis, TreePlan, chosen_plan, index_of, most_popular, spread
 from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
@@ -54,12 +54,12 @@ def columns(rows: list[dict[int, tuple[float, float]]], dtype: Any = np.float64)
     )
 
 
-def plans() -> st.SearchStrategy[Plan]:
+def plans() -> st.SearchStrategy[TreePlan]:
     """Plans with any attributes, lines or knots, and sometimes few copies."""
 
-    def make(numbers: list[int], cells: int, knots: int, most: int, high: float) -> Plan:
+    def make(numbers: list[int], cells: int, knots: int, most: int, high: float) -> TreePlan:
         ascending = np.sort(np.random.default_rng(knots).integers(0, 17, knots) / 16)
-        return Plan(tuple(Axis(number, 0.0, high, ascending) for number in numbers), cells, most)
+        return TreePlan(tuple(Axis(number, 0.0, high, ascending) for number in numbers), cells, most)
 
     numbers = st.lists(st.integers(0, ATTRIBUTES - 1), unique=True, max_size=3)
     return st.builds(
@@ -72,7 +72,7 @@ def plans() -> st.SearchStrategy[Plan]:
     )
 
 
-def make_core(kind: str, plan: Plan) -> RangeCore:
+def make_core(kind: str, plan: TreePlan) -> RangeCore:
     """A core of a kind."""
     cores: dict[str, Any] = {
         "planned": lambda: HTreeCore(plan),
@@ -89,7 +89,7 @@ def make_core(kind: str, plan: Plan) -> RangeCore:
 @settings(max_examples=60)
 @given(rows=st.lists(ROW, max_size=14), events=EVENTS, plan=plans(), data=st.data())
 def test_cores_agree_with_a_linear_scan(
-    kind: str, rows: list[Any], events: list[Any], plan: Plan, data: st.DataObject
+    kind: str, rows: list[Any], events: list[Any], plan: TreePlan, data: st.DataObject
 ) -> None:
     """Build with some rows, insert others, delete some and insert some again."""
     core, values = make_core(kind, plan), np.array(events)
@@ -147,7 +147,7 @@ def test_cells_of_a_range_cover_all_its_values(
 
 def placed(low: float, high: float, cells: int) -> tuple[int, int]:
     """`cells_of_range` through the kernel that calls it."""
-    plan = Plan((Axis(0),), cells)
+    plan = TreePlan((Axis(0),), cells)
     first, last = np.zeros(1, np.int64), np.zeros(1, np.int64)
     rows = tuple(columns([{0: (low, high)}]))
     heads = np.zeros((plan.buckets, 2), np.int32)
@@ -170,7 +170,7 @@ def test_cells_follow_the_papers_definition(numerator: int, width: int, cells: i
 @given(at=st.lists(st.integers(-1, 64), min_size=3, max_size=3), cells=st.sampled_from([4, 5, 8]))
 def test_event_visits_the_buckets_of_its_cells(at: list[int], cells: int) -> None:
     """Against the definition: one row for each bucket, all of which are compared."""
-    plan = Plan(tuple(Axis(number, 0.0, 64.0) for number in range(3)), cells)
+    plan = TreePlan(tuple(Axis(number, 0.0, 64.0) for number in range(3)), cells)
     core = HTreeCore(plan)
     core.lists.heads[:, 1] = 1
     core.lists.lay_out()
@@ -206,7 +206,7 @@ TABLE_1 = [
 
 def test_figure_2_example_gives_the_papers_buckets() -> None:
     """HTREE-01 and -02: buckets of the ten subscriptions, and what the event is compared with."""
-    core = HTreeCore(Plan((Axis(0), Axis(1)), 4))
+    core = HTreeCore(TreePlan((Axis(0), Axis(1)), 4))
     order = core.build(columns([dict(enumerate(row)) for row in TABLE_1]))
     heads, pool, _ = core.lists.arrays
     held = {
@@ -269,7 +269,7 @@ def test_positions_are_monotonic_in_the_value(ends: list[float], values: list[fl
     """In any domain, monotonic positions guarantee that no match is missed."""
     low, high = min(ends), max(ends)
     for knots in (np.zeros(0), np.sort(np.array(ends))):
-        index = index_of(Plan((Axis(0, low, high, knots),), 4))
+        index = index_of(TreePlan((Axis(0, low, high, knots),), 4))
         column = np.sort(np.array(values))[:, None]
         out = np.empty((len(values), 1))
         h_tree_kernels.positions(column, np.zeros(1, np.int64), index.line, index.knots, out)
@@ -327,7 +327,7 @@ def test_formula_8_gives_the_optimal_cell_count(
 @pytest.mark.parametrize(("cells", "levels"), [(3, 2), (65, 1), (10, 9)])
 def test_plans_out_of_bounds_are_refused(cells: int, levels: int) -> None:
     with pytest.raises(CallerError):
-        HTreeCore(Plan(tuple(Axis(number) for number in range(levels)), cells))
+        HTreeCore(TreePlan(tuple(Axis(number) for number in range(levels)), cells))
 
 
 def test_popular_and_narrow_attributes_are_chosen() -> None:
@@ -371,7 +371,7 @@ def test_matcher_is_rebuilt_after_many_insertions_or_deletions(monkeypatch: pyte
 
 
 def test_row_in_many_buckets_is_compared_once() -> None:
-    core = HTreeCore(Plan((Axis(0), Axis(1)), 8))
+    core = HTreeCore(TreePlan((Axis(0), Axis(1)), 8))
     core.build(columns([{0: (0.05, 0.95), 1: (0.05, 0.95)}] * 40))
     found = core.match(np.array([[0.45, 0.55], [0.3, 0.7]]))
     assert found.row.tolist() == 2 * list(range(40))

@@ -41,7 +41,7 @@ def test_elapsed_time_alone_does_not_settle_a_gap():
     assert harness.tick(1e6) == [] and [one.with_mark for one in harness.asked] == [False]
     harness.answer()
     assert harness.tick(1e6) == [harness] and not harness.resolver
-    assert [note.dropped for note in harness.ordering.settle()] == [1]
+    assert [note.dropped for note in harness.ordering.give_up_gaps()] == [1]
 
 
 def test_a_request_that_fails_is_repeated():

@@ -144,7 +144,9 @@ def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) ->
 
     given_back = []
     monkeypatch.setattr(catalogue_compaction, "release_memory", lambda: given_back.append(clock.now_s))
-    registry: Any = SimpleNamespace(staging=SimpleNamespace(leftovers=[]), settle=lambda _buckets: False)
+    registry: Any = SimpleNamespace(
+        staging=SimpleNamespace(leftovers=[]), renumber_some=lambda _buckets: False
+    )
     scheduler: Any = SimpleNamespace(is_mapped=False)
     component = CatalogueCompactor(
         registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0]

@@ -191,4 +191,4 @@ class OutboxDriver:
         receiver = self.service.outbox.queues.find(owner, "mailer")
         assert receiver is not None
         self.receivers.acknowledge(receiver.number, sequence)
-        self.until(lambda: not self.service._settling)
+        self.until(lambda: not self.service._is_checkpointing)

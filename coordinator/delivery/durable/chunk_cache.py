@@ -16,7 +16,7 @@ import msgspec
 
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import ReadChunks
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, Record
+from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, OutboxRecord
 from pubsub_cluster.protocol.blocks import Block, Row
 
 CACHE_SIZE_BYTES_MAX = 64 << 20
@@ -63,7 +63,7 @@ class ChunkCache:
         self._size_bytes = 0
         self._reading: set[Key] = set()
 
-    def get(self, record: Record, chunk: int) -> Block | None:
+    def get(self, record: OutboxRecord, chunk: int) -> Block | None:
         """Return a chunk if it is in memory."""
         key = record.number, chunk
         found = self._blocks.get(key)
@@ -78,7 +78,7 @@ class ChunkCache:
         self._blocks.move_to_end(key)
         return block
 
-    def select(self, record: Record, chunk: int, rows: Sequence[int]) -> tuple[Block, list[Row]] | None:
+    def select(self, record: OutboxRecord, chunk: int, rows: Sequence[int]) -> tuple[Block, list[Row]] | None:
         """Return a chunk, perhaps without its rows, and some of them; None if it is not in memory."""
         key, ends = (record.number, chunk), record.chunk_ends
         found = self._blocks.get(key)
@@ -134,7 +134,7 @@ class ChunkCache:
         self._size_bytes -= 0 if found is None else found[1]
         return found is not None
 
-    def request(self, wanted: Iterable[tuple[Record, int]]) -> None:
+    def request(self, wanted: Iterable[tuple[OutboxRecord, int]]) -> None:
         """Read a missing chunk, unless that is in progress, and some that follow it; raises `StoreError`."""
         keys: dict[Key, None] = {}
         room_bytes = READ_SIZE_BYTES_MAX
@@ -160,7 +160,7 @@ def _rows_of(chunk: _Indexed, rows: Iterable[int]) -> list[Row]:
     return [_decode_row(chunk.rows[chunk.bounds[row] : chunk.bounds[row + 1]]) for row in rows]
 
 
-def chunks_since(queue: Queue, sequence: int) -> Iterator[tuple[Record, int]]:
+def chunks_since(queue: Queue, sequence: int) -> Iterator[tuple[OutboxRecord, int]]:
     """Yield the chunks that hold a queue's unsettled notifications from a sequence on."""
     for share in queue.shares.since(sequence):
         if not share.record.is_committed:

@@ -18,7 +18,7 @@ from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
-from pubsub_cluster.coordinator.delivery.durable.shares import Record
+from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
@@ -111,7 +111,7 @@ class _Gathering:
     identity: bytes
     request: str
     lease: int | None
-    missing: deque[tuple[Record, int, list[Item]]]
+    missing: deque[tuple[OutboxRecord, int, list[Item]]]
     blocks: list[Block] = field(default_factory=list)
     items: list[Item] = field(default_factory=list)
     fields: dict[str, Any] = field(default_factory=dict)  # further ones for the reply

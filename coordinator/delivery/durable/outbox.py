@@ -23,12 +23,12 @@ from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
-from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Record, Share
+from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, OutboxRecord, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Checkpoint,
     Command,
     Progress,
     RecordHeader,
-    Settled,
     StoredQueue,
     StoredShare,
     Thinned,
@@ -73,18 +73,18 @@ class Outbox:
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self.dropped: Counter[str] = Counter()
         self.overflowing: set[Queue] = set()
-        self._records: OrderedDict[int, Record] = OrderedDict()  # the oldest first
+        self._records: OrderedDict[int, OutboxRecord] = OrderedDict()  # the oldest first
         self._known: dict[tuple[str, str, int | None], set[tuple[int, int]]] = {}  # queues and digests
         self._next_record = self._next_queue = 1
         # What the next checkpoint has to cover:
         self._moved: set[Queue] = set()
         self._changed: dict[Share, Queue] = {}
-        self._thinned: set[Record] = set()
+        self._thinned: set[OutboxRecord] = set()
         self._finished: list[int] = []
         self._commands: list[Command] = []
         self._has_loss = False
-        self._failed: Settled | None = None
-        self._sparse: OrderedDict[Record, int] = OrderedDict()  # each with the next chunk to look at
+        self._failed: Checkpoint | None = None
+        self._sparse: OrderedDict[OutboxRecord, int] = OrderedDict()  # each with the next chunk to look at
         self.died_count = 0  # notifications whose failure has made them dead letters since the start
 
     # ---- the start -----------------------------------------------------------------------------
@@ -132,10 +132,12 @@ class Outbox:
         for row, _ in queues:
             self._count_missing(self.queues[row.number], row)
         # Headers still list the chunks that were deleted, which must not count against the limits.
-        self.settle_again(Settled([], [], [], [one for own in self._thinned for one in self._trim(own)]))
+        self.checkpoint_again(
+            Checkpoint([], [], [], [one for own in self._thinned for one in self._trim(own)])
+        )
         self._keep_all_within_bounds()
 
-    def _take_over(self, record: Record, stored: StoredShare, progress: Progress | None) -> None:
+    def _take_over(self, record: OutboxRecord, stored: StoredShare, progress: Progress | None) -> None:
         queue = self.queues.get(stored.queue)
         if queue is None:
             return
@@ -283,8 +285,8 @@ class Outbox:
                 queue.next = share.first
                 self._close(queue, share)
 
-    def _new_record(self, header: RecordHeader, queued_s: float) -> Record:
-        record = Record(header.number, header.chunk_ends, list(header.chunk_sizes), queued_s)
+    def _new_record(self, header: RecordHeader, queued_s: float) -> OutboxRecord:
+        record = OutboxRecord(header.number, header.chunk_ends, list(header.chunk_sizes), queued_s)
         self._records[record.number] = record
         self._next_record = max(self._next_record, record.number + 1)
         self.usage.size_bytes += sum(header.chunk_sizes)
@@ -491,7 +493,7 @@ class Outbox:
         if record.is_committed and len(record.shares) <= TRIMMED_SHARES_MAX:
             self._thin(record)
 
-    def _thin(self, record: Record) -> None:
+    def _thin(self, record: OutboxRecord) -> None:
         """Finish a record without open shares, or have the next checkpoint look for its unneeded chunks."""
         if not record.shares:
             del self._records[record.number]
@@ -503,14 +505,14 @@ class Outbox:
 
     # ---- checkpoints ---------------------------------------------------------------------------
 
-    def settled(self, is_final: bool = False) -> Settled | None:
+    def checkpoint(self, is_final: bool = False) -> Checkpoint | None:
         """Return a checkpoint of the progress since the last call, or None.
 
         A final one also has the end of every queue.
         """
         if is_final:
             self._moved.update(queue for queue in self.queues if queue.shares)
-        before, self._failed = self._failed or Settled([], [], [], []), None
+        before, self._failed = self._failed or Checkpoint([], [], [], []), None
         progress = {(one.record, one.queue): one for one in before.progress}
         for share, queue in self._changed.items():
             self._moved.add(queue)
@@ -520,7 +522,7 @@ class Outbox:
                 progress[key] = Progress(*key, states, dict(share.errors) if share.errors else None)
                 self._thinned.add(share.record)
         self._moved.update(filter(None, [self.queues.get(row.number) for row in before.queues]))
-        settled = Settled(
+        checkpoint = Checkpoint(
             [
                 StoredQueue(
                     q.number, q.owner, q.name, q.acked, q.head, q.dropped, q.kept, q.waiting_count, q.is_bound
@@ -536,13 +538,13 @@ class Outbox:
         )
         self._moved, self._changed, self._thinned, self._finished = set(), {}, set(), []
         self._has_loss, self._commands = False, []
-        return settled if any(settled) else None
+        return checkpoint if any(checkpoint) else None
 
-    def settle_again(self, settled: Settled) -> None:
+    def checkpoint_again(self, checkpoint: Checkpoint) -> None:
         """Have the next checkpoint cover one whose write failed."""
-        self._failed = settled
+        self._failed = checkpoint
 
-    def _trim(self, record: Record) -> list[tuple[int, int]]:
+    def _trim(self, record: OutboxRecord) -> list[tuple[int, int]]:
         """Give up the chunks that hold only settled notifications, so that a dead letter pins little."""
         if not 0 < len(record.shares) <= TRIMMED_SHARES_MAX:
             return []
@@ -562,7 +564,7 @@ class Outbox:
     def sparse_chunks(self, size_bytes: int) -> Iterator[Thinned]:
         """Look at so many more bytes of keyed digests' trimmed records, for chunks that are mostly settled.
 
-        Call it right after `settled`, and thin the chunks only once that checkpoint is stored.
+        Call it right after `checkpoint`, and thin the chunks only once that checkpoint is stored.
         """
         while self._sparse and size_bytes > 0:
             record, start = next(iter(self._sparse.items()))

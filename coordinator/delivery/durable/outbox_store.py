@@ -4,7 +4,7 @@ One thread does all I/O, with group commit (`coordinator.storage.commit_thread`)
 in one row, because every statement costs a wait for the GIL.
 
 After a failed write, later records also fail until `resume`, since their sequence numbers depend on it. Reads
-continue, and the caller retries failed checkpoints (`Settled`). Deletions succeed even on a full disk, where
+continue, and the caller retries a failed `Checkpoint`. Deletions succeed even on a full disk, where
 they borrow the reserve (`coordinator.storage.reserve`).
 
 Free pages beyond `FREE_PAGES_KEPT` are released in steps of a few milliseconds (`Shrink`); all of them when
@@ -29,10 +29,10 @@ from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Checkpoint,
     Command,
     Progress,
     RecordHeader,
-    Settled,
     StoredQueue,
     Thinned,
 )
@@ -117,7 +117,7 @@ class Shrink(NamedTuple):
 
 
 Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | AddPairs
-Deletion: TypeAlias = RemoveQueue | Settled | RemoveChunks
+Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks
 Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | Shrink
 
 
@@ -375,7 +375,7 @@ class OutboxStore:
         try:
             self._commit(jobs)
         except sqlite3.OperationalError:
-            checkpoints = [job for job in jobs if isinstance(job, Settled)]
+            checkpoints = [job for job in jobs if isinstance(job, Checkpoint)]
             finished = [number for job in checkpoints for number in job.finished]
             chunks = [chunk for job in checkpoints for chunk in job.chunks]
             progress = [one for job in checkpoints for one in job.progress]
@@ -383,16 +383,19 @@ class OutboxStore:
             with self._using_reserve() as step:
                 # Queues first: a record must not vanish from a queue that still holds it.
                 self._commit(
-                    [Settled(job.queues, [], [], []) if isinstance(job, Settled) else job for job in jobs]
+                    [
+                        Checkpoint(job.queues, [], [], []) if isinstance(job, Checkpoint) else job
+                        for job in jobs
+                    ]
                 )
                 for first in range(0, len(finished), step):
-                    self._commit([Settled([], finished[first : first + step], [], [])])
+                    self._commit([Checkpoint([], finished[first : first + step], [], [])])
                 for first in range(0, len(progress), step):
-                    self._commit([Settled([], [], progress[first : first + step], [])])
+                    self._commit([Checkpoint([], [], progress[first : first + step], [])])
                 for first in range(0, len(chunks), step):
-                    self._commit([Settled([], [], [], chunks[first : first + step])])
+                    self._commit([Checkpoint([], [], [], chunks[first : first + step])])
                 for first in range(0, len(commands), step):
-                    self._commit([Settled([], [], [], [], commands=commands[first : first + step])])
+                    self._commit([Checkpoint([], [], [], [], commands=commands[first : first + step])])
 
     @contextlib.contextmanager
     def _using_reserve(self) -> Iterator[int]:
@@ -508,7 +511,7 @@ def _write(
                         if dropped:
                             total = state.forgotten_dropped.get(tenant, 0) + dropped
                             state.forgotten_dropped = {**state.forgotten_dropped, tenant: total}
-                case Settled(queues, finished, progress, chunks, has_loss):
+                case Checkpoint(queues, finished, progress, chunks, has_loss):
                     outbox_format.update_queues(connection, queues)
                     outbox_format.put_progress(connection, progress)
                     numbers = [(record << CHUNK_BITS) + chunk for record, chunk in chunks]
@@ -527,7 +530,7 @@ def _commands_of(job: Addition | Deletion) -> Sequence[Command]:
             return [Command(last.digest, {"created": last.created_queue}, last.at)]
         case RemoveQueue(command=Command() as command):
             return [command]
-        case Settled():
+        case Checkpoint():
             return job.commands
     return ()
 

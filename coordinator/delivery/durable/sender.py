@@ -18,7 +18,7 @@ from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox, Push
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.delivery.durable.shares import Record
+from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
 from pubsub_cluster.protocol.pushes import DurablePush, encode_push
@@ -38,7 +38,7 @@ class _Message:
     on the record's size bounds that of the message, as long as no owner comes twice.
     """
 
-    def __init__(self, identity: bytes, record: Record, cache: ChunkCache) -> None:
+    def __init__(self, identity: bytes, record: OutboxRecord, cache: ChunkCache) -> None:
         self.identity, self._record, self._cache = identity, record, cache
         self.parts: list[tuple[Push, list[Row]]] = []
         self.size_bytes = self.row_count = 0

@@ -36,7 +36,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     check_record_size,
 )
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_DECISION
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, Plan
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
@@ -55,9 +55,9 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.searches import Searches
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Checkpoint,
     Command,
     RecordHeader,
-    Settled,
     StoredQueue,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
@@ -76,7 +76,7 @@ OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
 BUSY_RETRY_AFTER_S = 0.02
-SETTLE_S = 0.05
+CHECKPOINT_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
 """The intervals of checkpoints while they can share the commit of a small record, which saves a sync."""
 JOINT_SIZE_BYTES_MAX = 256 << 10
@@ -184,19 +184,19 @@ class DurableService:
         if not self.memory.restore(store.pair_entries()):
             log.warning("what queues remember of keys is damaged: things that match are news once more")
         self.sweeper = Sweeper(
-            self.memory, self._store_change, self.when_settled, lambda: self._identities.removed(), now_us
+            self.memory, self._store_change, self.after_checkpoint, lambda: self._identities.removed(), now_us
         )
         self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
         self._storms: dict[str, _Storm] = {}
         self._when_shown: dict[int, Done] = {}  # by the record of a storm
-        self._when_settled: list[Done] = []  # waiting for the next checkpoint
+        self._after_checkpoint: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
-        self._settling = self._shrinking = self._thinning = False
-        self._settled_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
+        self._is_checkpointing = self._shrinking = self._thinning = False
+        self._checkpointed_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
     @property
     def _rules(self) -> Rules:
@@ -233,7 +233,7 @@ class DurableService:
         return 0.0 if self.busy else self._checkpoint_wait_s(now_s)
 
     def _checkpoint_wait_s(self, now_s: float) -> float:
-        if self._joint_at_s is None or self._settling:
+        if self._joint_at_s is None or self._is_checkpointing:
             return math.inf
         return max(0.0, self._joint_at_s + JOINT_S_MAX - now_s)
 
@@ -267,7 +267,7 @@ class DurableService:
         self.consumers.work(now_s)
         self.searches.work(now_s)
         if not self._checkpoint_wait_s(now_s):
-            self._settle()
+            self._checkpoint()
 
     # ---- queues; each call raises `StoreError` if the write queue is full ----------------------
 
@@ -330,9 +330,9 @@ class DurableService:
 
         self._submit_for(queue, RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
 
-    def when_settled(self, done: Done) -> None:
+    def after_checkpoint(self, done: Done) -> None:
         """Call `done` once the queues' present progress is stored."""
-        self._when_settled.append(done)
+        self._after_checkpoint.append(done)
 
     def _submit(self, job: Job, done: Done) -> None:
         self._store.put(job)
@@ -384,7 +384,7 @@ class DurableService:
         return number
 
     def store_routed(
-        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: Plan | None = None
+        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
     ) -> int:
         """Do what `keep` does once the notifications are built."""
         nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
@@ -423,7 +423,7 @@ class DurableService:
             raise
         size_bytes = sum(header.chunk_sizes)
         if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
-            self._settle_jointly(self._turn_s)  # at once, before the thread can take the record alone
+            self._checkpoint_jointly(self._turn_s)  # at once, before the thread can take the record alone
         if change is not None:
             self.memory.stage(header.number, change)
             size_bytes += sum(map(len, change.entry.columns))
@@ -431,10 +431,10 @@ class DurableService:
         self._outstanding_bytes += size_bytes
         return header.number
 
-    def _settle_jointly(self, now_s: float) -> None:
+    def _checkpoint_jointly(self, now_s: float) -> None:
         is_due = self._joint_at_s is None or now_s - self._joint_at_s >= JOINT_S_MIN
-        if is_due and not (self._settling or self._when_settled):
-            self._settle()
+        if is_due and not (self._is_checkpointing or self._after_checkpoint):
+            self._checkpoint()
             self._joint_at_s = now_s
 
     def _store_change(self, change: Change, done: Done) -> None:
@@ -589,11 +589,11 @@ class DurableService:
             match done.job:
                 case StoredRecord(header):
                     self._on_record(header.number, done.error)
-                case Settled() as settled:
-                    self._settling = False
+                case Checkpoint() as checkpoint:
+                    self._is_checkpointing = False
                     if done.error is not None:
-                        self.outbox.settle_again(settled)
-                    self._when_done.pop(id(settled))(done.error)
+                        self.outbox.checkpoint_again(checkpoint)
+                    self._when_done.pop(id(checkpoint))(done.error)
                 case ReadChunks() as job:
                     self._on_read(job, done)
                 case ThinChunks():
@@ -659,11 +659,11 @@ class DurableService:
         """Run periodic work."""
         self._turn_s = now_s
         self.consumers.tick(now_s)
-        if now_s - self._settled_at_s >= SETTLE_S:
-            self._settled_at_s = now_s
-            may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._when_settled
-            if not (self._settling or may_wait):
-                self._settle()
+        if now_s - self._checkpointed_at_s >= CHECKPOINT_S:
+            self._checkpointed_at_s = now_s
+            may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._after_checkpoint
+            if not (self._is_checkpointing or may_wait):
+                self._checkpoint()
             if not self.consumers.paused_tenants:  # then the log is ahead of the table
                 self.sweeper.tick(now_s)
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
@@ -692,9 +692,9 @@ class DurableService:
             log.warning("the %s in the tenant %s is full and %s", what, queue.tenant, effect, extra=extra)
         queues.clear()
 
-    def _settle(self, is_final: bool = False) -> None:
-        settled, self._joint_at_s = self.outbox.settled(is_final), None
-        waiting, self._when_settled = self._when_settled, []
+    def _checkpoint(self, is_final: bool = False) -> None:
+        checkpoint, self._joint_at_s = self.outbox.checkpoint(is_final), None
+        waiting, self._after_checkpoint = self._after_checkpoint, []
         # A storm may be about to withdraw the rest of a record.
         may_thin = not (is_final or self._thinning or self.consumers.paused_tenants)
         sparse = list(self.outbox.sparse_chunks(thinning.STEP_SIZE_BYTES)) if may_thin else []
@@ -707,16 +707,16 @@ class DurableService:
             for done in waiting:
                 done(error)
 
-        if settled is None:
+        if checkpoint is None:
             finish(None)
             return
-        for number in settled.finished:
+        for number in checkpoint.finished:
             self._cache.forget(number)
         try:
-            self._submit(settled, finish)
-            self._settling = True
+            self._submit(checkpoint, finish)
+            self._is_checkpointing = True
         except StoreError as error:
-            self.outbox.settle_again(settled)
+            self.outbox.checkpoint_again(checkpoint)
             finish(error)
 
     def _on_thinned(self, done: JobResult) -> None:
@@ -735,7 +735,7 @@ class DurableService:
         """Write a final checkpoint and send the deferred replies."""
         for tenant in list(self._storms):  # unanswered, so their publishers resend them
             self._end_storm(tenant)
-        self._settle(is_final=True)
+        self._checkpoint(is_final=True)
         self._store.close()
         self.poll()
 

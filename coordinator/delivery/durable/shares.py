@@ -21,7 +21,7 @@ _last = attrgetter("last")
 
 
 @dataclass(slots=True, eq=False)
-class Record:
+class OutboxRecord:
     """The stored notifications of one publication, in chunks that are read and deleted separately.
 
     Attributes
@@ -74,7 +74,7 @@ class Share:
         For each notification, as float64, how long the one that it replaces had been held for a digest.
     """
 
-    record: Record
+    record: OutboxRecord
     first: int
     last: int
     size_bytes: int

@@ -62,7 +62,7 @@ class RecordHeader(NamedTuple):
     fingerprint : int or None
         Of the batch's content; None if an earlier release stored the record.
     chunk_ends, chunk_sizes : list of int
-        See `Record`.
+        See `OutboxRecord`.
     stored_at : float
         Seconds since the epoch.
     body_crc : int
@@ -117,7 +117,7 @@ class Thinned(NamedTuple):
     rows: Sequence[int]
 
 
-class Settled(NamedTuple):
+class Checkpoint(NamedTuple):
     """A checkpoint: progress, and what can be deleted.
 
     Attributes

@@ -27,7 +27,7 @@ from pubsub_cluster.protocol.multicast import (
     FRAME,
     LIFE_SIZE_BYTES,
     Columns,
-    Record,
+    MulticastRecord,
     encode_record,
     frame,
     is_whole,
@@ -119,7 +119,7 @@ def _read_unwanted(socket: Any, framed: bytes, messages: int) -> None:
         socket.recv_multipart()
         record = framed[FRAME.size :]
         is_one = is_whole(FRAME.unpack(framed[: FRAME.size]), record)
-        if not is_one or Record(record).entries(mine).numbers:
+        if not is_one or MulticastRecord(record).entries(mine).numbers:
             raise AssertionError("the record read differs from the record written")
 
 

@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.htree import h_tree_kernels as kernels
-from pubsub_cluster.algorithms.htree.plan import Plan, chosen_plan, index_of
+from pubsub_cluster.algorithms.htree.plan import TreePlan, chosen_plan, index_of
 from pubsub_cluster.algorithms.htree.range_core import RangeCore
 from pubsub_cluster.algorithms.htree.range_matcher import RangeMatcher
 from pubsub_cluster.algorithms.htree.ranges import Ranges, Store
@@ -51,15 +51,15 @@ class HTreeCore(RangeCore):
         Whether some row is in several buckets, so that a search must skip repeats.
     """
 
-    def __init__(self, plan: Plan | None = None) -> None:
+    def __init__(self, plan: TreePlan | None = None) -> None:
         super().__init__()
         self._given = plan.checked() if plan else None
         self.seen = np.zeros((0, 2), np.int64)
         self.compared = 0
         self._is_warm = False
-        self._plan(self._given or Plan((), 6))
+        self._plan(self._given or TreePlan((), 6))
 
-    def _plan(self, plan: Plan) -> None:
+    def _plan(self, plan: TreePlan) -> None:
         self.plan = plan.checked()
         self.index = index_of(plan)
         levels = len(plan.axes)

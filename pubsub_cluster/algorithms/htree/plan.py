@@ -51,7 +51,7 @@ class Axis(NamedTuple):
     knots: F8 = np.zeros(0)
 
 
-class Plan(NamedTuple):
+class TreePlan(NamedTuple):
     """The parameters of an H-Tree.
 
     Attributes
@@ -72,7 +72,7 @@ class Plan(NamedTuple):
         """c^l."""
         return int(self.cells ** len(self.axes))
 
-    def checked(self) -> Plan:
+    def checked(self) -> TreePlan:
         """Validate the plan and return it.
 
         Raises
@@ -121,12 +121,12 @@ def empirical_axis(attribute: int, lo: F8, hi: F8) -> Axis:
     return Axis(attribute, float(ends[0]), float(ends[-1]), ends[at])
 
 
-def chosen_plan(ranges: Ranges) -> Plan:
+def chosen_plan(ranges: Ranges) -> TreePlan:
     """Return a plan for any subscriptions: the best attributes by a sample, and no more buckets than rows."""
     cells = round(best_cells(LEVELS_MAX, *CELLS_RANGE))
     levels = min(LEVELS_MAX, int(math.log(max(1, ranges.rows), cells)))
     if levels == 0 or not len(ranges.attribute):
-        return Plan((), cells)
+        return TreePlan((), cells)
     attributes = int(ranges.attribute.max()) + 1
     share = popularity(ranges, attributes)
     step = max(1, len(ranges.attribute) // SAMPLE)
@@ -143,7 +143,7 @@ def chosen_plan(ranges: Ranges) -> Plan:
         if copies <= PIECES_MAX:
             left.append((expected_share(float(share[attribute]), cells, copies), attribute, axis))
     best = [one for one in sorted(left, key=lambda one: one[:2])[:levels] if one[0] < 1.0]
-    return Plan(tuple(axis for _, _, axis in best), cells)
+    return TreePlan(tuple(axis for _, _, axis in best), cells)
 
 
 def spread(axis: Axis, values: F8) -> F8:
@@ -164,7 +164,7 @@ class Index(NamedTuple):
     copies_max: int
 
 
-def index_of(plan: Plan) -> Index:
+def index_of(plan: TreePlan) -> Index:
     """Return the arrays of a plan."""
     levels = len(plan.axes)
     slot = np.full(1 + max((axis.attribute for axis in plan.axes), default=0), -1, np.int16)

@@ -120,7 +120,7 @@ class Dynamic(Clustered):
                 self.done.removed.append(attributes_of(decision.ways))
             self.done = self.done._replace(moved=self.done.moved + len(decision.moved))
 
-    def _settle(self, numbers: I4) -> None:
+    def _place_first(self, numbers: I4) -> None:
         self._start()
         self.clusters.put(numbers)
         self._changed(numbers)

@@ -50,7 +50,7 @@ class Static(Clustered):
         self._costs, self._space_max = costs, space_max
         self.steps, self.space = 0, 0.0
 
-    def _settle(self, numbers: I4) -> None:
+    def _place_first(self, numbers: I4) -> None:
         self.clusters.put(numbers)
         search = _Search(self.clusters, numbers, self._costs, self._space_max)
         search.run(self._first_space(numbers))

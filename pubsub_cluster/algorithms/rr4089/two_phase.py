@@ -167,7 +167,7 @@ class Clustered(TwoPhase):
         numbers = self.clusters.build(catalogue)
         if sample is not None:
             self.clusters.observe(sample)
-        self._settle(numbers)
+        self._place_first(numbers)
 
     def insert(self, more: Conjunctions) -> None:
         """See `TwoPhase`."""
@@ -190,7 +190,7 @@ class Clustered(TwoPhase):
         self.clusters.observe(values)
         self._changed(np.zeros(0, np.int32))
 
-    def _settle(self, numbers: I4) -> None:
+    def _place_first(self, numbers: I4) -> None:
         """Place the subscriptions of a new catalogue."""
         self.clusters.put(numbers)
 

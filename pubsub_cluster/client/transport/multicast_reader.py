@@ -17,7 +17,7 @@ from pubsub_cluster.client.transport.ring_reader import RingReader
 from pubsub_cluster.protocol.multicast import (
     LIFE_SIZE_BYTES,
     RECORD_SIZE_BYTES_MAX,
-    Record,
+    MulticastRecord,
     is_whole_topic,
     mark_topic,
     token_topic,
@@ -137,7 +137,7 @@ class MulticastReader:
         """How often records in the ring were overwritten before they were read."""
         return 0 if self.ring is None else self.ring.lapped_count
 
-    def receive(self) -> list[Record]:
+    def receive(self) -> list[MulticastRecord]:
         """Return the records that have come."""
         bodies: list[bytes] = []
         for _ in range(MESSAGES_PER_TURN_MAX):
@@ -151,7 +151,7 @@ class MulticastReader:
                 self.position = max(self.position, int.from_bytes(body, "little"))
         if self.ring is not None:
             bodies += self.ring.read(self.position, frozenset().union(*self._wanted.values()))
-        return [Record(body) for body in bodies]
+        return [MulticastRecord(body) for body in bodies]
 
     def reconnect(self) -> None:
         """Replace the connection, so that no message from the old one can arrive any more."""

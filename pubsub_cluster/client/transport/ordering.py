@@ -82,7 +82,7 @@ class ReorderBuffer:
         """Remember the present gaps: the cluster has already sent or dropped what they lack."""
         self._marked = max([self._sent_below, *self._order])
 
-    def settle(self) -> list[Notification]:
+    def give_up_gaps(self) -> list[Notification]:
         """Count the marked gaps as lost; return the notifications that are ready."""
         return self._ready(self._marked)
 

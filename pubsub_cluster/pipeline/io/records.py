@@ -15,12 +15,12 @@ from pyspark.sql import types as T
 
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.language.record import WINDOW_KEYS, Record, record_of, standard_item
+from pubsub_cluster.language.record import WINDOW_KEYS, SubscriptionRecord, record_of, standard_item
 
 _REFUSAL_COLUMNS = ("error", "code")
 
 
-def columns_of(record: Record) -> dict[str, Any]:
+def columns_of(record: SubscriptionRecord) -> dict[str, Any]:
     """Return the fields by name, with the metadata and ``clear_when`` as JSON text."""
     return msgspec.structs.asdict(record) | {
         "metadata": record.metadata and record.metadata.decode(),
@@ -50,7 +50,7 @@ def _bound(cell: Any) -> Any:
 
 def with_standard_names(table: DataFrame) -> DataFrame:
     """Rename columns such as ``VALID_UNTIL`` to lower case, since names in Spark and SQL ignore case."""
-    missing = {*Record.__struct_fields__, "expr", "dialect", "handle"} - set(table.columns)
+    missing = {*SubscriptionRecord.__struct_fields__, "expr", "dialect", "handle"} - set(table.columns)
     names = [name.lower() if name.lower() in missing else name for name in table.columns]
     return table if names == table.columns else table.toDF(*names)
 

@@ -23,7 +23,7 @@ TASK_BYTES_MIN, TASK_BYTES_MAX = 4 << 20, 128 << 20
 """Input bytes per task. A task's overhead is about that of reading a few megabytes."""
 
 
-class Plan(NamedTuple):
+class MatchPlan(NamedTuple):
     """The division of catalogue parts into bundles.
 
     Attributes
@@ -57,7 +57,7 @@ class Plan(NamedTuple):
 
 def choose_plan(
     generation: LayoutGeneration, room_bytes: int | None = None, spark: SparkSession | None = None
-) -> Plan:
+) -> MatchPlan:
     """Bundle the parts of a catalogue.
 
     Parameters
@@ -89,7 +89,7 @@ def choose_plan(
             left = budget
         bundles[-1].append(idx)
         left -= part.size_bytes
-    return Plan(tuple(map(tuple, bundles)), generation.size_bytes, budget)
+    return MatchPlan(tuple(map(tuple, bundles)), generation.size_bytes, budget)
 
 
 class FileSlice(NamedTuple):

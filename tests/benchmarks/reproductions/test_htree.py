@@ -14,7 +14,7 @@ pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Plan
+from pubsub_cluster.algorithms.htree.plan import TreePlan
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.benchmarks.reproductions.htree import (
     constraints,
@@ -142,5 +142,5 @@ def test_reproduce_list_names_every_htree_figure() -> None:
 def test_expected_candidates_follow_the_generated_distribution(values: str) -> None:
     workload = RangeWorkload(5_000, width=shapes.NARROW, values=values)
     events = RangeWorkload(5_000).events(50)
-    tree = built(HTreeCore(Plan(shapes.converted_axes(values), shapes.CELLS)), workload.ranges())
+    tree = built(HTreeCore(TreePlan(shapes.converted_axes(values), shapes.CELLS)), workload.ranges())
     assert counted(tree, events) == pytest.approx(shapes.expected_work(workload, True, events), rel=0.1)

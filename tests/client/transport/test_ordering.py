@@ -30,7 +30,7 @@ def test_each_is_delivered_once_in_order_and_every_gap_is_counted(steps, uses_fa
         if step == "mark":
             ordering.mark()
         elif step == "settle":
-            delivered += ordering.settle()
+            delivered += ordering.give_up_gaps()
         elif uses_fast_path and ordering.passes(step):
             delivered.append(notification(step))
         else:
@@ -50,11 +50,11 @@ def test_on_a_single_path_a_gap_is_a_loss_at_once() -> None:
 
 def test_only_marked_gaps_are_settled_as_losses() -> None:
     ordering = started()
-    assert ordering.take(notification(2)) == [] and ordering.settle() == []
+    assert ordering.take(notification(2)) == [] and ordering.give_up_gaps() == []
     ordering.mark()
     assert ordering.take(notification(4)) == []
     assert places(ordering.take(notification(0))) == [(0, 0)]
-    assert places(ordering.settle()) == [(2, 1)]
+    assert places(ordering.give_up_gaps()) == [(2, 1)]
     assert places(ordering.take(notification(3))) == [(3, 0), (4, 0)]
 
 
@@ -69,7 +69,7 @@ def test_losses_at_the_end_are_counted_once_the_cluster_has_named_its_sequence()
     ordering = started()
     assert ordering.begin("life", 3) == [] and ordering.has_gap
     ordering.mark()
-    assert ordering.settle() == [] and ordering.lost_count == 3 and not ordering.has_gap
+    assert ordering.give_up_gaps() == [] and ordering.lost_count == 3 and not ordering.has_gap
     assert places(ordering.take(notification(3))) == [(3, 3)]
 
 
@@ -78,7 +78,7 @@ def test_a_new_numbering_releases_what_was_held_and_counts_as_an_interruption() 
     assert ordering.take(notification(9)) == []
     ordering.mark()
     assert places(ordering.begin("another", 0)) == [(9, 2)]
-    assert ordering.take(notification(1)) == [] and ordering.settle() == []
+    assert ordering.take(notification(1)) == [] and ordering.give_up_gaps() == []
     assert ordering.interruptions == 1
 
 

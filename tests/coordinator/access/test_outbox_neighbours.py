@@ -151,7 +151,7 @@ def test_running_totals_equal_a_recount(seed):
                 outbox.forget(queue)
             case 2 | 3 | 4:
                 acknowledge(outbox, queue, skip=draw.randrange(2))
-                outbox.settled()
+                outbox.checkpoint()
             case _:
                 with contextlib.suppress(BusyError, QuotaError):
                     quotas.check("acme", 1, 0.0)

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError
 from pubsub_cluster.client.transport.ring_reader import RingReader
-from pubsub_cluster.protocol.multicast import FRAME, Columns, Record, encode_record
+from pubsub_cluster.protocol.multicast import FRAME, Columns, MulticastRecord, encode_record
 from pubsub_cluster.shm.buffers.broadcast_ring import SHARE_MAX, BroadcastRing
 from pubsub_cluster.shm.segments.segment import current_owner
 
@@ -73,7 +73,7 @@ ENTRIES = st.dictionaries(
 @given(ENTRIES, st.sets(st.integers(0, 50), max_size=10))
 def test_each_owner_finds_its_entries_in_a_record(entries: list[Entry], mine: set[int]) -> None:
     head = {"publisher": "p", "batch_id": "b", "event_index": 3, "event": {"ä": [1.5, "x"]}}
-    record = Record(b"".join(encode_record(head, columns_of(entries))))
+    record = MulticastRecord(b"".join(encode_record(head, columns_of(entries))))
     assert record.head() == head
     found = record.entries(np.array(sorted(mine), np.int32))
     assert [Entry(*one) for one in zip(*found, strict=True)] == [one for one in entries if one.number in mine]
@@ -83,7 +83,7 @@ def test_each_owner_finds_its_entries_in_a_record(entries: list[Entry], mine: se
 def test_foreign_bytes_are_not_a_record(cut: int) -> None:
     data = b"".join(encode_record({"event": 1}, columns_of([Entry(1, 2, (3,), ("s",))])))
     with pytest.raises(ProtocolError, match="malformed multicast record"):
-        Record(data[:cut] if cut >= 0 else data + b"\0")
+        MulticastRecord(data[:cut] if cut >= 0 else data + b"\0")
 
 
 @given(

@@ -210,7 +210,7 @@ class EpochMachine(RuleBasedStateMachine):
 
     @rule()
     def settle(self) -> None:
-        self.registry.settle(1)
+        self.registry.renumber_some(1)
 
     @rule()
     def accept(self) -> None:

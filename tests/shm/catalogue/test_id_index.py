@@ -76,7 +76,7 @@ class IdIndexMachine(RuleBasedStateMachine):
 
     @rule()
     def settle(self) -> None:
-        self.index.settle(1)
+        self.index.renumber_some(1)
 
     @rule(text_id=IDS)
     def find(self, text_id: str) -> None:
@@ -127,7 +127,7 @@ def test_many_ids_take_few_bytes() -> None:
         index.remove(text_id.decode())
     assert len(index) == 0 and index.find("subscription 7") == -1
     index.renumber(np.zeros(len(ids), np.int32), lambda row: ids[row])
-    while index.settle(64):
+    while index.renumber_some(64):
         pass
     assert index.size_bytes < 1 << 19
 
@@ -142,6 +142,6 @@ def test_renumbering_after_many_removals_loses_no_id(monkeypatch: pytest.MonkeyP
     kept = names[:3_000][::-1]
     index.id_of = lambda row: kept[row].encode()  # as the registry does when it switches catalogues
     index.renumber(np.arange(2_999, -1, -1, dtype=np.int32), index.id_of)
-    while index.settle(100):
+    while index.renumber_some(100):
         pass
     assert [index.find(name) for name in kept] == list(range(3_000))

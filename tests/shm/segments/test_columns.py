@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from pubsub_cluster.base.errors import SegmentError
 from pubsub_cluster.shm import columns as columns_page
 from pubsub_cluster.shm.segments import columns
-from pubsub_cluster.shm.segments.column_plan import Plan, length_symbols, lengths_span, plan
+from pubsub_cluster.shm.segments.column_plan import ColumnPlan, length_symbols, lengths_span, plan
 from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES
 from pubsub_cluster.shm.segments.family import FamilySegment
 from pubsub_cluster.shm.segments.segment import Owner, Segment, current_owner, list_segments, unlink_segment
@@ -29,7 +29,7 @@ def owner() -> Iterator[Owner]:
 
 
 @st.composite
-def plans(draw: st.DrawFn) -> tuple[str, dict[str, int], Plan]:
+def plans(draw: st.DrawFn) -> tuple[str, dict[str, int], ColumnPlan]:
     family = draw(st.sampled_from(sorted(FAMILIES)))
     lengths = {symbol: draw(st.integers(0, 300)) for symbol in length_symbols(family)}
     return family, lengths, plan(family, lengths)
@@ -37,7 +37,7 @@ def plans(draw: st.DrawFn) -> tuple[str, dict[str, int], Plan]:
 
 @settings(max_examples=100)
 @given(plans())
-def test_columns_are_aligned_and_disjoint(case: tuple[str, dict[str, int], Plan]) -> None:
+def test_columns_are_aligned_and_disjoint(case: tuple[str, dict[str, int], ColumnPlan]) -> None:
     family, lengths, found = case
     frame = FRAMES[family]
     directory = lengths_span(family)

@@ -55,7 +55,7 @@ RuleIdentities = Callable[[CatalogueReader, I4], U8]
 """Returns `Pairs.rule` for catalogue rows."""
 
 
-class Plan(NamedTuple):
+class NewsPlan(NamedTuple):
     """A decision about a publication, and the matches that it lets through."""
 
     news: News | None
@@ -68,7 +68,7 @@ class Plan(NamedTuple):
 class _Paused(NamedTuple):
     endings: Endings
     state: tuple[Policies, int]
-    steps: Steps[Plan | None]
+    steps: Steps[NewsPlan | None]
 
 
 class Change(NamedTuple):
@@ -145,7 +145,7 @@ class Memory:
 
     # ---- publications --------------------------------------------------------------------------
 
-    def plan(self, matched: Matched, intake: QueueIntake) -> Plan | None:
+    def plan(self, matched: Matched, intake: QueueIntake) -> NewsPlan | None:
         """Decide which matches are news; None if no queue needs to see the publication.
 
         Raises `NeedsStepsError` if much is remembered of its keys, or if its `endings` have questions.
@@ -160,13 +160,13 @@ class Memory:
             if matched.endings is not None and matched.endings.has_questions:
                 self._paused = _Paused(matched.endings, state, steps)
 
-    def _plan(self, matched: Matched, intake: QueueIntake) -> Steps[Plan | None]:
+    def _plan(self, matched: Matched, intake: QueueIntake) -> Steps[NewsPlan | None]:
         policies, tenant = self.policies, tenant_of(matched.publisher)
         if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
             return None
         offered = intake.offered(matched, matched.matches.rows)
         if not (len(offered.match) or self.table.size or self._staged):
-            return Plan(None, NO_DECISION, origin, offered.queue, offered.queue)
+            return NewsPlan(None, NO_DECISION, origin, offered.queue, offered.queue)
         slots, matches = policies.slots(offered.queue), matched.matches
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
@@ -193,7 +193,7 @@ class Memory:
             news = News._make(map(np.append, own, added))
         if len(keys) > event_count:
             news = news._replace(event=news.event % event_count)
-        return Plan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
+        return NewsPlan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
 
     def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> U8:
         """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
@@ -210,7 +210,7 @@ class Memory:
                 keys[at] = salted(at_once(keys_of(key)), sources[at])
         return keys.ravel()
 
-    def change_of(self, plan: Plan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
+    def change_of(self, plan: NewsPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
         """Complete a plan for the shares that are about to be staged.
 
         `offsets` has, for each match of the news, the place of its notification in its queue's share.
@@ -244,7 +244,7 @@ class Memory:
             ("not_remembered", decision.after.queue[~is_kept]),
         ]
 
-    def needs_record(self, plan: Plan) -> bool:
+    def needs_record(self, plan: NewsPlan) -> bool:
         """Return whether a publication without notifications must wait for a commit.
 
         It must even if it changes nothing, while a change that it has seen may yet be taken back.

@@ -32,7 +32,7 @@ class Sweeper:
     memory : Memory
     store : callable
         ``store(change, done)``: stages and writes a change; raises `StoreError`.
-    when_settled : callable
+    after_checkpoint : callable
         Calls its argument after the next checkpoint of the queues.
     removed : callable
         Makes a `RemovedTest` for the present subscriptions, in steps.
@@ -43,11 +43,11 @@ class Sweeper:
         self,
         memory: Memory,
         store: Callable[[Change, Done], None],
-        when_settled: Callable[[Done], None],
+        after_checkpoint: Callable[[Done], None],
         removed: Callable[[], Generator[None, None, RemovedTest]],
         now_us: Callable[[], int],
     ) -> None:
-        self._memory, self._store, self._when_settled = memory, store, when_settled
+        self._memory, self._store, self._after_checkpoint = memory, store, after_checkpoint
         self._removed, self._now_us = removed, now_us
         self._steps: Iterator[None] | None = None
         self._is_waiting = False
@@ -87,7 +87,7 @@ class Sweeper:
                 yield
         if rewrites:
             yield from self._awaited(
-                self._when_settled
+                self._after_checkpoint
             )  # the old rows are needed until their withdrawals are
             entry = Entry(encode_columns(NO_PAIRS), ends_rewrite=True)
             end = Change(entry, Found(NO_PAIRS, []), np.zeros(0, np.bool_), NO_PAIRS, NO_PAIRS)

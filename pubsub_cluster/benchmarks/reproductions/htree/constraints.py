@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Plan, most_popular
+from pubsub_cluster.algorithms.htree.plan import TreePlan, most_popular
 from pubsub_cluster.benchmarks.reproductions.fits import log_slope
 from pubsub_cluster.benchmarks.reproductions.htree.measure import (
     CELLS,
@@ -274,7 +274,7 @@ def choices(workload: RangeWorkload, load: Load) -> dict[str, float]:
     drawn = np.random.default_rng(40).permutation(workload.attributes)[:LEVELS].tolist()
     chosen = {"popular": by_popularity[:LEVELS], "random": drawn, "rare": by_popularity[-LEVELS:]}
     return {
-        name: counted(built(HTreeCore(Plan(axes(attributes), CELLS)), ranges), values)[1]
+        name: counted(built(HTreeCore(TreePlan(axes(attributes), CELLS)), ranges), values)[1]
         for name, attributes in chosen.items()
     }
 

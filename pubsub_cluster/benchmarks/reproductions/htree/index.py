@@ -12,7 +12,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.htree import h_tree_kernels
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Axis, Plan, index_of
+from pubsub_cluster.algorithms.htree.plan import Axis, TreePlan, index_of
 from pubsub_cluster.algorithms.htree.ranges import Ranges, equal_sized
 from pubsub_cluster.algorithms.htree.tradeoff import best_cells, cost
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
@@ -58,7 +58,7 @@ CHECKED_ROWS = 2_000
 
 def _example() -> list[Verdict]:
     """Figure 2 and table 1."""
-    core = HTreeCore(Plan((Axis(0), Axis(1)), 4))
+    core = HTreeCore(TreePlan((Axis(0), Axis(1)), 4))
     table = np.array(TABLE_1)
     attribute = np.tile(np.arange(2), (len(table), 1))
     subject = built(core, equal_sized(attribute, table[:, :, 0].copy(), table[:, :, 1].copy()))
@@ -99,7 +99,7 @@ def _cells() -> list[Verdict]:
     is_single, is_found, counts = True, True, []
     for cells in (4, 8):
         ranges = narrow_rows(CHECKED_ROWS, cells)
-        core = HTreeCore(Plan((Axis(0, 0.0, float(RESOLUTION)),), cells))
+        core = HTreeCore(TreePlan((Axis(0, 0.0, float(RESOLUTION)),), cells))
         order = core.build(ranges)
         heads = core.lists.heads[:, 1]
         is_single &= int(heads.sum()) == ranges.rows
@@ -111,7 +111,7 @@ def _cells() -> list[Verdict]:
         for event, (first, stop) in enumerate(itertools.pairwise(rows.stops.tolist())):
             mine = np.sort(order[rows.row[first:stop]])
             is_found &= np.array_equal(mine, brute_force(ranges, events[event]))
-    wide = HTreeCore(Plan(axes((0,)), 11))
+    wide = HTreeCore(TreePlan(axes((0,)), 11))
     wide.build(RangeWorkload(CHECKED_ROWS, 1, 1).ranges())
     is_split = int(wide.lists.heads[:, 1].sum()) > CHECKED_ROWS
     apart = _copies_apart(5)
@@ -126,7 +126,7 @@ def _cells() -> list[Verdict]:
         ),
         decided(
             "HTREE-04",
-            counts == [3, 7] and Plan(axes(range(2)), 4).buckets == 16 and is_split,
+            counts == [3, 7] and TreePlan(axes(range(2)), 4).buckets == 16 and is_split,
             f"4 segments: {counts[0]} cells, 16 buckets; w = 0.1 needs c <= 10, at c = 11 some are split",
             "see the counts",
         ),
@@ -163,7 +163,7 @@ def _filtering(size: int) -> tuple[list[dict[str, Any]], list[Verdict]]:
     ranges, values = full.ranges(), full.events(EVENTS)
     kept: dict[int, tuple[float, float]] = {}
     for cells in (5, 8):
-        subject = built(HTreeCore(Plan(axes((0,)), cells)), ranges)
+        subject = built(HTreeCore(TreePlan(axes((0,)), cells)), ranges)
         counted(subject, values)
         assert isinstance(subject.core, HTreeCore)
         share = subject.core.seen[:, 1] / size
@@ -171,7 +171,7 @@ def _filtering(size: int) -> tuple[list[dict[str, Any]], list[Verdict]]:
     workload = RangeWorkload(size)
     ranges, values = workload.ranges(), workload.events(EVENTS)
     for levels in range(1, LEVELS + 1):
-        plan = Plan(axes(range(levels)), CELLS)
+        plan = TreePlan(axes(range(levels)), CELLS)
         looked, compared = counted(built(HTreeCore(plan), ranges), values)
         lines.append(
             {
@@ -215,7 +215,7 @@ def _tradeoff() -> Verdict:
     return decided("HTREE-09", is_held, "; ".join(ours), "see the values")
 
 
-def copies_of(ranges: Ranges, plan: Plan) -> list[int]:
+def copies_of(ranges: Ranges, plan: TreePlan) -> list[int]:
     """Return the number of buckets of each row, without storing it."""
     index, levels = index_of(plan)[:], len(plan.axes)
     work = np.zeros(levels, np.int64), np.zeros(levels, np.int64)
@@ -232,7 +232,7 @@ def _wide() -> Verdict:
     parts, is_held = [], True
     for attributes, wide in ((50, 20), (50, 50)):
         workload = RangeWorkload(CHECKED_ROWS, attributes, wide, 0.5)
-        plan = Plan(axes(range(LEVELS)), CELLS, 1 << 30)
+        plan = TreePlan(axes(range(LEVELS)), CELLS, 1 << 30)
         copies = copies_of(workload.ranges(), plan)
         exponent = LEVELS * wide / attributes
         mean = math.exp(float(np.mean(np.log(copies))))
@@ -252,7 +252,7 @@ def _order(size: int) -> Verdict:
     ranges, values = workload.ranges(), workload.events(EVENTS, 10)
     answers = []
     for order in (range(6), (5, 3, 1, 0, 2, 4)):
-        core = HTreeCore(Plan(axes(order), CELLS))
+        core = HTreeCore(TreePlan(axes(order), CELLS))
         subject = built(core, ranges)
         event, row = core.match(values).pairs()
         pairs = np.sort((event << 32) | subject.order[row])

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Axis, Plan, most_popular
+from pubsub_cluster.algorithms.htree.plan import Axis, TreePlan, most_popular
 from pubsub_cluster.algorithms.htree.range_core import ALL, RangeCore
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
@@ -89,9 +89,9 @@ def axes(attributes: Sequence[int]) -> tuple[Axis, ...]:
     return tuple(Axis(attribute, 0.0, float(RESOLUTION)) for attribute in attributes)
 
 
-def plan_of(workload: RangeWorkload, ranges: Ranges, cells: int = CELLS, levels: int = LEVELS) -> Plan:
+def plan_of(workload: RangeWorkload, ranges: Ranges, cells: int = CELLS, levels: int = LEVELS) -> TreePlan:
     """Return a plan with the most popular attributes, not converted."""
-    return Plan(axes(most_popular(ranges, workload.attributes, levels)), cells)
+    return TreePlan(axes(most_popular(ranges, workload.attributes, levels)), cells)
 
 
 def built(core: RangeCore, ranges: Ranges) -> Subject:
@@ -101,7 +101,7 @@ def built(core: RangeCore, ranges: Ranges) -> Subject:
     return Subject(core, order, watch.cpu_s())
 
 
-def all_built(ranges: Ranges, plan: Plan) -> dict[str, Subject]:
+def all_built(ranges: Ranges, plan: TreePlan) -> dict[str, Subject]:
     """Build the three matchers."""
     return {
         "Simple": built(SimpleCore(), ranges),
@@ -210,7 +210,7 @@ def tama_seen(subject: Subject, values: Any) -> Any:
     return subject.core.seen
 
 
-def lookup_us(plan: Plan, ranges: Ranges, values: Any) -> float:
+def lookup_us(plan: TreePlan, ranges: Ranges, values: Any) -> float:
     """Return the time per event of the bucket lookup alone, on a nearly empty tree."""
     core = HTreeCore(plan)
     core.build(ranges.first(min(ranges.rows, FEW_ROWS)))

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Plan
+from pubsub_cluster.algorithms.htree.plan import TreePlan
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.benchmarks.reproductions.htree.measure import CELLS, LEVELS, axes
@@ -40,7 +40,7 @@ def subscription_bytes(constraints: int, tama_places: float = TAMA_PLACES) -> di
 def measured(size: int, constraints: int) -> dict[str, float]:
     """Return Tama's entries per range, and our arrays' bytes per subscription without bucket heads."""
     ranges = doubles(RangeWorkload(size, constrained=constraints).ranges())
-    tama, tree, simple = TamaCore(DOMAIN), HTreeCore(Plan(axes(range(LEVELS)), CELLS)), SimpleCore()
+    tama, tree, simple = TamaCore(DOMAIN), HTreeCore(TreePlan(axes(range(LEVELS)), CELLS)), SimpleCore()
     for core in (tama, tree, simple):
         core.build(ranges)
     return {

@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Axis, Plan
+from pubsub_cluster.algorithms.htree.plan import Axis, TreePlan
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.benchmarks.reproductions.fits import straight_line
 from pubsub_cluster.benchmarks.reproductions.htree.measure import (
@@ -92,9 +92,9 @@ def _trees(size: int) -> dict[str, dict[str, Subject]]:
     trees: dict[str, dict[str, Subject]] = {}
     for values in SHARES:
         ranges = RangeWorkload(size, width=NARROW, values=values).ranges()
-        trees[values] = {"raw": built(HTreeCore(Plan(axes(range(LEVELS)), CELLS)), ranges)}
+        trees[values] = {"raw": built(HTreeCore(TreePlan(axes(range(LEVELS)), CELLS)), ranges)}
         if values in CONVERTED:
-            trees[values]["converted"] = built(HTreeCore(Plan(converted_axes(values), CELLS)), ranges)
+            trees[values]["converted"] = built(HTreeCore(TreePlan(converted_axes(values), CELLS)), ranges)
     return trees
 
 

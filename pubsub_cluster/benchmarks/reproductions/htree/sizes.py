@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Plan
+from pubsub_cluster.algorithms.htree.plan import TreePlan
 from pubsub_cluster.algorithms.htree.tama import TamaCore
 from pubsub_cluster.algorithms.htree.tradeoff import filtration
 from pubsub_cluster.base.errors import CallerError
@@ -295,7 +295,7 @@ def run_cells(scale: Scale, note: Note) -> Outcome:
 
 def _refuses_three_cells() -> bool:
     try:
-        HTreeCore(Plan((), 3))
+        HTreeCore(TreePlan((), 3))
     except CallerError:
         return True
     return False

@@ -16,7 +16,7 @@ import numpy as np
 
 from pubsub_cluster.algorithms.htree import h_tree_kernels
 from pubsub_cluster.algorithms.htree.h_tree import HTreeCore
-from pubsub_cluster.algorithms.htree.plan import Plan
+from pubsub_cluster.algorithms.htree.plan import TreePlan
 from pubsub_cluster.algorithms.htree.ranges import Ranges
 from pubsub_cluster.algorithms.htree.simple import SimpleCore
 from pubsub_cluster.algorithms.htree.tama import TamaCore
@@ -70,7 +70,7 @@ def doubles(ranges: Ranges) -> Ranges:
 
 def _cores() -> dict[str, Core]:
     """Return empty matchers."""
-    plan = Plan(axes(range(LEVELS)), CELLS, ANY_COPIES)
+    plan = TreePlan(axes(range(LEVELS)), CELLS, ANY_COPIES)
     return {"Simple": SimpleCore(), "Tama": TamaCore(DOMAIN), "H-Tree": HTreeCore(plan)}
 
 
@@ -234,7 +234,7 @@ def run_deletion(scale: Scale, note: Note) -> Outcome:
     lines = []
     is_bounded = True
     for levels in DELETE_LEVELS:
-        core = HTreeCore(Plan(axes(range(levels)), DELETE_CELLS))
+        core = HTreeCore(TreePlan(axes(range(levels)), DELETE_CELLS))
         core.build(ranges)
         bound = _bucket_sizes(core, gone)
         line = _deletion_line(workload, "H-Tree", core, gone, levels)

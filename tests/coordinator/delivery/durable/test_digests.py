@@ -72,7 +72,9 @@ def test_the_size_follows_what_waits(tmp_path, busy_count, is_damaged):
             latest |= {key: 10_000 * turn + key for key in keys}
             site.publish([event(latest[key], key, 0) | {"text": "x" * 200} for key in keys])
         service = site.driver.service
-        site.driver.until(lambda: not (service._settling or service._thinning or service.outbox._sparse))
+        site.driver.until(
+            lambda: not (service._is_checkpointing or service._thinning or service.outbox._sparse)
+        )
         sizes = queue_of(site).size_bytes, service.outbox.usage.size_bytes
         assert max(sizes) < 400 * len(latest)
         site.restart()

@@ -30,7 +30,7 @@ class Driver:
         self.leases = Leases(self.outbox, self.queue)
 
     def checkpoint(self):
-        if (settled := self.outbox.settled()) is not None:
+        if (settled := self.outbox.checkpoint()) is not None:
             self.disk.settle(settled)
             self.deleted.update(settled.chunks)
             self.deleted -= {one for one in self.deleted if one[0] in settled.finished}

@@ -13,7 +13,7 @@ from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.shares import Record
+from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
@@ -42,7 +42,11 @@ def drain(outbox):
 def test_a_chunk_gives_the_same_rows_in_each_cached_form():
     rows = [Row(number // 2, f"o{number}", (number,), (f"s{number}",)) for number in range(40)]
     block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, {"s39": b"{}"}, {"s0": b"1"})
-    record, cache, encoded = Record(1, [40], [1]), chunk_cache.ChunkCache(None), outbox_format.encode(block)
+    record, cache, encoded = (
+        OutboxRecord(1, [40], [1]),
+        chunk_cache.ChunkCache(None),
+        outbox_format.encode(block),
+    )
     cache.put((1, 0), encoded, len(encoded))
     for places in ([39], [0, 39], range(40), [7]):  # sparse twice, dense, and sparse from the decoded form
         head, found = cache.select(record, 0, places)
@@ -197,7 +201,7 @@ def test_deleted_chunks_count_against_no_limit_before_or_after_a_restart(tmp_pat
             first, *rest = outbox.lease("q")
             outbox.settle("q", "nack", [first])
             outbox.settle("q", "ack", rest)
-            outbox.until(lambda: not outbox.service._settling)
+            outbox.until(lambda: not outbox.service._is_checkpointing)
         before = outbox.status("default")
     assert before["size_bytes"] < 25_000
     with OutboxDriver(tmp_path, quotas) as outbox:

@@ -222,14 +222,14 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
         for n in range(3):
             service.tick(now_s := 1e9 + n / 10)
             site.stage([event(n, n, 1)])
-            while service._outstanding or service._settling:
+            while service._outstanding or service._is_checkpointing:
                 assert select.select([service.wake_fd], [], [], 30)[0]
                 service.poll()
             assert leases.ack(0, n + 1, now_s) == (False, True)
-        assert jobs == ["StoredRecord", *["StoredRecord", "Settled"] * 2]
+        assert jobs == ["StoredRecord", *["StoredRecord", "Checkpoint"] * 2]
         assert 0 < service.wait_s(now_s) < 0.2
         service.work(now_s + 0.2)
-        assert jobs[5:] == ["Settled"]
+        assert jobs[5:] == ["Checkpoint"]
 
 
 def test_new_things_for_many_owners_are_handled_together(tmp_path, monkeypatch):

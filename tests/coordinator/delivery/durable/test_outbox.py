@@ -13,7 +13,12 @@ from pubsub_cluster.base.errors import LimitError, ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Settled, StoredQueue, StoredShare
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    Checkpoint,
+    RecordHeader,
+    StoredQueue,
+    StoredShare,
+)
 from tests.support.outbox_driver import stage
 
 OWNERS, NAMES = ("ann", "bob"), ("a", "b")
@@ -34,7 +39,7 @@ class Disk:
     def keep(self, header: RecordHeader) -> None:
         self.records[header.number] = header
 
-    def settle(self, settled: Settled) -> None:
+    def settle(self, settled: Checkpoint) -> None:
         for row in settled.queues:
             self.receivers[row.number] = row
         for one in settled.progress:
@@ -66,7 +71,7 @@ class OutboxMachine(RuleBasedStateMachine):
             dict
         )  # by receiver and sequence, if durable
         self.pushed: dict[int, set[int]] = defaultdict(set)  # sequences, on the present connection
-        self.retry: Settled | None = None
+        self.retry: Checkpoint | None = None
 
     def every(self) -> list[Queue]:
         return list(self.outbox.queues)
@@ -135,14 +140,14 @@ class OutboxMachine(RuleBasedStateMachine):
 
     @rule(good=st.booleans())
     def settle(self, good: bool) -> None:
-        settled = self.outbox.settled()
+        settled = self.outbox.checkpoint()
         if settled is None:
             return
         if good:
             self.disk.settle(settled)
-            assert self.outbox.settled() is None
+            assert self.outbox.checkpoint() is None
         else:
-            self.outbox.settle_again(settled)
+            self.outbox.checkpoint_again(settled)
 
     @rule(count=st.integers(1, 3), blocked=st.booleans())
     def push(self, count: int, blocked: bool) -> None:
@@ -265,7 +270,7 @@ def test_refused_record_found_on_disk_is_superseded() -> None:
         (3, 3, 3),
     ]
     assert (receiver.kept, receiver.size_bytes, outbox.usage.share_count) == (3, 3, 2)
-    settled = outbox.settled()
+    settled = outbox.checkpoint()
     assert settled is not None and settled.finished == [2]
 
 
@@ -276,7 +281,7 @@ def test_total_size_limit_drops_the_oldest_record() -> None:
         publish(outbox, f"a{number}", 1)
     publish(outbox, "b", 1, owner="bob")
     assert (ann.dropped, bob.dropped, outbox.usage.share_count) == (1, 0, 3)
-    settled = outbox.settled()
+    settled = outbox.checkpoint()
     assert settled is not None and settled.finished == [1]
 
 

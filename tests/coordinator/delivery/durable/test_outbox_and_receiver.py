@@ -102,7 +102,7 @@ class PairMachine(RuleBasedStateMachine):
 
     @rule(death=DEATHS)
     def settle(self, death: str | None) -> None:
-        settled = self.outbox.settled()
+        settled = self.outbox.checkpoint()
         if settled is not None:
             self.disk.settle(settled)
         self.die(death)

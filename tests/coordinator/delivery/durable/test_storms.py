@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable import intake, outbox_store
 from pubsub_cluster.coordinator.delivery.durable.news import memory, pairs, sweep
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.stored import Settled
+from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
 from pubsub_cluster.coordinator.steps import NeedsStepsError
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
@@ -170,7 +170,9 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
             if changes and draw.random() < 0.05:
                 changes.pop()()
             if draw.random() < 0.1:
-                service.outbox.settle_again(Settled([], [], [], [], has_loss=True))  # looks for orphans
+                service.outbox.checkpoint_again(
+                    Checkpoint([], [], [], [], has_loss=True)
+                )  # looks for orphans
                 others.append(service.keep(Catalogue("acme").matched("acme", [[0]])))
                 site.driver.until(lambda: neighbour.waiting_count == len(others))
 

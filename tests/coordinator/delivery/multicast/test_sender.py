@@ -33,7 +33,7 @@ from pubsub_cluster.coordinator.delivery.multicast.membership import (
 )
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.protocol.messages import Message, parse_message
-from pubsub_cluster.protocol.multicast import Record
+from pubsub_cluster.protocol.multicast import MulticastRecord
 from tests.coordinator.delivery.test_dispatcher import Rows, merged_of
 
 OWNERS, CONNECTIONS, GROUPS = 4, 3, 3
@@ -228,7 +228,7 @@ class DeliveryMachine(RuleBasedStateMachine):
     def read_records(self, connection: int, count: int) -> None:
         peer = self.peers[connection]
         for _ in range(min(count, len(peer.records))):
-            record = Record(peer.records.popleft())
+            record = MulticastRecord(peer.records.popleft())
             entries = record.entries(np.array(sorted(peer.numbers), np.int32))
             names = [peer.numbers[number] for number in entries.numbers]
             for notification in notifications_from_record(names, head_of(record), entries):
@@ -270,7 +270,7 @@ class DeliveryMachine(RuleBasedStateMachine):
         self.read_records(self.peers.index(peer), len(peer.records))
         for name, ordering in peer.orderings.items():
             ordering.mark()
-            peer.take(name, ordering.settle())
+            peer.take(name, ordering.give_up_gaps())
 
     def check(self, peer: Peer, name: str) -> None:
         """Everything received was expected and in order, and the gaps are counted."""
