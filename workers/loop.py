@@ -207,7 +207,6 @@ class WorkerLoop:
 
     @fault_point("worker.configure")
     def _configure(self, setup: wire.Setup) -> None:
-        started_s = time.monotonic()
         self._setup = setup
         self._pages = ResultPages(ResultSlots.attach(setup.results_segment))
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
@@ -217,7 +216,7 @@ class WorkerLoop:
         gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
-        self._send(wire.Ready(int(1_000 * (time.monotonic() - started_s))))
+        self._send(wire.Ready())
         if cold is not None:
             self._take_over(cold)
 

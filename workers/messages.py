@@ -218,8 +218,6 @@ class Compiling(_Message, tag="compiling", frozen=True):
 class Ready(_Message, tag="ready", frozen=True):
     """Worker: kernels are loaded and segments are mapped."""
 
-    warm_up_ms: int
-
 
 class Scanned(_Message, tag="scanned", frozen=True):
     """Worker: the other shards may start, and read this task's scan if `is_shared`."""

@@ -5,13 +5,11 @@ A decimal text is an optional minus, digits, and optionally a point and digits; 
 
 from __future__ import annotations
 
-import re
 from decimal import Decimal
 from typing import Final
 
 from pubsub_cluster.language.expression import Operator
 
-DECIMAL: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 _ZERO: Final = r"0+(?:\.0+)?"
 _ANY: Final = r"[0-9]+(?:\.[0-9]+)?"
 

@@ -18,7 +18,6 @@ from pubsub_cluster.base.errors import SegmentError
 HEADER_SIZE_BYTES = 64
 MAGIC = b"PSCSHM\x01\n"
 LAYOUT_VERSION = 1
-KIND_SIZE_BYTES_MAX = 16
 
 _BYTE_ORDER_MARK = 0x01020304
 # Native byte order, so that the mark detects a mismatch. `=` disables padding.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import Any
 
+import numba
 import numpy as np
 import pytest
 from hypothesis import given, settings
@@ -97,9 +98,14 @@ def test_each_subscription_is_in_its_cheapest_cluster_once(
             np.zeros(size + len(held.live) + 1, np.int32),
             np.zeros((len(held.live), 2), np.int64),
         )
-        count = check_kernels.list_candidates(held, satisfied, work, np.zeros(4, np.int64))
+        count = list_candidates(held, satisfied, work, np.zeros(4, np.int64))
         accesses = set(work[2][:count].tolist())
         assert len(accesses) == count and accesses == set(candidates_of(held, satisfied))
+
+
+@numba.njit
+def list_candidates(held, predicates, work, counters):
+    return check_kernels.candidates_of(held, predicates, (0, predicates.shape[0]), work, counters)
 
 
 def equalities_and_others(clusters: Clusters, number: int) -> tuple[list[int], list[int]]:

@@ -16,7 +16,6 @@ from pubsub_cluster.tuner.model.configuration import (
 from pubsub_cluster.tuner.model.constants import DEFAULT_CONSTANTS, CostConstants
 from pubsub_cluster.tuner.planner.assignment import (
     MATRIX_ITEMS_MAX,
-    TIE,
     ClauseSample,
     model_table,
     sample_clauses,
@@ -29,6 +28,8 @@ from pubsub_cluster.tuner.planner.cost import (
     schema_rows,
     table_cost,
 )
+
+TIE = 1e-6  # two places whose costs differ by a smaller share are equally good
 
 BLOCK_CLAUSES_MAX = 1 << 18
 

@@ -115,7 +115,6 @@ class _Estimate:
         # Clauses are sorted by owner; `_start` holds each owner's first.
         self._clauses = gather(source, clause)
         self._start = np.flatnonzero(np.append(True, owner[1:] != owner[:-1]))[: len(owner)]
-        self._clause_count = len(clause)
         picked = random.permutation(sample.event_count)[:ESTIMATE_EVENTS]
         self._events = pick_events(sample, np.sort(picked))
         self._used = np.zeros(counts.predicates, np.bool_)

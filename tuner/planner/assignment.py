@@ -34,9 +34,6 @@ MATRIX_ITEMS_MAX, PARTS_MIN = 1 << 23, 128
 PRIOR_EVENTS = 20.0
 """Weight of independence against the event sample where joint frequencies are estimated."""
 
-TIE = 1e-6
-"""Relative difference of costs below which two places are equally good."""
-
 
 class ClauseSample(NamedTuple):
     """A weighted sample of clauses, with their costs for every candidate key part.

@@ -308,12 +308,6 @@ def candidates_of(
 
 
 @kernel
-def list_candidates(held: ClusterArrays, predicates: I4, work: tuple[U1, I4, I4, I8], counters: I8) -> int:
-    """See `candidates_of`, for one event, for callers that are not compiled."""
-    return candidates_of(held, predicates, (0, predicates.shape[0]), work, counters)
-
-
-@kernel
 def match_events(
     held: ClusterArrays,
     owner: I8,
