@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any
+from typing import Any, assert_never
 
 from pubsub_cluster.base.errors import (
     AuthenticationError,
@@ -131,8 +131,8 @@ class RequestRouter:
                 is_compiling = parts.compilation.status() is not None
                 is_working = parts.publishing.has_long_work(who.scope.tenant)
                 return Reply(greeting(parts.resources, parts.registry.schema, is_compiling, is_working))
-            case Op.PING if len(header) > 2:
-                return parts.listen_handler.ping(header, who)
+            case Op.PING:
+                return parts.listen_handler.ping(header, who) if len(header) > 2 else Reply({})
             case Op.SAMPLE:
                 recent = parts.ledger.recent[who.scope.tenant]
                 return Reply({"schema": parts.registry.schema.to_json()}, [recent.encoded()])
@@ -170,7 +170,11 @@ class RequestRouter:
                 return Reply(parts.maintenance.job(header["job"]))
             case Op.STOP:
                 self._stop()
-        return Reply({})  # also the reply to a ping
+            case Op.PUBLISH:
+                raise AssertionError("the front end passes on only a `PublishRequest`")
+            case unhandled:
+                assert_never(unhandled)
+        return Reply({})
 
     def _scan(self, who: Principal, identity: bytes, message: Message, steps: Steps[Reply]) -> None:
         def answer() -> Steps[None]:
