@@ -1,7 +1,7 @@
 # Every target does its own set-up: Python 3.11 or later, with its venv module, is all that must be there.
 #
 #   make demo    install and run the flights demonstration       make test     the quick tests
-#   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: under 30 s
+#   make test-fast            the tests of FAST_TESTS that start no process and compile nothing: a minute or two
 #   make test-all             make test and make test-long in one run: Spark, restarts, faults, benchmarks, the papers' matchers
 #   make lint types docs-check typescript kernels wheel-check    what .ci/run adds to make test-all
 #   make faults MINUTES=2     kills, freezes, resets and a full volume under load, checking every answer; or FAULTS=1000

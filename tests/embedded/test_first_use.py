@@ -84,7 +84,7 @@ def outcome(engine: Engine, batch: Any) -> tuple[object, ...]:
 
 
 @pytest.mark.usefixtures("interpreted")
-@settings(max_examples=60, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))
 @given(case=strategies.cases(), data=st.data())
 def test_interpreter_and_kernels_give_the_same_answers_and_refusals(
     case: strategies.Case, data: st.DataObject

@@ -125,7 +125,7 @@ def test_the_interpreter_passes_the_vectors(finish_compiling):
 
 
 def test_the_interpreter_agrees_with_the_naive_matcher_on_declared_attributes(finish_compiling):
-    @settings(max_examples=60, derandomize=True, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=60, suppress_health_check=list(HealthCheck))
     @given(
         st.lists(strategies.expressions(DECLARED), min_size=1, max_size=6),
         st.lists(strategies.events(DECLARED, refusable=True), min_size=1, max_size=5),

@@ -103,7 +103,7 @@ def test_fast_path_agrees_with_the_parser_on_random_and_damaged_texts(schema: Sc
         check(reader, random_text(rng), schema, limits)
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40)
 @given(st.data())
 def test_fast_path_agrees_with_the_parser_under_any_schema(data: st.DataObject) -> None:
     schema = data.draw(strategies.schemas())

@@ -368,7 +368,7 @@ def test_count_fields_equal_the_length_symbols() -> None:
         capacity_for(1 << 31)
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40)
 @given(
     st.lists(st.tuples(names, st.none() | names, forms(), *[st.none() | st.integers(0, 9)] * 2), max_size=4)
 )

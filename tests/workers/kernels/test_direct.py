@@ -82,7 +82,7 @@ class Checked:
         return found
 
 
-@settings(max_examples=60, derandomize=True)
+@settings(max_examples=60)
 @given(case=cases(), limits=st.sampled_from((DEFAULT_LIMITS, PROGRAMS)))
 def test_direct_matcher_agrees_with_the_naive_matcher_under_any_schema(case: Any, limits: Limits) -> None:
     for expression in case.expressions:  # one by one, so that a rule that needs bitmaps hides no other
@@ -123,7 +123,7 @@ def test_churn_across_all_delta_matchers_stays_correct(
     assert had_parts == {False, True}
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40)
 @given(case=cases())
 def test_guards_hide_no_match_under_any_schema(case: Any) -> None:
     checked = Checked(*case.expressions * GUARDED_ROWS_MIN, schema=case.schema)

@@ -23,7 +23,7 @@ from tests.support import computed
 from tests.support.strategies import cases
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40)
 @given(case=cases(), indexed=st.integers(0, 7))
 def test_single_event_path_agrees_with_the_naive_matcher(case: Any, indexed: int) -> None:
     engine, naive = Engine(case.schema), NaiveMatcher(case.schema)
