@@ -20,7 +20,7 @@ import numpy as np
 
 from pubsub_cluster.api.encoding import Batch, Publication
 from pubsub_cluster.api.matches import Matches, matches_from_reply, split_reply
-from pubsub_cluster.base.errors import BusyError, LimitError, PoisonBatchError
+from pubsub_cluster.base.errors import BusyError, CallerError, LimitError, PoisonBatchError
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.client.transport.send_order import is_out_of_order
@@ -73,11 +73,15 @@ async def publish_list(
     """
     at_once = max(1, in_flight // PARTS_IN_FLIGHT)
     waiting: deque[InFlight] = deque()
-    unanswered = 0
+    unanswered, invalid = 0, None
     source = iter(batches)
     try:
         while several := list(islice(source, at_once)):
-            await _send(session, several, publisher, waiting)
+            try:
+                await _send(session, several, publisher, waiting)
+            except CallerError as error:
+                invalid = error
+                break
             unanswered += len(several)
             has_failed = False  # then a further batch would only be refused behind the waiting ones
             while unanswered > (0 if has_failed else in_flight - at_once):
@@ -91,6 +95,8 @@ async def publish_list(
             async with aclosing(_answers(session, waiting.popleft(), publisher)) as answers:
                 async for matches in answers:
                     yield matches
+        if invalid is not None:
+            raise invalid
     finally:
         for sent in waiting:
             session.connection.forget(sent.request)

@@ -689,7 +689,12 @@ async def ask_in_order(
     waiting: deque[Request] = deque()
     try:
         for send in senders:
-            waiting.append(await send())
+            try:
+                waiting.append(await send())
+            except CallerError:  # the earlier ones count, so the caller must see their results
+                while waiting:
+                    yield await session.finish(waiting.popleft())
+                raise
             if len(waiting) == in_flight:
                 yield await session.finish(waiting.popleft())
         while waiting:

@@ -14,11 +14,13 @@ from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
+from pubsub_cluster.language.lint.rules import NEVER
 from pubsub_cluster.language.record import DEFAULT_OWNER, IN_CLEAR_WHEN, about_clear_when
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import Form, compile_within_budget, owned_form
 
 KEPT_MAX, KEPT_SIZE_BYTES_MAX = 4_096, 4 << 20
+_NEVER = Finding(NEVER.code, "no event can satisfy it, so a match never ends.")
 
 
 class ClearConditions:
@@ -42,7 +44,7 @@ class ClearConditions:
             owned_form(form, owner)  # refuses the attribute that is reserved in a named tenant
         except CallerError as error:
             raise about_clear_when(error) from None
-        linted = self._linter.check(form, condition)
+        linted = [_NEVER if one == NEVER else one for one in self._linter.check(form, condition)]
         found = tuple([Finding(code, IN_CLEAR_WHEN + text) for code, text in linted if code != COST_CODE])
         # The last one stays whatever its size, so that its answer does not compile it again.
         self._valid.add(None, key, found, min(len(condition), KEPT_SIZE_BYTES_MAX))

@@ -294,6 +294,15 @@ def test_a_costly_key_is_read_in_steps_around_refused_events(client):
     assert told(client) == [("matched", "a", 9), ("cleared", "a", 1)]
 
 
+@pytest.mark.parametrize("form", [list, iter])
+def test_a_stream_yields_what_counted_before_a_batch_that_the_client_refuses(client, form):
+    client.subscribe("v > 8", id="a")
+    rise, results = [{"k": 1, "v": 9}], []
+    with pytest.raises(LimitError):
+        results.extend(client.publish_stream(form([rise, [{"k": 1, "v": 0}], b"{}\n" * 70_000, rise])))
+    assert len(results) == len(told(client)) == 2
+
+
 def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):
     def is_said():
         with cluster.client() as operator:

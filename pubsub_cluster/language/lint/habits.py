@@ -32,7 +32,7 @@ _BOUNDARY: Final = re.compile(
 )
 _HOLDS_NETWORKS: Final = re.compile(r"(?i:cidr|subnet|network|prefix|range|route|block)[^.]*\Z")
 _ENDS_CONDITION: Final = re.compile(r"\s*+(?:\Z|[)|&])|\s++(?i:AND|OR)\b")
-_UNQUOTED_VALUE: Final = re.compile(r"-?[0-9]{1,18}(?:\.[0-9]{1,18})?|(?i:true|false)")
+_UNQUOTED_VALUE: Final = re.compile(r"-?(?!0\d)[0-9]{1,18}(?:\.[0-9]{1,18})?|(?i:true|false)")
 
 
 def string_finding(predicate: Predicate, text: str) -> Finding | None:
@@ -114,5 +114,6 @@ def _network(name: str | None, text: str) -> Finding | None:
     return Finding(
         "network_as_string",
         f"{cited(name)} is compared with {shown} as a string, which no address equals. "
-        f"Write IN_NETWORK {shown}, and join several with OR.",
+        f"Write IN_NETWORK {shown}, and join several with OR. To exclude them, put NOT (...) around that. "
+        "A dialect needs its own operator, such as cidr.",
     )
