@@ -9,6 +9,9 @@ from pubsub_cluster.base.errors import LimitError
 INT64_MIN = -(2**63)
 INT64_MAX = 2**63 - 1
 
+WORD_PATTERN_LENGTH_MAX, NEAR_TERMS_MAX, NEAR_WORDS_MAX = 2_000, 32, 1_000
+"""For ``matches words``: characters of a pattern with ``*`` or ``~``, its terms, and their distance."""
+
 LIKE_SEGMENT_MAX = 256
 """Characters between two stars of a ``like`` pattern, where a ``?`` stands among them."""
 LIKE_SEGMENTS_MAX = 4_096

@@ -40,9 +40,11 @@ class Operator(enum.StrEnum):
     UNDER = "under"
     IN_NETWORK = "in_network"
     WORDS = "contains words"
+    WORD_PATTERN = "matches words"
 
 
 COMPARISONS = frozenset({Operator.EQ, Operator.NE, Operator.LT, Operator.LE, Operator.GT, Operator.GE})
+WORD_OPERATORS = frozenset({Operator.WORDS, Operator.WORD_PATTERN})
 TEXT_OPERATORS = frozenset(
     {
         Operator.PREFIX,
@@ -50,7 +52,7 @@ TEXT_OPERATORS = frozenset(
         Operator.CONTAINS,
         Operator.LIKE,
         Operator.MATCHES,
-        Operator.WORDS,
+        *WORD_OPERATORS,
         Operator.IN_NETWORK,
     }
 )
@@ -65,7 +67,7 @@ IGNORE_CASE_OPERATORS = frozenset(
         Operator.CONTAINS,
         Operator.LIKE,
         Operator.MATCHES,
-        Operator.WORDS,
+        *WORD_OPERATORS,
     }
 )
 
@@ -101,7 +103,7 @@ class Atom:
     ignore_accents : bool
         Compare text without accents; for the operators that can ignore case.
     stemmed : str or None
-        For ``contains words``: the language whose stems are compared, regardless of case.
+        For `WORD_OPERATORS`: the language whose stems are compared, regardless of case.
     """
 
     attribute: str | None

@@ -62,9 +62,9 @@ class Predicate(NamedTuple):
     other : str or None
         For COMPARE.
     stemmed : str or None
-        For ``contains words``: a language.
+        For words: a language.
     also_in : tuple of str
-        For ``contains words``: further attributes whose texts count too. They ascend after `attribute`.
+        For words: further attributes whose texts count too. They ascend after `attribute`.
     """
 
     kind: PredicateKind

@@ -34,6 +34,7 @@ TEXT_OPERATOR_NAMES: tuple[str, ...] = (
     ">=",
     "contains words",
     *CARRIERS,
+    "matches words",
 )
 """`Predicate.text_operator` by its number in the column ``predicate_operator``."""
 

@@ -72,6 +72,7 @@ _PATTERNS = {
     Operator.SUFFIX: ("", "b", "AB", "É", "\x00", "😀"),
     Operator.CONTAINS: ("", "a", "B", "bc", "é", "k", "*"),
     Operator.WORDS: ("a", "AB", "a b", "é", "0.0", "😀"),
+    Operator.WORD_PATTERN: ("a*", "A-B", "b a ~1", "é*", "1* 0", "0|😀 1* ~0"),
     Operator.LIKE: ("*", "?", "a*", "*B?", "?b*", "", "a\\*\\?\\\\", "É", "*a*b*"),
     Operator.MATCHES: ("^a", "b$", "a|é", "[a-c]{2}", "", ".", r"\d", "K"),
     Operator.IN_NETWORK: ("10.0.0.0/8", "0.0.0.0/0", "::/0", "::ffff:0:0/96", "10.0.0.1", "10.1.2.3/8"),
@@ -144,7 +145,7 @@ def atoms(draw: st.DrawFn, schema: Schema | None = None) -> Atom:
     modifiers = Modifiers()
     if takes_text and operator in IGNORE_CASE_OPERATORS:
         modifiers = Modifiers(ignore_case=draw(st.booleans()), ignore_accents=draw(st.integers(0, 3)) == 3)
-    if operator is Operator.WORDS:
+    if operator in (Operator.WORDS, Operator.WORD_PATTERN):
         modifiers["stemmed"] = draw(st.sampled_from([None, "english", "german"]))
     if operator in TEXT_OPERATORS:
         is_any = draw(st.integers(0, 3)) == 0

@@ -12,3 +12,8 @@ PIECES = [
 
 def text_of(random, pieces_max):
     return "".join(random.choices(PIECES, k=random.randint(0, pieces_max)))
+
+
+def compounds_of(random, pieces_max):
+    pieces = [*PIECES, *"-\u2011・・\uff65\u00b7カ\uff76a1" * 3, "Wi-Fi", "-x-"]
+    return "".join(random.choices(pieces, k=random.randint(0, pieces_max)))

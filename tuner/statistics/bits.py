@@ -155,8 +155,9 @@ def _estimate(
         return UNKNOWN_PROBABILITY, False, -1, 0.0, last_ns
     if needles.is_decided:
         return rarest, False, -1, 0.0, last_ns
+    confirm_ns = kernel_ns if operator == "matches words" else python_ns
     search_ns = (
-        rarest * kernel_ns if operator == "like" else rarest * KERNEL_TEST_NS / 2 + all_found * python_ns
+        rarest * kernel_ns if operator == "like" else rarest * KERNEL_TEST_NS / 2 + all_found * confirm_ns
     )
     # Needles of one pattern tend to occur together. A pattern without any often fails too.
     probability = math.sqrt(rarest * all_found) / 2

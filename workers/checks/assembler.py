@@ -49,7 +49,7 @@ from pubsub_cluster.workers.kernels.parsing.entries import (
 
 KEYS_MAX = 3
 _ORDERS = {Operator(name): orders for name, orders in op.ORDERS.items()}
-_IN_PYTHON = (Operator.MATCHES, Operator.IN_NETWORK)
+_IN_PYTHON = (Operator.MATCHES, Operator.IN_NETWORK, Operator.WORD_PATTERN)
 _SCALARS = 1 << KIND_BOOLEAN | 1 << KIND_NUMBER | 1 << KIND_TEXT
 _KINDS = {
     Presence.PRESENT: _SCALARS | 1 << KIND_NULL | 1 << KIND_OBJECT | 1 << KIND_ARRAY,

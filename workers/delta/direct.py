@@ -13,6 +13,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, U1
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
+from pubsub_cluster.language.expression import WORD_OPERATORS
 from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.encoded import EncodedTest, compile_encoded
 from pubsub_cluster.language.strings.reading import Reading, reading_of
@@ -34,7 +35,7 @@ GAVE_UP = -1
 SCRATCH_ITEMS = 4_096
 """The most values of an event, operands of a program, and text tests of a batch."""
 
-_WORDS = TEXT_OPERATOR_NAMES.index("contains words")
+_WORDS = frozenset(map(TEXT_OPERATOR_NAMES.index, WORD_OPERATORS))
 _GUARDS_MIN = 1_024
 _UNUSED = -2  # no predicate has this attribute
 _SUBSTRING_OPERATORS = sum(
@@ -196,7 +197,7 @@ class DirectRows:
             {
                 (start, stop)
                 for one, start, stop in questions
-                if operator_of(one) == _WORDS and self._text_test(one)[1] == reading
+                if operator_of(one) in _WORDS and self._text_test(one)[1] == reading
             }
         )
         return dict(zip(spans, rewritten_texts(data, spans, reading), strict=True))

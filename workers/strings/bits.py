@@ -17,6 +17,7 @@ from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.tenants import SHARED
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.language.strings.reading import Reading, reading_of
+from pubsub_cluster.language.strings.word_patterns import has_signs
 from pubsub_cluster.protocol.batch.raw_batch import RawBatch, TextEntries
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.events.batch import EventBatch
@@ -70,7 +71,7 @@ def plan_bits(
         key = reading_of(predicate), tenant
         texts.setdefault(key, []).append((bit, predicate))
         if key[1] != SHARED:
-            pattern_counts[key] += predicate.text_operator in ("matches", "like")
+            pattern_counts[key] += predicate.text_operator in ("matches", "like") or has_signs(predicate)
     for rank, (key, count) in enumerate(pattern_counts.most_common()):
         if rank >= OWN_SEARCHES_MAX or count < OWN_SEARCH_PATTERNS_MIN:
             texts.setdefault((key[0], SHARED), []).extend(texts.pop(key))

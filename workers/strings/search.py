@@ -1,6 +1,6 @@
 """Evaluates all string predicates of a set of subscriptions together, by the arrays of `search_plan`.
 
-The kernel confirms LIKE candidates. Other candidates are tested here if their other needles were found too,
+The kernel confirms LIKE and words. Other candidates are tested here if their other needles were found too,
 once per distinct string of a batch. An IP address is parsed once and looked up among the networks.
 """
 

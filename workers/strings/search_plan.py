@@ -129,7 +129,9 @@ class _Group:
             rarest = others.pop(trigger if len(others) > 1 else 0) if others else ()
             self._report(~bit, rarest, needles.is_folded)
             if predicates[bit].text_operator != "like":  # which the kernel confirms about as quickly
-                if min(map(len, rarest), default=0) >= _WORD_BYTES_MIN:
+                if predicates[bit].also_in:  # its groups share one list, but may have different triggers
+                    others = list(needles.choices)
+                elif min(map(len, rarest), default=0) >= _WORD_BYTES_MIN:
                     # Single bytes such as "." reject few texts, and stop the search from skipping ahead.
                     others = [choice for choice in others if min(map(len, choice)) > 1]
                 self.required[bit] = others
@@ -172,15 +174,16 @@ def _arrays_of(
     """Return the groups as kernel arrays, and the needles of each non-empty automaton."""
     automata: list[AutomatonNeedles] = []
     automaton = np.full(2 * len(groups), kernels.NO_AUTOMATON, np.int32)
-    required: dict[int, list[int]] = {}
+    choices: dict[int, list[list[int]]] = {}
     needle_count = 0
     for number, group in enumerate(groups):
         for kind, needles in enumerate((group.folded, group.exact)):
             if needles.outputs:
                 automaton[2 * number + kind] = len(automata)
                 automata.append(needles)
-                required |= _required_needles(group, needles, needle_count)
+                _add_required(choices, group, needles, needle_count)
                 needle_count += len(needles.outputs)
+    required = {bit: [one for *rest, last in own for one in (*rest, ~last)] for bit, own in choices.items()}
     bits = range(max(prompted, default=-1) + 1)
     arrays = kernels.Groups(
         frozen(automaton),
@@ -198,13 +201,14 @@ def _arrays_of(
     return arrays, automata
 
 
-def _required_needles(group: _Group, automaton: AutomatonNeedles, first: int) -> dict[int, list[int]]:
-    """Return `Groups.required` by bit, for the patterns of an automaton whose needles start at `first`."""
+def _add_required(
+    found: dict[int, list[list[int]]], group: _Group, automaton: AutomatonNeedles, first: int
+) -> None:
+    """Add the needles of an automaton, numbered from `first`, to the choices that each bit requires."""
     if not group.required:
-        return {}
+        return
     number = {needle: at for at, needle in enumerate(automaton.outputs, first)}
-    return {
-        bit: [number[one] if one != choice[-1] else ~number[one] for choice in choices for one in choice]
-        for bit, choices in group.required.items()
-        if group.patterns[bit].is_folded == automaton.is_folded
-    }
+    for bit, choices in group.required.items():
+        if group.patterns[bit].is_folded == automaton.is_folded:
+            for numbers, choice in zip(found.setdefault(bit, [[] for _ in choices]), choices, strict=True):
+                numbers.extend(map(number.__getitem__, choice))

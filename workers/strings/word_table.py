@@ -22,6 +22,7 @@ SIZE_BYTES_MAX = 8 << 20
 STEP_NAME = "CONTAINS WORDS or IGNORE ACCENTS"
 
 _SMALL_BYTES = 4_096
+_GROWTH = 4  # room for three versions of every text
 _index_words = FixedSignature(kernels.index_words)
 _replace_words = FixedSignature(kernels.replace_words)
 
@@ -41,7 +42,8 @@ class _WordTable(threading.local):
                 np.zeros(2 * WORDS_MAX, np.int32), np.zeros(SIZE_BYTES_MAX, np.uint8)
             )
         number = self._numbers.setdefault(reading, len(self._numbers))
-        texts = _rewriting(spaced.data, spaced.start, spaced.stop)
+        growth = _GROWTH * (1 + reading.compounds) * (1 + reading.keeps_endings)
+        texts = _rewriting(spaced.data, spaced.start, spaced.stop, growth)
         size, left_count, missing_size = _replace_words(texts, self._table, number, SEED, 0)
         if missing_size:
             self._keep(self._table, set(texts.missing[:missing_size].tobytes().split()), reading)
@@ -87,23 +89,25 @@ def warm_up_word_table() -> None:
 
 def _record(word: bytes, reading: Reading, number: int) -> bytes:
     """Return a word's record; none if it is too long."""
-    first, second, third = map(str.encode, reading.versions_of(word.decode()))
-    if max(len(word), len(first), len(second), len(third)) >= kernels.SIZE_BYTES_MAX:
-        return b""
-    third, third_size = (b"", kernels.SAME) if second == third else (third, len(third))
-    second, second_size = (b"", kernels.SAME) if first == second else (second, len(second))
-    head = bytes((number, len(word), len(first), second_size, third_size))
-    return b"".join((head, word, b" ", first, second, third))
+    held, longest, before, written = 0, 0, None, b""
+    for at, version in enumerate(reading.versions_of(word.decode())):
+        if version != before:
+            before, encoded = version, version.encode()
+            held, longest = held | 1 << at, max(longest, len(encoded))
+            if longest >= kernels.SIZE_BYTES_MAX or len(word) >= kernels.SIZE_BYTES_MAX:
+                return b""
+            written += b"%c%b" % (len(encoded), encoded)
+    return b"%c%c%c%c%b %b" % (number, len(word), longest, held, word, written)
 
 
-def _rewriting(data: U1, start: I8, stop: I8) -> kernels.Rewriting:
+def _rewriting(data: U1, start: I8, stop: I8, growth: int = _GROWTH) -> kernels.Rewriting:
     # For one event, finding the longest text would take longer than the kernel.
     longest = len(data) if len(data) <= _SMALL_BYTES else int((stop - start).max(initial=0))
     return kernels.Rewriting(
         data,
         start,
         stop,
-        out=np.empty(4 * len(data), np.uint8),
+        out=np.empty(growth * len(data), np.uint8),
         out_start=np.zeros(len(start), np.int64),
         out_stop=np.zeros(len(start), np.int64),
         missing=np.empty(len(data), np.uint8),

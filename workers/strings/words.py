@@ -14,7 +14,10 @@ from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.words import (
     APOSTROPHES,
     CLASSIFIED_MAX,
+    HYPHENS,
+    KATAKANA,
     LETTER,
+    MIDDLE_DOTS,
     NUMBER_SEPARATORS,
     class_of,
     spaced_words,
@@ -70,12 +73,15 @@ def character_classes() -> U2:
 
 
 @cache
-def _joining_classes() -> U2:
+def _joining_classes(compounds: bool) -> U2:
     table = character_classes().copy()
     letters = np.flatnonzero(table & kernels.CLASS_MASK == LETTER).tolist()
     table[[point for point in letters if chr(point).isdecimal()]] |= kernels.DIGIT
     table[list(map(ord, APOSTROPHES))] = kernels.APOSTROPHE
     table[list(map(ord, NUMBER_SEPARATORS))] = kernels.NUMBER_SEPARATOR
+    if compounds:
+        table[list(map(ord, HYPHENS))] = kernels.APOSTROPHE  # they join in the same places
+        table[list(map(ord, KATAKANA + MIDDLE_DOTS))] |= kernels.IN_NAME
     return frozen(table)
 
 
@@ -86,7 +92,7 @@ def rewritten(rows: TextRows, reading: Reading) -> TextRows:
             return rows
         rows = _compact(rows)
         return _replaced(rows, _beyond_ascii(rows), rows, reading.text)
-    spaced = _spaced(rows, reading.joins)
+    spaced = _spaced(rows, reading)
     if not reading.joins:
         return spaced
     return _completed(*WORD_TABLE.replaced(spaced, reading), spaced, reading.words)
@@ -112,8 +118,8 @@ def warm_up_words() -> None:
     )
 
 
-def _spaced(rows: TextRows, joins: bool) -> TextRows:
-    classes = _joining_classes() if joins else character_classes()
+def _spaced(rows: TextRows, reading: Reading) -> TextRows:
+    classes = _joining_classes(reading.compounds) if reading.joins else character_classes()
     # For one event, NumPy's sum would take longer than the kernel.
     size_bytes = sum(rows.stop.tolist()) - sum(rows.start.tolist()) + len(rows.start)
     out, offsets = np.empty(2 * size_bytes, np.uint8), np.empty(len(rows.start) + 1, np.int64)
@@ -121,7 +127,9 @@ def _spaced(rows: TextRows, joins: bool) -> TextRows:
     out.setflags(write=False)
     offsets.setflags(write=False)
     spaced = TextRows(rows.event, rows.group, offsets[:-1], offsets[1:], out[: offsets.item(-1)])
-    return _completed(spaced, left_count, rows, partial(spaced_words, joins=joins))
+    return _completed(
+        spaced, left_count, rows, partial(spaced_words, joins=reading.joins, compounds=reading.compounds)
+    )
 
 
 def _completed(rows: TextRows, left_count: int, source: TextRows, rewrite: Callable[[str], str]) -> TextRows:

@@ -17,6 +17,7 @@ import msgspec
 
 from pubsub_cluster.language.expression import (
     ELEMENT,
+    WORD_OPERATORS,
     And,
     Arithmetic,
     Atom,
@@ -145,7 +146,7 @@ def _shape(node: Expression | Term, constants: list[Any]) -> list[Any]:
         case Atom(name, Operator.BETWEEN):
             constants += node.lo, node.hi
             return ["between", name, node.lo_open, node.hi_open]
-        case Atom(name, operator, value) if operator is Operator.WORDS or node.ignore_accents:
+        case Atom(name, operator, value) if operator in WORD_OPERATORS or node.ignore_accents:
             count = len(value) if isinstance(value, tuple) else None
             constants += value if isinstance(value, tuple) else [] if value is None else [value]
             return [

@@ -23,6 +23,7 @@ from pubsub_cluster.language.expression import COMPARISONS, TEXT_OPERATORS, Atom
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import Attribute, DomainKind, Schema
 from pubsub_cluster.language.strings.match import compile_operator
+from pubsub_cluster.language.strings.word_patterns import split_pattern
 from pubsub_cluster.language.syntax.wellformed import WITH_ORDER, checked_constant, common_type
 
 NUMBER: Final = ValueKind.NUMBER
@@ -330,8 +331,10 @@ def _text_literal(name: str, atom: Atom) -> Literal | None:
 
 
 def with_phrase(predicate: Predicate, phrase: str) -> Predicate:
-    """Return a predicate of ``contains words`` with another phrase, or raise `ExpressionError`."""
-    if not _ASCII_WORD.search(phrase):
+    """Return a predicate for words with another phrase, or raise `ExpressionError`."""
+    if predicate.text_operator == "matches words":
+        split_pattern(phrase)
+    elif not _ASCII_WORD.search(phrase):
         options = predicate.ignore_case, predicate.ignore_accents, predicate.stemmed
         compile_operator(predicate.text_operator, phrase, *options)
     fields = list(predicate)
@@ -344,6 +347,8 @@ def _text_predicate(name: str | None, atom: Atom) -> Predicate:
     # A phrase is valid if it has a word. Splitting and stemming it would be most of the work for a search.
     if operator in _COMPILED and not (operator is Operator.WORDS and _ASCII_WORD.search(str(pattern))):
         compile_operator(operator.value, str(pattern), atom.ignore_case, atom.ignore_accents, atom.stemmed)
+    elif operator is Operator.WORD_PATTERN:
+        split_pattern(str(pattern))
     return Predicate(
         PredicateKind.TEXT,
         name,

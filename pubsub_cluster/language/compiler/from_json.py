@@ -21,14 +21,14 @@ from pubsub_cluster.language.compiler.normalise import (
     joined,
     normalise,
 )
-from pubsub_cluster.language.expression import Atom, Operator, Presence
+from pubsub_cluster.language.expression import WORD_OPERATORS, Atom, Presence
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
 
 LITERALS_KEPT_MAX = 65_536
 PLAIN_CONSTANTS: Final = frozenset({str, int, float, bool})
-_WORDS: Final = Operator.WORDS.value
+_WORDS: Final = tuple(WORD_OPERATORS)  # compared with values that may have no hash
 _PRESENCES: Final = ("is null", *Presence)
 
 # The type is part of the key: 1, 1.0 and True are equal in Python and differ here.
@@ -81,7 +81,7 @@ class JsonCompiler:
             return self._node(body, not negated, depth_left - 1, predicates)
         if (connective != "and" and connective != "or") or type(body) is not list:
             raise _Fallback
-        if connective == "or" and _WORDS in [child.get("op") for child in body if type(child) is dict]:
+        if connective == "or" and any([one.get("op") in _WORDS for one in body if type(one) is dict]):
             raise _Fallback  # they may become one predicate
         children = [self._node(child, negated, depth_left - 1, predicates) for child in body]
         return joined((connective == "and") is not negated, children)

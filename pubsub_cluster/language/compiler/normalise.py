@@ -35,7 +35,7 @@ from pubsub_cluster.language.compiler.split import (
     expansion_limits,
     necessary_condition,
 )
-from pubsub_cluster.language.expression import And, Atom, Computed, Expression, Not, Operator, Or
+from pubsub_cluster.language.expression import WORD_OPERATORS, And, Atom, Computed, Expression, Not, Or
 from pubsub_cluster.language.geometry import bounding_box, shared_box
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -55,9 +55,8 @@ class _Group(NamedTuple):
 Node: TypeAlias = "int | _Group"
 TRUE_NODE: Final = -1
 FALSE_NODE: Final = -2
-_WORDS: Final = Operator.WORDS.value
 
-_test_of: Final = attrgetter("constants", "ignore_case", "ignore_accents", "stemmed")
+_test_of: Final = attrgetter("constants", "text_operator", "ignore_case", "ignore_accents", "stemmed")
 
 _Clauses: TypeAlias = tuple[tuple[int, ...], ...]
 
@@ -122,7 +121,9 @@ def never(form: NormalForm) -> bool:
 
 def _excludes_own_phrase(predicates: Sequence[Predicate], clause: Sequence[int]) -> bool:
     """Return whether a clause forbids a phrase in all the attributes in which it looks for it."""
-    negated = [one for code in clause if code & 1 and (one := predicates[code >> 1]).text_operator == _WORDS]
+    negated = [
+        one for code in clause if code & 1 and (one := predicates[code >> 1]).text_operator in WORD_OPERATORS
+    ]
     if not negated:
         return False
     excluded = {each for one in negated for each in one.by_attribute()}
@@ -193,7 +194,7 @@ class Predicates:
             literal = self.literal_of(child) if type(child) is Atom else None
             if (
                 literal is not None
-                and literal[0].text_operator == _WORDS
+                and literal[0].text_operator in WORD_OPERATORS
                 and literal[0].attribute is not None
             ):
                 phrases.append(literal[0])

@@ -18,6 +18,7 @@ from pubsub_cluster.language.compiler.denormalise import atom_of
 from pubsub_cluster.language.expression import (
     ELEMENT,
     TEXT_OPERATORS,
+    WORD_OPERATORS,
     And,
     Atom,
     Comparison,
@@ -190,7 +191,7 @@ def _text_test(atom: Atom) -> Expression:
             return Or(tuple(map(_text_test, equalities)))
         differs = [Not(_text_test(renamed(each, ELEMENT))) for each in equalities]
         return Quantified((str(atom.attribute),), And((Atom(ELEMENT, Operator.GE, ""), *differs)))
-    if operator in (Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS):
+    if operator in (Operator.MATCHES, Operator.IN_NETWORK, *WORD_OPERATORS):
         return atom
     text = fold(str(atom.value)) if atom.ignore_case else str(atom.value)
     if operator in _AS_PATTERN:

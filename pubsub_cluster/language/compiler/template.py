@@ -23,6 +23,7 @@ from pubsub_cluster.language.compiler.split import (
 )
 from pubsub_cluster.language.expression import (
     COMPARISONS,
+    WORD_OPERATORS,
     And,
     Atom,
     Expression,
@@ -297,7 +298,7 @@ class Template:
             # The smallest box, because the ends of a shared one would not tell the slots apart.
             necessary = self._numbered(necessary_condition(node, self._schema, negated, bounding_box), False)
             return Not(necessary) if negated else And((necessary,))
-        if node.operator is Operator.WORDS:
+        if node.operator in WORD_OPERATORS:
             return self._phrase([node])
         number = self._part_numbers.get(repr(node))
         return self._leaf(self._add_part(node, None) if number is None else number)
@@ -328,6 +329,6 @@ class Template:
 
 def _phrase_test(node: Expression) -> Atom | None:
     """Return a node without its attribute if it looks for words in a named one."""
-    if type(node) is Atom and node.operator is Operator.WORDS and node.attribute is not None:
+    if type(node) is Atom and node.operator in WORD_OPERATORS and node.attribute is not None:
         return renamed(node, None)
     return None

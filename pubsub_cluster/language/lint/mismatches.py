@@ -12,7 +12,7 @@ from typing import Any
 
 from pubsub_cluster.base.errors import ExpressionError, shown
 from pubsub_cluster.language.date_formats import ISO_DATE, date_advice, formats_of
-from pubsub_cluster.language.expression import Atom, Operator
+from pubsub_cluster.language.expression import WORD_OPERATORS, Atom, Operator
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.lint.rules import MISREAD_EPOCH_US
 from pubsub_cluster.language.schema import DomainKind, Schema
@@ -20,7 +20,7 @@ from pubsub_cluster.language.strings.match import comparable, compile_operator
 
 KIND_NAMES = {bool: "boolean", int: "number", float: "number", str: "string"}
 _COMPARED_MAX = 64  # constants, and values, in the search for near misses
-_SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, Operator.WORDS)
+_SEARCHES = (Operator.PREFIX, Operator.SUFFIX, Operator.CONTAINS, *WORD_OPERATORS)
 _ORDERING = (Operator.LT, Operator.LE, Operator.GT, Operator.GE, Operator.BETWEEN)
 _COMPARING = (*_ORDERING, Operator.EQ, Operator.NE, Operator.IN, Operator.NOT_IN, Operator.PREFIX)
 _ISO_START = re.compile(r"\d{4}-\d\d(-\d\d(?!\d)|-?$)")
@@ -104,7 +104,7 @@ def _missing_modifier(atom: Atom, values: Collection[Any]) -> str:
         "IGNORE ACCENTS": (case, True, stemmed),
         "IGNORE CASE IGNORE ACCENTS": (True, True, stemmed),
     }
-    if atom.operator is Operator.WORDS:
+    if atom.operator in WORD_OPERATORS:
         trials['STEMMED "english"'] = case, accents, stemmed or "english"
     for advice, modifiers in trials.items():
         with suppress(ExpressionError):  # a phrase of nothing but accents

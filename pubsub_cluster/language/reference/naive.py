@@ -22,6 +22,7 @@ from pubsub_cluster.language.event_tree import element_values, tree_of
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.expression import (
     TEXT_OPERATORS,
+    WORD_OPERATORS,
     And,
     Atom,
     Computed,
@@ -43,7 +44,7 @@ Test: TypeAlias = Callable[[Values], bool]
 ValueTest: TypeAlias = Callable[[Any], bool]
 
 _ORDERED = frozenset({Operator.LT, Operator.LE, Operator.GT, Operator.GE})
-_MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, Operator.WORDS})
+_MATCHED = frozenset({Operator.LIKE, Operator.MATCHES, Operator.IN_NETWORK, *WORD_OPERATORS})
 
 
 def holds(expression: Expression, values: Values, schema: Schema = EMPTY_SCHEMA) -> bool:

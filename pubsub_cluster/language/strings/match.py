@@ -11,8 +11,8 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import re
-from collections.abc import Callable
-from functools import lru_cache
+from collections.abc import Callable, Iterable
+from functools import lru_cache, partial
 from typing import Any, NamedTuple, TypeAlias
 
 import re2
@@ -30,6 +30,13 @@ from pubsub_cluster.base.limits import (
 from pubsub_cluster.language.predicate import Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.strings.accents import unaccented
 from pubsub_cluster.language.strings.reading import AS_WRITTEN, Reading, reading_for, reading_of
+from pubsub_cluster.language.strings.word_patterns import (
+    WordPattern,
+    is_found,
+    literals_in,
+    word_pattern,
+    word_pattern_of,
+)
 from pubsub_cluster.language.values import fold
 
 TextTest: TypeAlias = Callable[[str], bool]
@@ -79,6 +86,8 @@ def compile_rewritten(predicate: Predicate) -> TextTest:
     )
     only_texts = all(kind is ValueKind.TEXT for kind, _ in predicate.constants)
     operator, ignore_case, reading = predicate.text_operator, predicate.ignore_case, reading_of(predicate)
+    if operator == "matches words":
+        return _compile_words(word_pattern_of(predicate), patterns[0])
     if operator in ("in", "not in", "=", "!="):
         texts = {
             reading.text(text)
@@ -107,6 +116,9 @@ def compile_operator(
         As `compile_text`.
     """
     reading = reading_for(operator, pattern, ignore_accents, stemmed)
+    if operator == "matches words":
+        words = word_pattern(pattern, ignore_case or stemmed is not None, reading)
+        return _after_rewriting(reading, _compile_words(words, pattern))
     return _after_rewriting(reading, _compile_operator(operator, pattern, ignore_case, reading))
 
 
@@ -120,10 +132,20 @@ def _after_rewriting(reading: Reading, test: TextTest) -> TextTest:
     return test if reading == AS_WRITTEN else lambda text: test(_rewritten(reading, text))
 
 
+def _compile_words(pattern: WordPattern, written: str) -> TextTest:
+    if not pattern.is_literal:
+        return partial(is_found, pattern, written)
+    return _compile_any([literals_in(one)[0] for one in pattern.terms[0]], pattern.is_folded)
+
+
+def _compile_any(substrings: Iterable[str], ignore_case: bool) -> TextTest:
+    tests = [_compile_contains(one, ignore_case) for one in substrings]
+    return tests[0] if len(tests) == 1 else lambda text: any(test(text) for test in tests)
+
+
 def _compile_operator(operator: str, pattern: str, ignore_case: bool, reading: Reading) -> TextTest:
     if reading.by_words:
-        tests = [_compile_contains(phrase, ignore_case) for phrase in reading.phrases(pattern)]
-        return tests[0] if len(tests) == 1 else lambda text: any(test(text) for test in tests)
+        return _compile_any(reading.phrases(pattern), ignore_case)
     pattern = reading.pattern(operator, pattern)
     if operator == "prefix":
         return _compile_prefix(pattern, ignore_case)

@@ -20,6 +20,7 @@ from pubsub_cluster.language.predicate import Predicate, ValueKind
 from pubsub_cluster.language.strings.match import parse_like
 from pubsub_cluster.language.strings.reading import reading_of
 from pubsub_cluster.language.strings.regex_literals import START, STOP, literals_of
+from pubsub_cluster.language.strings.word_patterns import WordPattern, literals_in, word_pattern_of
 from pubsub_cluster.language.values import fold
 
 TEXT_START = b"\xfe"
@@ -91,6 +92,8 @@ def needles_of(predicate: Predicate, with_boundaries: bool = False) -> Needles:
     With `with_boundaries` the choices are the same, but needles may begin and end with `WORD_BOUNDARY`.
     """
     operator, is_folded = predicate.text_operator, predicate.ignore_case
+    if operator == "matches words":
+        return _needles_of_words(word_pattern_of(predicate))
     patterns = [
         constant.decode()
         for kind, constant in predicate.constants
@@ -114,6 +117,13 @@ def needles_of(predicate: Predicate, with_boundaries: bool = False) -> Needles:
         last = STOP if operator in ("=", "in", "suffix") else ""
         return _encoded([[first + pattern + last for pattern in patterns]], is_folded, True)
     return Needles((), is_folded, False)
+
+
+def _needles_of_words(pattern: WordPattern) -> Needles:
+    # The longest literals of a term's spellings are one choice, the second longest another, and so on.
+    choices = [one for term in pattern.terms for one in zip(*map(literals_in, term), strict=False)]
+    useful = [one for one in choices if " " not in one] or choices
+    return _encoded(useful[:CHOICES_MAX], pattern.is_folded, pattern.is_literal)
 
 
 def _needles_of_like(pattern: str, is_folded: bool) -> Needles:

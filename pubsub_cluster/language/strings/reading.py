@@ -7,6 +7,8 @@ stemmed before and after removing accents, and so is the phrase. Adding one of t
 The two versions also hold the two meanings of a word such as "women's", which is "womens" in the first and
 "women" in the second. A third version is like the second, but split at apostrophes: "o neill" for "O'Neill".
 A version that equals the one before it is left out, so most texts have only one.
+
+For ``matches words``, three more versions are like the third, but `regrouped`: "wifi 6" for "Wi-Fi6".
 """
 
 from __future__ import annotations
@@ -21,17 +23,22 @@ from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.accents import unaccented, unaccented_like, unaccented_regex
 from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
+    at_hyphens,
     parts_of,
     pieces_of,
+    regrouped,
     unaccented_word,
     with_split_numbers,
     with_split_thousands,
     without_apostrophes,
 )
-from pubsub_cluster.language.strings.stems import stem
-from pubsub_cluster.language.strings.words import GAP, spaced_words, with_optional_gaps
+from pubsub_cluster.language.strings.stems import lowered, stem
+from pubsub_cluster.language.strings.words import GAP, LETTER, class_of, spaced_words, with_optional_gaps
 
 WORDS_KEPT_MAX, KEPT_LENGTH_MAX = 16_384, 40
+BEFORE_STEM = "/"
+_VERSIONS_OF_COMPOUNDS = 6
+_ONLY_BEGINNINGS = re.compile(r"(?:[^\W_]++\*[ |]*+)+(?:~\d+)?")
 _SPELT_DIFFERENTLY = re.compile("['`,.\x80-\U0010ffff]")
 _LEGAL_SIGN = re.compile(f"[{LEGAL_SIGNS}]")
 
@@ -42,16 +49,23 @@ class Reading(NamedTuple):
     by_words: bool = False
     ignore_accents: bool = False
     stemmed: str | None = None
+    compounds: bool = False
+    # A stem may be shorter than a word's beginning, so a pattern with both kinds reads "panels/panel".
+    keeps_endings: bool = False
 
     @property
     def joins(self) -> bool:
         """Whether words are joined at apostrophes and within numbers."""
-        return self.ignore_accents or self.stemmed is not None
+        return self.ignore_accents or self.stemmed is not None or self.compounds
+
+    def spaced(self, text: str) -> str:
+        """Return the words of a text, not yet rewritten."""
+        return spaced_words(text, self.joins, self.compounds)
 
     def text(self, text: str) -> str:
         """Return a text as it is searched."""
         if self.by_words:
-            return self.words(spaced_words(text, self.joins))
+            return self.words(self.spaced(text))
         return unaccented(text) if self.ignore_accents else text
 
     def words(self, spaced: str) -> str:
@@ -60,7 +74,7 @@ class Reading(NamedTuple):
 
     def phrases(self, phrase: str) -> tuple[str, ...]:
         """Return the substrings that stand for a phrase; raises `ExpressionError` if it has no word."""
-        if self.by_words and (plain := self._plain_word(phrase)):
+        if self.by_words and (plain := self.plain_word(phrase)):
             return (f" {plain}",)
         versions = self._versions(spaced_words(phrase, self.joins))
         if " " in versions:
@@ -79,9 +93,31 @@ class Reading(NamedTuple):
             return pattern
         return {"like": unaccented_like, "matches": unaccented_regex}.get(operator, unaccented)(pattern)
 
-    def versions_of(self, word: str) -> tuple[str, str, str]:
-        """Return what a word becomes in the three versions, with its space; nothing if it is left out."""
-        if plain := self._plain_word(word):
+    def versions_of(self, word: str) -> tuple[str, ...]:
+        """Return what a word becomes in each version, with its space; nothing if it is left out."""
+        if not self.compounds:
+            return self._three_versions(word)
+        if plain := self.plain_word(word):
+            return (plain,) * _VERSIONS_OF_COMPOUNDS
+        three = self._with_endings if self.keeps_endings else self._three_versions
+        apart, groupings = at_hyphens(word), regrouped(word)
+        known = {one: three(one) for one in set(apart).union(*groupings)}
+        return (
+            *["".join([known[one][version] for one in apart]) for version in range(3)],
+            *["".join([known[one][2] for one in grouping]) for grouping in groupings],
+        )
+
+    def _with_endings(self, word: str) -> tuple[str, ...]:
+        unstemmed = Reading(True, self.ignore_accents).versions_of(lowered(word, self.stemmed))
+        found = []
+        for own, version in zip(unstemmed, self._three_versions(word), strict=True):
+            stems = version.split()  # French stems split "l'eau" in more versions
+            wholes = next((one for one in map(str.split, (own, *unstemmed)) if len(one) == len(stems)), stems)
+            found.append("".join(map(_with_stem, wholes, stems)))
+        return tuple(found)
+
+    def _three_versions(self, word: str) -> tuple[str, ...]:
+        if plain := self.plain_word(word):
             return plain, plain, plain
         firsts, seconds = [], []
         for closed, base in parts_of(word, self.stemmed):
@@ -98,9 +134,9 @@ class Reading(NamedTuple):
         thirds = [self._stem(self._before_stemming(piece)) for piece in pieces]
         return first, second, _joined([*thirds, ending if self.stemmed is None else ending.lower()])
 
-    def _plain_word(self, word: str) -> str | None:
+    def plain_word(self, word: str) -> str | None:
         """Return the only version of a word of ASCII letters, as most are; None for other words."""
-        if not (word.isascii() and word.isalpha()) or self.stemmed == "turkish":
+        if not (word.isascii() and word.isalpha()) or self.stemmed == "turkish" or self.keeps_endings:
             return None
         written = word if self.stemmed is None else stem(word, self.stemmed)
         return f"{written} " if written.isascii() and written.isalpha() else None
@@ -116,14 +152,24 @@ class Reading(NamedTuple):
         return unaccented_word(word) if self.ignore_accents else word
 
     def _versions(self, spaced: str) -> tuple[str, ...]:
-        if not self.joins or (self.stemmed is None and not _SPELT_DIFFERENTLY.search(spaced)):
+        if not self.joins or (
+            self.stemmed is None and not self.compounds and not _SPELT_DIFFERENTLY.search(spaced)
+        ):
             return (spaced,)
         words = [
             _kept_versions(self, word) if len(word) <= KEPT_LENGTH_MAX else self.versions_of(word)
             for word in spaced.split()
         ]
-        versions = map("".join, zip((" ", " ", " "), *words, strict=True))
+        versions = map(
+            "".join, zip(" " * (_VERSIONS_OF_COMPOUNDS if self.compounds else 3), *words, strict=True)
+        )
         return tuple([version for version, _ in groupby(versions)])
+
+
+def _with_stem(whole: str, its_stem: str) -> str:
+    # Numbers and characters that are words by themselves stay single, and so stay substrings.
+    has_stem = class_of(ord(its_stem[0])) == LETTER and not its_stem.replace(",", "").isdecimal()
+    return f"{whole}{BEFORE_STEM}{its_stem} " if has_stem else f"{its_stem} "
 
 
 def _joined(words: list[str]) -> str:
@@ -136,6 +182,10 @@ AS_WRITTEN = Reading()
 def reading_of(predicate: Predicate) -> Reading:
     """Return the reading of a text predicate."""
     operator, ignore_accents, stemmed = predicate.text_operator, predicate.ignore_accents, predicate.stemmed
+    if operator == "matches words":
+        pattern = predicate.constants[0][1]
+        assert isinstance(pattern, bytes)
+        return reading_for(operator, pattern.decode(), ignore_accents, stemmed)
     if operator == "contains words" and (ignore_accents or stemmed):
         phrase = predicate.constants[0][1]
         if isinstance(phrase, bytes) and not phrase.isascii():
@@ -145,6 +195,12 @@ def reading_of(predicate: Predicate) -> Reading:
 
 def reading_for(operator: str, pattern: str, ignore_accents: bool, stemmed: str | None) -> Reading:
     """Return the reading of a text operator. A phrase such as "™" needs one that keeps those signs."""
+    if operator == "matches words":
+        keeps_endings = stemmed is not None and "*" in pattern
+        # Beginnings need no stems, and need the language only for the capitals of "i" with and without a dot.
+        if keeps_endings and ignore_accents and _ONLY_BEGINNINGS.fullmatch(pattern):
+            stemmed, keeps_endings = None, False
+        return _reading(True, ignore_accents, stemmed, True, keeps_endings)
     reading = _reading(operator == "contains words", ignore_accents, stemmed)
     if reading.by_words and _LEGAL_SIGN.search(pattern) and reading.text(pattern).isspace():
         return _reading(True, False, None)

@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 
 from pubsub_cluster.language.strings.accents import unaccented
-from pubsub_cluster.language.strings.words import APOSTROPHES, NUMBER_SEPARATORS
+from pubsub_cluster.language.strings.words import APOSTROPHES, HYPHENS, NUMBER_SEPARATORS
 
 LEGAL_SIGNS = "©®℗℠™"
 """They are left out, so that "LEGO® Star Wars" has the phrase "LEGO Star Wars"."""
@@ -36,6 +36,31 @@ _GLOTTAL_SIGNS = re.compile("[\u02bb\u02bd-\u02bf]")  # the okina, and those of 
 _SMALL_DIGITS = "⁰¹²³⁴⁵⁶⁷⁸⁹₀₁₂₃₄₅₆₇₈₉"
 _PLAIN_DIGITS = str.maketrans(_SMALL_DIGITS, "0123456789" * 2)
 _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}]+")  # 10² is not 102
+
+_HYPHEN = re.compile(f"[{HYPHENS}]")
+_HYPHEN_AT_DIGIT = re.compile(rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)")  # 1-2 is not 12
+_LETTER = rf"[^\W\d{_SMALL_DIGITS}]"
+_LETTER_AT_DIGIT = re.compile(rf"(?<=\d)(?={_LETTER})|(?<={_LETTER})(?=\d)")
+
+
+def at_hyphens(word: str) -> list[str]:
+    """Return the words of a compound."""
+    return _HYPHEN.split(word)
+
+
+def regrouped(word: str) -> tuple[list[str], list[str], list[str]]:
+    """Return a compound with its digits set apart and its hyphens closed up: all, the odd and the even ones.
+
+    "Wi-Fi-Router6" gives ``["WiFiRouter", "6"]``, ``["WiFi", "Router", "6"]``, ``["Wi", "FiRouter", "6"]``.
+    """
+    closed, odd, even = list[str](), list[str](), list[str]()
+    for run in _LETTER_AT_DIGIT.sub(" ", _HYPHEN_AT_DIGIT.sub(" ", word)).split():
+        pieces = at_hyphens(run)
+        closed.append("".join(pieces))
+        # A single hyphen is closed in all three, so that most texts need only one of them.
+        for found, each in (odd, pieces), (even, ["", *pieces] if len(pieces) > 2 else pieces):
+            found.extend("".join(each[at : at + 2]) for at in range(0, len(each), 2))
+    return closed, odd, even
 
 
 def parts_of(word: str, language: str | None) -> list[tuple[str, str]]:

@@ -26,11 +26,16 @@ def check_language(language: object) -> None:
         raise ExpressionError("there is no stemmer for this language", seen=language, remedy=advice)
 
 
-def stem(word: str, language: str) -> str:
-    """Return the stem of a word in lower case, the only case that the stemmers know."""
+def lowered(word: str, language: str | None) -> str:
+    """Return a word in the lower case of a language."""
     if language == "turkish":
         word = word.replace("I", "\u0131")
-    word = fold(word.replace("İ", "i"))
+    return fold(word.replace("İ", "i"))
+
+
+def stem(word: str, language: str) -> str:
+    """Return the stem of a word in lower case, the only case that the stemmers know."""
+    word = lowered(word, language)
     if len(word) > STEMMED_LENGTH_MAX:
         return word
     stemmers = vars(_of_thread)

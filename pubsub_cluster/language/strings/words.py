@@ -5,7 +5,8 @@ phrase into the search for a substring. In scripts that are read character by ch
 two that were not adjacent.
 
 With stems or without accents, words are *joined*: "women's" and "2.5" are one word each, as in Unicode's
-rules for word boundaries (UAX #29). Without these modifiers they are two.
+rules for word boundaries (UAX #29). Without these modifiers they are two. For ``matches words``,
+*compounds* such as "Wi-Fi" are joined too.
 """
 
 from __future__ import annotations
@@ -20,6 +21,9 @@ separators; part of the preceding word; invisible."""
 
 APOSTROPHES = "'`\u00b4\u05f3\u2018\u2019\uff07"  # many people type an accent for one
 NUMBER_SEPARATORS = ".,\u066b\u066c\uff0e\uff0c"
+MIDDLE_DOTS = "\u00b7\u30fb\uff65"
+HYPHENS = f"{MIDDLE_DOTS}\u05be\u2010\u2011\uff0d-"
+KATAKANA = "".join(map(chr, [*range(0x30A1, 0x30FB), 0x30FC, *range(0xFF66, 0xFFA0)]))
 
 GAP = "."
 OPTIONAL_GAPS_MAX = 4
@@ -43,9 +47,19 @@ _TEMPLATES = (" ", "{}", " {}\n", "\v{}\f", "\0{}", "")
 _MARKS_AFTER_WORD = re.compile("([\n\f])((?:\0.)++)")
 _SEPARATED = re.compile("\f ++\v")
 _JOINERS = APOSTROPHES + NUMBER_SEPARATORS
-_LOOSE_JOINERS = re.compile(
-    rf"[{APOSTROPHES}](?:(?<![^\s{_JOINERS}].)|(?![^\s\0{_JOINERS}]))|[{NUMBER_SEPARATORS}](?:(?<!\d.)|(?!\d))"
-)
+# Only after katakana: between Han characters, the dot separates the items of a list.
+_DOTS_IN_NAME = re.compile(f"(?<=[{KATAKANA}]\f)[{MIDDLE_DOTS}](?=\v)")
+
+
+def _loose_joiners(between_letters: str) -> re.Pattern[str]:
+    joiners = NUMBER_SEPARATORS + between_letters
+    return re.compile(
+        rf"[{between_letters}](?:(?<![^\s{joiners}].)|(?![^\s\0{joiners}]))"
+        rf"|[{NUMBER_SEPARATORS}](?:(?<!\d.)|(?!\d))"
+    )
+
+
+_LOOSE_JOINERS, _LOOSE_IN_COMPOUNDS = _loose_joiners(APOSTROPHES), _loose_joiners(APOSTROPHES + HYPHENS)
 
 
 def class_of(code_point: int) -> int:
@@ -78,6 +92,8 @@ class _ByClass(dict[int, str]):
 _SPACING = _ByClass(_TEMPLATES)
 _JOINING = _ByClass(_TEMPLATES)
 _JOINING.update({ord(char): char for char in _JOINERS})
+_COMPOUNDING = _ByClass(_TEMPLATES)
+_COMPOUNDING.update({ord(char): char for char in _JOINERS + HYPHENS})
 _VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 
@@ -86,15 +102,17 @@ def visible(text: str) -> str:
     return text.translate(_VISIBLE)
 
 
-def spaced_words(text: str, joins: bool = False) -> str:
+def spaced_words(text: str, joins: bool = False, compounds: bool = False) -> str:
     """Return the words of `text` in NFC, with one space before, between and after them."""
-    spacing = _JOINING if joins else _SPACING
+    spacing = _COMPOUNDING if compounds else _JOINING if joins else _SPACING
+    loose = _LOOSE_IN_COMPOUNDS if compounds else _LOOSE_JOINERS
     if text.isascii():
         marked = text.translate(spacing)
-        return spaced((_LOOSE_JOINERS.sub(" ", marked) if joins else marked).split())
+        return spaced((loose.sub(" ", marked) if joins else marked).split())
     marked = unicodedata.normalize("NFC", visible(text)).translate(spacing)
     marked = _MARKS_AFTER_WORD.sub(r"\2\1", marked)
-    marked = (_LOOSE_JOINERS.sub(" ", marked) if joins else marked).replace("\0", "")
+    marked = _DOTS_IN_NAME.sub("", marked) if compounds else marked
+    marked = (loose.sub(" ", marked) if joins else marked).replace("\0", "")
     return spaced(_SEPARATED.sub(f" {GAP} ", marked).split())
 
 

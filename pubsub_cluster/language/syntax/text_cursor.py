@@ -8,8 +8,8 @@ from typing import Final
 from pubsub_cluster.base.errors import DomainError, TextSyntaxError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.expression import (
+    WORD_OPERATORS,
     Constant,
-    Operator,
     Path,
     full_name,
 )
@@ -21,7 +21,7 @@ from pubsub_cluster.language.syntax.wellformed import (
     WITH_TEXT,
 )
 
-TEXT_KEYWORDS: Final = {operator.name: operator for operator in WITH_TEXT - {Operator.WORDS}}
+TEXT_KEYWORDS: Final = {operator.name: operator for operator in WITH_TEXT - WORD_OPERATORS}
 TEST_KEYWORDS: Final = [*TEXT_KEYWORDS, "BETWEEN", "EXISTS", "IN"]
 # Words that cannot be bare names. NULL and NAN are here to be refused with an explanation.
 RESERVED: Final = frozenset({*TEST_KEYWORDS, "AND", "OR", "NOT", "TRUE", "FALSE", "INF", "NULL", "NAN"})

@@ -146,6 +146,8 @@ class PredicateParser(TermParser):
         self.cursor += 1
         if operator is Operator.CONTAINS and (self.accept_word("WORDS") or self.accept_word("WORD")):
             operator = Operator.WORDS
+        elif operator is Operator.MATCHES and self.accept_word("WORDS"):
+            operator = Operator.WORD_PATTERN
         return Atom(subject, operator, self.constant(), **self.modifiers())
 
     def presence(self, path: Path) -> Expression:

@@ -24,6 +24,7 @@ from pubsub_cluster.language.expression import (
     COMPARISONS,
     IGNORE_CASE_OPERATORS,
     TEXT_OPERATORS,
+    WORD_OPERATORS,
     And,
     Arithmetic,
     Atom,
@@ -172,7 +173,7 @@ def _ignored(atom: Atom) -> str:
 
 
 def _check_stemmed(atom: Atom) -> None:
-    if atom.operator is not Operator.WORDS:
+    if atom.operator not in WORD_OPERATORS:
         raise ExpressionError(f"`{atom.operator}` cannot be stemmed", remedy="Use `contains words`.")
     check_language(atom.stemmed)
 

@@ -87,7 +87,7 @@ def test_words_of_plain_letters_are_read_as_all_others(monkeypatch, ignore_accen
         return [(one.phrases(word), one.versions_of(word)) for one in readings for word in words]
 
     quickly = read()
-    monkeypatch.setattr(reading.Reading, "_plain_word", lambda *_: None)
+    monkeypatch.setattr(reading.Reading, "plain_word", lambda *_: None)
     assert quickly == read()
 
 

@@ -17,7 +17,7 @@ from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.kernels.strings.words import CLASS_MASK
 from pubsub_cluster.workers.strings import word_table, words
 from pubsub_cluster.workers.strings.words import rewritten
-from tests.support.words import text_of
+from tests.support.words import compounds_of, text_of
 
 WORDS = Reading(by_words=True)
 
@@ -40,12 +40,14 @@ def rewritten_texts(texts, how):
         Reading(True, True),
         Reading(True, True, "french"),
         Reading(True, False, "english"),
+        Reading(True, compounds=True),
+        Reading(True, True, "french", compounds=True, keeps_endings=True),
     ],
     ids=str,
 )
 def test_batches_are_rewritten_like_single_texts(how):
     random = Random(1)
-    texts = [text_of(random, 7) for _ in range(3_000)]
+    texts = [(compounds_of if how.compounds else text_of)(random, 7) for _ in range(3_000)]
     assert rewritten_texts(texts, how) == list(map(how.text, texts))
 
 
@@ -73,7 +75,7 @@ def test_marks_that_may_compose_are_rewritten_like_single_texts():
 
 
 def test_hindi_with_a_dot_below_stays_in_the_kernel(monkeypatch):
-    monkeypatch.setattr(words, "spaced_words", lambda text, joins: "left to Python")
+    monkeypatch.setattr(words, "spaced_words", lambda text, **_: "left to Python")
     text = "बड\u093cी ज\u093c्यादा"
     assert rewritten_texts([text], WORDS) == [f" {text} "]
 

@@ -1,7 +1,7 @@
 """`language.strings.reading.Reading.words` on UTF-8 bytes, from a table of words that Python fills.
 
-A record in the table is `HEAD_BYTES` (the reading's number and four sizes), then the word and its three
-versions, each with a space after it. A version's size counts that space; it is 0 for a dropped word.
+A record in the table is `HEAD_BYTES`, the word with a space, and the versions that differ from the one before
+them. Each is its size and its bytes, which end with a space unless the word is dropped.
 """
 
 from __future__ import annotations
@@ -15,10 +15,9 @@ from pubsub_cluster.workers.kernels.scalars import Word, int64, uint64
 from pubsub_cluster.workers.kernels.tables import Index
 from pubsub_cluster.workers.kernels.text import MIX_A
 
-HEAD_BYTES, SIZE_BYTES_MAX = 5, 255
-READING, WORD_SIZE, FIRST_SIZE, SECOND_SIZE, THIRD_SIZE = range(HEAD_BYTES)
-SAME = SIZE_BYTES_MAX
-"""In place of the second or third size: this version is the one before it."""
+HEAD_BYTES, SIZE_BYTES_MAX, VERSIONS_MAX = 4, 255, 6
+READING, WORD_SIZE, LONGEST_SIZE, VERSIONS = range(HEAD_BYTES)
+"""`VERSIONS` has a bit for each version that the record holds."""
 FREE = 0
 _SPACE = 32
 
@@ -72,16 +71,16 @@ def find_record(table: WordTable, place: int, data: U1, start: int, stop: int, r
 
 @leaf
 def write_version(records: U1, words: I8, word_count: int, version: int, out: U1, to: int) -> int:
-    """Write version 0, 1 or 2 of a text at `to`; return its end."""
+    """Write a version of a text at `to`; return its end."""
     out[to] = _SPACE
     to += 1
     for word in range(word_count):
         record = words[word, 1]
-        at = record + HEAD_BYTES + int64(records[Index(record + WORD_SIZE)]) + 1
-        size = int64(records[Index(record + FIRST_SIZE)])
-        for later in range(record + SECOND_SIZE, record + SECOND_SIZE + version):
-            if records[Index(later)] != SAME:
-                at, size = at + size, int64(records[Index(later)])
+        at = record + HEAD_BYTES + int64(records[Index(record + WORD_SIZE)]) + 2
+        size = int64(records[Index(at - 1)])
+        for later in range(1, version + 1):
+            if records[Index(record + VERSIONS)] >> later & 1:
+                at, size = at + size + 1, int64(records[Index(at + size)])
         for step in range(size):
             out[Index(to + step)] = records[Index(at + step)]
         to += size
@@ -99,8 +98,9 @@ def index_words(table: WordTable, record: int, stop: int, seed: Word) -> None:
         while slot[place] != FREE:
             place = place + 1 & len(slot) - 1
         slot[place] = record
-        for field in range(record + FIRST_SIZE, record + HEAD_BYTES):
-            last += 0 if records[field] == SAME else int64(records[field])
+        for version in range(VERSIONS_MAX):
+            if records[record + VERSIONS] >> version & 1:
+                last += 1 + int64(records[last + 1])
         record = last + 1
 
 
@@ -129,7 +129,7 @@ def replace_words(
         for word in range(word_count):
             prefetch(records, int64(slot[Index(words[word, 1])]))
         first, size, is_known = start[row] + 1, int64(1), True
-        has_second, has_third = False, False
+        versions, needed = int64(1), int64(0)
         for word in range(word_count):
             last = words[word, 0]
             words[word, 1] = record = find_record(table, words[word, 1], data, first, last, reading)
@@ -139,19 +139,17 @@ def replace_words(
                     missing[missing_size] = data[at]
                     missing_size += 1
             else:
-                longest = int64(records[Index(record + FIRST_SIZE)])
-                if records[Index(record + SECOND_SIZE)] != SAME:
-                    has_second, longest = True, max(longest, int64(records[Index(record + SECOND_SIZE)]))
-                if records[Index(record + THIRD_SIZE)] != SAME:
-                    has_third, longest = True, max(longest, int64(records[Index(record + THIRD_SIZE)]))
-                size += longest
+                versions |= int64(records[Index(record + VERSIONS)])
+                size += int64(records[Index(record + LONGEST_SIZE)])
             first = last + 1
-        if not is_known or to + size * (1 + int(has_second) + int(has_third)) > len(out):
+        for version in range(VERSIONS_MAX):
+            needed += size * (versions >> version & 1)
+        if not is_known or to + needed > len(out):
             left_count += 1
             continue
         out_start[row] = to
-        for version in range(3):
-            if version == 0 or (has_second if version == 1 else has_third):
+        for version in range(VERSIONS_MAX):
+            if versions >> version & 1:
                 to = write_version(records, words, word_count, version, out, to)
         out_stop[row] = to
     return to, left_count, missing_size

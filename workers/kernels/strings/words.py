@@ -19,6 +19,8 @@ JOINS_NEXT, JOINS_PREVIOUS = 8, 16
 TAKES_MARK = 64
 """NFC may change this character together with a combining mark after it that has `JOINS_PREVIOUS`."""
 APOSTROPHE, NUMBER_SEPARATOR, DIGIT = 6, 7, 32
+IN_NAME = 128
+"""Only in the table for compounds: katakana, and the middle dots that leave no gap after them."""
 UNSTABLE = 255
 """In place of the combining class: NFC may change this character whatever stands before it."""
 GAP = ord(words.GAP)
@@ -45,12 +47,19 @@ def entry_at(data: U1, at: int, classes: U2) -> tuple[int, int]:
 
 
 @leaf
-def is_joining(kind: int, data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> bool:
-    """Return whether a character of this kind joins the word that ends at `to` with what is at `at`."""
+def next_entry(data: U1, at: int, stop: int, classes: U2) -> int:
+    """Return the entry of the first visible character from `at` on."""
     following = int64(_IGNORED)
     while at < stop and following & CLASS_MASK == _IGNORED:
         following, size = entry_at(data, at, classes)
         at += size
+    return following
+
+
+@leaf
+def is_joining(kind: int, data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> bool:
+    """Return whether a character of this kind joins the word that ends at `to` with what is at `at`."""
+    following = next_entry(data, at, stop, classes)
     last = to - 1
     while out[last] & 0xC0 == 0x80:
         last -= 1
@@ -87,6 +96,12 @@ def space_words(data: U1, at: int, stop: int, classes: U2, out: U1, to: int) -> 
             previous |= TAKES_MARK
             continue
         if kind >= APOSTROPHE:
+            if (
+                is_adjacent
+                and entry & previous & IN_NAME
+                and next_entry(data, at, stop, classes) & CLASS_MASK == _UNSPACED
+            ):
+                single_stop = at
             joins = in_word and is_joining(kind, data, at, stop, classes, out, to)
             kind = int64(_LETTER if joins else _SEPARATOR)
         if entry >= JOINS_PREVIOUS:

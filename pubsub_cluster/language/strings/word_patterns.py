@@ -1,0 +1,187 @@
+"""The patterns of ``matches words``: ``"e-bike batter*"``, or ``"solar|wind subsid* ~3"`` for nearness.
+
+A pattern has *terms*: one if it is a phrase, several if they must be near each other. Each term becomes its
+*spellings*, which are substrings of a text that a `Reading` has rewritten, apart from `SKIP`.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from heapq import merge
+from itertools import product
+from typing import NamedTuple
+
+from pubsub_cluster.base.deadline import check_deadline
+from pubsub_cluster.base.errors import ExpressionError
+from pubsub_cluster.base.limits import NEAR_TERMS_MAX, NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX, check_limit
+from pubsub_cluster.language.predicate import Predicate
+from pubsub_cluster.language.strings.reading import (
+    BEFORE_STEM,
+    KEPT_LENGTH_MAX,
+    WORDS_KEPT_MAX,
+    Reading,
+    reading_of,
+)
+from pubsub_cluster.language.strings.spellings import with_split_thousands
+from pubsub_cluster.language.strings.words import GAP, UNSPACED, class_of, with_optional_gaps
+from pubsub_cluster.language.values import fold
+
+SKIP = "\0"
+"""In a spelling: the rest of a word, or of its part before `BEFORE_STEM`."""
+UNCOUNTED = f"{GAP},'"
+"""What starts with one of these adds no distance: a gap, the decimals of a number, and "'ll"."""
+MIXED_SPELLINGS_MAX = 16
+"""If the versions of a phrase's words combine in more ways, all words take the same version."""
+
+_STEP_S = 1e-8  # per character of a spelling and of a text, at worst
+_ASCII_WORD = re.compile("[A-Za-z0-9]")
+_MISPLACED_STAR = re.compile(r"(?<![^\s|*_])\*|\*[^\W_]")
+_WORDS = Reading(by_words=True, ignore_accents=True)
+
+
+class WordPattern(NamedTuple):
+    """The spellings of each term, and how many other words may stand among the terms."""
+
+    terms: list[list[str]]
+    distance: int
+    is_folded: bool
+
+    @property
+    def is_literal(self) -> bool:
+        """Whether it is enough to find the only literal of a spelling."""
+        return len(self.terms) == 1 and all(len(literals_in(one)) == 1 for one in self.terms[0])
+
+
+def has_signs(predicate: Predicate) -> bool:
+    """Return whether a predicate is of ``matches words``, and more than a phrase of whole words."""
+    pattern = predicate.constants[0][1] if predicate.text_operator == "matches words" else None
+    return isinstance(pattern, bytes) and (b"*" in pattern or b"~" in pattern)
+
+
+def split_pattern(pattern: str) -> tuple[list[list[str]], int]:
+    """Return the phrases of each term, and the distance; raises `ExpressionError` and `LimitError`."""
+    terms, distance = [[pattern]], 0
+    if "*" in pattern or "~" in pattern:
+        remedy = "Join several patterns by AND or OR."
+        what = "characters in a pattern of words with * or ~"
+        check_limit("word_pattern_length_max", len(pattern), WORD_PATTERN_LENGTH_MAX, what, remedy)
+        words, tilde, number = pattern.partition("~")
+        if _MISPLACED_STAR.search(words) or (tilde and not (number.strip().isdecimal() and words.strip())):
+            raise ExpressionError(
+                "the pattern of words is not valid",
+                seen=pattern,
+                remedy='A star ends a word, and a distance ends the pattern: "solar subsid* ~3".',
+            )
+        if tilde:
+            terms, distance = [term.split("|") for term in words.split()], int(number.strip())
+            check_limit("near_terms_max", len(terms), NEAR_TERMS_MAX, "terms that must be near", remedy)
+            check_limit("near_words_max", distance, NEAR_WORDS_MAX, "words of distance", remedy)
+    for term in terms:
+        for phrase in term:
+            if not _ASCII_WORD.search(phrase) and _WORDS.text(phrase).isspace():
+                raise ExpressionError(
+                    "a term has no word", seen=pattern, remedy="Use `contains` for punctuation."
+                )
+    return terms, distance
+
+
+def word_pattern(pattern: str, ignore_case: bool, reading: Reading) -> WordPattern:
+    """Return a pattern as it is searched for; raises as `split_pattern` does."""
+    terms, distance = split_pattern(pattern)
+    spelt = ([one for phrase in term for one in _spellings(phrase, reading)] for term in terms)
+    distinct = [list(dict.fromkeys(map(fold, term) if ignore_case else term)) for term in spelt]
+    return WordPattern(distinct, distance, ignore_case)
+
+
+def word_pattern_of(predicate: Predicate) -> WordPattern:
+    """Return the pattern of a predicate of ``matches words``."""
+    constant = predicate.constants[0][1]
+    assert isinstance(constant, bytes)
+    ignore_case = predicate.ignore_case or predicate.stemmed is not None
+    return word_pattern(constant.decode(), ignore_case, reading_of(predicate))
+
+
+def literals_in(spelling: str) -> list[str]:
+    """Return what a text must contain to have a spelling, the longest first."""
+    return sorted(spelling.removesuffix(f"{SKIP} ").split(SKIP), key=len, reverse=True)
+
+
+def is_found(pattern: WordPattern, written: str, text: str) -> bool:
+    """Return whether a rewritten text has a pattern. `written` names it if time runs out."""
+    text = fold(text) if pattern.is_folded else text
+    check_deadline(written)
+    terms = [[one for one in term if literals_in(one)[0] in text] for term in pattern.terms]
+    if not all(terms):
+        return False
+    versions = text[1:-1].split("  ")
+    return any(_are_near(terms, pattern.distance, written, f" {version} ") for version in versions)
+
+
+def _are_near(terms: list[list[str]], distance: int, written: str, text: str) -> bool:
+    latest: dict[int, int] = {}  # by term: the number of other words before its latest occurrence
+    other_count = covered = 0
+    each = [_occurrences(one, number, written, text) for number, term in enumerate(terms) for one in term]
+    for start, stop, number in merge(*each):
+        other_count += sum(word[0] not in UNCOUNTED for word in text[covered:start].split())
+        latest[number], covered = other_count, max(covered, stop)
+        if len(latest) == len(terms) and other_count - min(latest.values()) <= distance:
+            return True
+    return False
+
+
+def _occurrences(spelling: str, number: int, written: str, text: str) -> Iterator[tuple[int, int, int]]:
+    source = re.escape(spelling).replace(SKIP + BEFORE_STEM, f"[^ {BEFORE_STEM}]*+{BEFORE_STEM}")
+    search, at = re.compile(source.replace(SKIP, "[^ ]*+")).search, 0
+    check_deadline(written, _STEP_S * len(spelling) * len(text))
+    while found := search(text, at):
+        check_deadline(written)
+        yield found.start(), found.end(), number
+        at = found.start() + 1
+
+
+def _spellings(phrase: str, reading: Reading) -> list[str]:
+    if plain := reading.plain_word(phrase.removesuffix("*")):
+        return [f" {_wanted(plain, phrase.endswith('*'))}"]
+    words = [
+        (_kept_versions if len(word) <= KEPT_LENGTH_MAX else _versions)(word, is_beginning, reading)
+        for word, is_beginning in _words_of(phrase, reading)
+    ]
+    distinct = [dict.fromkeys(versions) for versions in words]
+    may_mix = math.prod(map(float, map(len, distinct))) <= MIXED_SPELLINGS_MAX
+    found = [f" {''.join(one)}" for one in (product(*distinct) if may_mix else zip(*words, strict=True))]
+    found += list(map(with_split_thousands, found))
+    return [each for one in dict.fromkeys(found) if one != " " for each in with_optional_gaps(one)]
+
+
+def _words_of(phrase: str, reading: Reading) -> list[tuple[str, bool]]:
+    """Return the joined words of a phrase, and whether a star follows each."""
+    found: list[tuple[str, bool]] = []
+    for piece in phrase.split("*"):
+        words = reading.spaced(piece).split()
+        if found:
+            found[-1] = found[-1][0], True
+            if words and class_of(ord(found[-1][0][0])) == class_of(ord(words[0][0])) == UNSPACED:
+                words.insert(0, GAP)
+        found += [(word, False) for word in words]
+    return found
+
+
+def _versions(word: str, is_beginning: bool, reading: Reading) -> tuple[str, ...]:
+    versions = reading.versions_of(word)
+    wanted = {version: _wanted(version, is_beginning) for version in set(versions)}
+    return tuple([wanted[version] for version in versions])
+
+
+_kept_versions = lru_cache(WORDS_KEPT_MAX)(_versions)
+
+
+def _wanted(version: str, is_beginning: bool) -> str:
+    """Return a version of a word with `SKIP` for what is not compared: the stem, or all but the stem."""
+    parts = [part.partition(BEFORE_STEM) for part in version.split()]
+    if not (is_beginning and parts):
+        return "".join([f"{SKIP}{mark}{stem} " if mark else f"{whole} " for whole, mark, stem in parts])
+    before = [f"{whole}{mark}{SKIP} " if mark else f"{whole} " for whole, mark, _ in parts[:-1]]
+    return "".join([*before, f"{parts[-1][0]}{SKIP} "])
