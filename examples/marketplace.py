@@ -7,7 +7,8 @@ from pubsub_cluster import Client, Cluster, attr, point, search
 
 def save_search(client: Client, user: str, name: str, form: dict[str, Any]) -> None:
     """Create or replace a user's search. Blank fields restrict nothing."""
-    rule = search(form.get("q", ""), fields=["title", "text"], stemmed="english") & (attr("status") == "live")
+    rule = search(form.get("q", ""), fields=["title", "text"], stemmed="english", syntax="full")
+    rule &= attr("status") == "live"
     if form.get("price_max"):
         rule &= attr("price") <= float(form["price_max"])
     if form.get("categories"):

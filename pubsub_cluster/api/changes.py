@@ -165,7 +165,7 @@ def _encode_filters(expression: Any) -> bytes:
     text = json.dumps(expression, allow_nan=False, default=_decoded_fragment)
     if "\\ud" not in text:
         return text.encode()
-    from pubsub_cluster.language.dialects.search_box import encodable
+    from pubsub_cluster.language.dialects.search_tokens import encodable
 
     copy = json.loads(text)
     for one in filters_in(copy):  # in a search, any text is valid

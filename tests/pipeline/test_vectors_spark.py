@@ -135,13 +135,18 @@ def test_executors_stem_words_and_ignore_accents(spark: SparkSession, tmp_path: 
     rules: list[Row] = [
         {"id": "bike", "expr": 'title CONTAINS WORDS "bike" STEMMED "english"'},
         {"id": "city", "expr": 'title SUFFIX "munchen" IGNORE ACCENTS IGNORE CASE'},
+        {"id": "near", "dialect": "search", "expr": {"text": '"munch* biker"~1', "syntax": "full"}},
     ]
     build_folder(tmp_path / "layout", rules)
     frame = spark.createDataFrame(
         [("1", "Two bikes"), ("2", "Biker, München")], "event_id string, title string"
     )
     found = match_events(frame, tmp_path / "layout", ids=True).collect()
-    assert sorted((row["event_id"], row["id"]) for row in found) == [("1", "bike"), ("2", "city")]
+    assert sorted((row["event_id"], row["id"]) for row in found) == [
+        ("1", "bike"),
+        ("2", "city"),
+        ("2", "near"),
+    ]
 
 
 def test_stream_matching_passes_the_vectors(

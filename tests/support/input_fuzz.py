@@ -23,19 +23,22 @@ import orjson
 
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.budget import Budget
-from pubsub_cluster.base.errors import PubSubError
+from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.coordinator.transport.frontend import _requests_of
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
+from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
+from pubsub_cluster.language.strings.needles import needles_of
 from pubsub_cluster.language.subscription import ExpressionReader
 from pubsub_cluster.language.syntax.json_form import expression_from_any, expression_to_json
 from pubsub_cluster.language.syntax.text_form import format_text
 from pubsub_cluster.protocol.batch.decode import decode_payload
 from pubsub_cluster.protocol.messages import Answer, Op, PublishRequest, request_frames
 from pubsub_cluster.protocol.multipart import REQUESTS, multipart_frames
+from tests.support.full_searches import FIELDS, random_query
 from tests.support.random_filters import random_pattern, random_selector
 
 SEED_SIZE_MAX = 400
@@ -127,6 +130,24 @@ def _sns_subscription(rng: random.Random) -> str:
     return f'{{"FilterPolicy": {random_pattern(rng)}, "FilterPolicyScope": "{scope}", "TopicArn": "arn"}}'
 
 
+def _read_search(data: bytes) -> None:
+    """Only a limit may refuse a text, and its patterns must compile too."""
+    for syntax in ("simple", "full"):
+        given = {
+            "text": data.decode(errors="replace"),
+            "fields": FIELDS,
+            "stemmed": "english",
+            "syntax": syntax,
+        }
+        written = orjson.dumps({"dialect": "search", "filter": given})
+        try:
+            form = _reader.normalised(orjson.loads(written))
+            assert all(needles_of(one).needles for one in form.predicates)
+        except ExpressionError as error:
+            raise AssertionError("a typed text was refused") from error
+        list(search_findings(written))
+
+
 TARGETS = {
     "protocol": Target(_messages, _read_message),
     "text": Target(
@@ -139,6 +160,9 @@ TARGETS = {
     "eventbridge": _dialect_target("eventbridge", random_pattern),
     "sns": _dialect_target("sns", _sns_subscription),
     "sql": _dialect_target("sql", random_selector),
+    "search": Target(
+        lambda: [random_query(random.Random(seed), 2)[0].encode() for seed in range(100)], _read_search
+    ),
 }
 
 

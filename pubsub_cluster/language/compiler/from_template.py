@@ -23,12 +23,13 @@ from msgspec.structs import asdict
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.compiler.template import Meanings, Template, Unsuited
-from pubsub_cluster.language.dialects.search_box import Search, read_search, term_groups, text_of
+from pubsub_cluster.language.dialects.search_box import Search, read_search, term_groups, text_of, tree_of
+from pubsub_cluster.language.dialects.search_query import Group, parse_query, with_patterns
 from pubsub_cluster.language.expression import (
     ARITHMETIC_OPERATORS,
+    WORD_OPERATORS,
     Atom,
     Expression,
-    Operator,
     has_computed,
     predicates_of,
 )
@@ -36,6 +37,7 @@ from pubsub_cluster.language.names import utf8_size_bytes
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
+from pubsub_cluster.language.syntax.json_writer import expression_to_json
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.language.syntax.text_lexer import NUMBER, number_of, unquoted
 
@@ -151,7 +153,7 @@ class TemplateCompiler:
         try:
             probe = probe_of(skeleton, stand_ins)
             if has_computed(probe) or any(
-                type(one) is Atom and one.operator is Operator.WORDS for one, _ in predicates_of(probe)
+                type(one) is Atom and one.operator in WORD_OPERATORS for one, _ in predicates_of(probe)
             ):
                 return Template(probe, stand_ins, self._schema, self._limits, self._meanings)
         except (Unsuited, PubSubError):
@@ -168,7 +170,7 @@ class TemplateCompiler:
         return parse_text(text, self._schema, self._probe_limits)
 
     def _json_probe(self, skeleton: Skeleton, stand_ins: list[Any]) -> Expression:
-        return expression_from_json(_joined_json(iter(skeleton), stand_ins), self._probe_limits)
+        return expression_from_json(_joined_json(iter(skeleton), stand_ins, self._limits), self._probe_limits)
 
 
 def _with_repeated_phrases(
@@ -249,6 +251,15 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
     room -= len(search.text) * len(fields) + len("".join(fields)) + len(search.stemmed or "")
     if room < 0:
         raise Unsuited
+    if search.syntax == "full":
+
+        def cut(pattern: str) -> str:
+            given.append(pattern)
+            return ""
+
+        query = with_patterns(parse_query(search.text, search.fields or ())[0], cut)
+        skeleton += Group, (query, search.fields, search.stemmed, search.ignore_accents, search.syntax)
+        return room
     signs = []
     for group in term_groups(search.text):
         are_excluded, phrases = zip(*group, strict=True)
@@ -258,17 +269,20 @@ def _cut_search(search: Search, skeleton: list[Any], given: list[Any], room: int
     return room
 
 
-def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any]) -> Any:
+def _joined_json(skeleton: Iterator[Any], stand_ins: list[Any], limits: Limits) -> Any:
     """Undo `_cut_json`, with stand-ins for the constants."""
     kind, detail = next(skeleton), next(skeleton)
     if kind is dict:
-        return {next(skeleton): _joined_json(skeleton, stand_ins) for _ in range(detail)}
+        return {next(skeleton): _joined_json(skeleton, stand_ins, limits) for _ in range(detail)}
     if kind is list:
-        return [_joined_json(skeleton, stand_ins) for _ in range(detail)]
+        return [_joined_json(skeleton, stand_ins, limits) for _ in range(detail)]
     if kind is Search:
         signs, *options = detail
         text = text_of([(sign, _stand_in("text", stand_ins)) for sign in group] for group in signs)
         return {"dialect": "search", "filter": asdict(Search(text, *options))}
+    if kind is Group:
+        query = with_patterns(detail[0], lambda _: _stand_in("text", stand_ins))
+        return expression_to_json(tree_of(query, Search("", *detail[1:]), limits))
     if kind is not None:
         return detail
     constant = _stand_in(detail, stand_ins)

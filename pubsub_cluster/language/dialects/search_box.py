@@ -1,36 +1,35 @@
 """Translates what someone has typed into a search box: ``road bike -kids "carbon frame" red OR blue``.
 
 Every text has a meaning. Where the meaning is in doubt, as with an unclosed quote, the search finds more
-rather than less.
+rather than less. The simple syntax is read here, and the full one in `search_query`.
 """
 
 from __future__ import annotations
 
 import re
-import unicodedata
 from collections.abc import Iterable
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
+from pubsub_cluster.language.dialects import filters_in
+from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
+from pubsub_cluster.language.dialects.search_tokens import MINUS, QUOTES, has_word, tidied
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import Atom, Expression, Not, Operator
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.stems import check_language
-from pubsub_cluster.language.strings.words import visible
 
-_QUOTES = '"“”„«»「」\uff02'
-_MINUS = "-\u2013\u2212\uff0d"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
-_TERM = re.compile(rf"([{_MINUS}]*+)(?:\+?[{_QUOTES}]([^{_QUOTES}]*+)[{_QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))")
-_COMMA = re.compile(r"[;、\uff1b]|(?<!\d)[,\uff0c]|[,\uff0c](?!\d)")  # "bike,red" is no phrase
+_BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?=[{MINUS}]|\+?[{QUOTES}])"
+_TERM = re.compile(
+    rf"(?:{_BRACKETS})?([{MINUS}]*+)(?:{_BRACKETS})?"
+    rf"(?:\+?[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))"
+)
+_SIGN_IN_BRACKET = re.compile(rf"[(\[{{\uff08]\+?[{MINUS}{QUOTES}]")
 _PLAIN_WORDS = re.compile("[A-Za-z0-9 ]*")
-_SURROGATE = re.compile("[\ud800-\udfff]")
-_PICTURES = ("So", "Cn")  # emoji, including those that are newer than this Python
-_WORDS = Reading(by_words=True, ignore_accents=True)
 
 Term = tuple[bool, str]
 """Whether it is excluded, and its phrase."""
@@ -43,6 +42,7 @@ class Search(msgspec.Struct, forbid_unknown_fields=True):
     fields: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] | None = None
     stemmed: str | None = None
     ignore_accents: bool = True
+    syntax: Literal["simple", "full"] = "simple"
 
 
 def read_search(given: Any) -> Search:
@@ -50,7 +50,10 @@ def read_search(given: Any) -> Search:
     try:
         return Search(given) if isinstance(given, str) else msgspec.convert(given, Search)
     except msgspec.ValidationError as error:
-        remedy = "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow."
+        remedy = (
+            "`text` is a string and `fields` a list of names; `stemmed` and `ignore_accents` may follow. "
+            '`syntax` is "simple" or "full".'
+        )
         raise ExpressionError("the search is not valid", seen=str(error), remedy=remedy) from None
 
 
@@ -73,30 +76,55 @@ def translate_search(given: Any, limits: Limits) -> Expression:
         The text has thousands of different terms.
     """
     search = read_search(given)
+    if search.syntax == "full":
+        return tree_of(parse_query(search.text, search.fields or ())[0], search, limits)
+    groups = [_either(group) for group in term_groups(search.text)]
+    return tree_of(Group("AND", tuple(groups)), search, limits)
+
+
+def _either(terms: Iterable[Term]) -> Query:
+    each = [Group("NOT", (Words(phrase),)) if is_excluded else Words(phrase) for is_excluded, phrase in terms]
+    return Group("OR", tuple(each)) if each[1:] else each[0]
+
+
+def tree_of(query: Query, search: Search, limits: Limits) -> Expression:
+    """Return the tree of a query with the options of a search; raises as `translate_search` does."""
     check_options(search, limits)
     fields: list[str | None] = [*dict.fromkeys(search.fields)] if search.fields else [None]
-    modifiers: dict[str, Any] = {"ignore_accents": search.ignore_accents, "stemmed": search.stemmed}
-
-    def found(is_excluded: bool, phrase: str) -> Expression:
-        anywhere = any_of(
-            Atom(name, Operator.WORDS, phrase, ignore_case=True, **modifiers) for name in fields
-        )
-        return Not(anywhere) if is_excluded else anywhere
-
-    groups = term_groups(search.text)
     check_limit(
         "nodes_per_subscription_max",
-        sum(map(len, groups)) * len(fields),
+        _atom_count(query, len(fields)),
         limits.nodes_per_subscription_max,
         "different terms in a search, counted once for each field",
         "Limit the length of the search box.",
     )
-    return all_of(any_of(found(*term) for term in group) for group in groups)
+    return _tree(query, search, fields)
 
 
-def encodable(text: str) -> str:
-    """Return a text with a space in place of each lone surrogate, which UTF-8 cannot encode."""
-    return _SURROGATE.sub(" ", text)
+def _atom_count(query: Query, field_count: int) -> int:
+    if isinstance(query, Words):
+        return 1 if query.field else field_count
+    return sum([_atom_count(one, field_count) for one in query.operands])
+
+
+def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
+    if isinstance(query, Group):
+        parts = [_tree(one, search, fields) for one in query.operands]
+        return (
+            Not(parts[0])
+            if query.operator == "NOT"
+            else (all_of if query.operator == "AND" else any_of)(parts)
+        )
+    operator = Operator.WORD_PATTERN if search.syntax == "full" else Operator.WORDS
+    modifiers: dict[str, Any] = {"ignore_accents": search.ignore_accents, "stemmed": search.stemmed}
+    names: list[str | None] = [query.field] if query.field else fields
+    return any_of(Atom(name, operator, query.pattern, ignore_case=True, **modifiers) for name in names)
+
+
+def had_other_meaning(expression: Any) -> bool:
+    """Return whether 0.2.0 may have compiled an expression otherwise: its brackets hid a quote or a minus."""
+    searches = [read_search(one["filter"]) for one in filters_in(expression) if one["dialect"] == "search"]
+    return any(one.syntax == "simple" and _SIGN_IN_BRACKET.search(tidied(one.text)) for one in searches)
 
 
 def term_groups(text: str) -> list[tuple[Term, ...]]:
@@ -105,8 +133,8 @@ def term_groups(text: str) -> list[tuple[Term, ...]]:
         return [((False, word),) for word in dict.fromkeys(text.split())]
     terms = [
         (bool(minus), phrase or word, not minus and word.lower() == "or")
-        for minus, phrase, word in _TERM.findall(_COMMA.sub(" ", visible(encodable(text))))
-        if _has_word(phrase or word)
+        for minus, phrase, word in _TERM.findall(tidied(text))
+        if has_word(phrase or word)
     ]
     last = max((at for at, (_, _, is_or) in enumerate(terms) if not is_or), default=0)
     groups: list[list[Term]] = []
@@ -125,11 +153,3 @@ def term_groups(text: str) -> list[tuple[Term, ...]]:
 def text_of(groups: Iterable[Iterable[Term]]) -> str:
     """Undo `term_groups`, for phrases without quotes."""
     return " ".join(" OR ".join(f'{"-" * minus}"{phrase}"' for minus, phrase in group) for group in groups)
-
-
-def _has_word(phrase: str) -> bool:
-    """A lone sign, as in "bike & helmet", would be a word for ``contains words``, but is none here."""
-    if phrase.isascii():
-        return any(map(str.isalnum, phrase))
-    words = _WORDS.text(phrase)
-    return any(char.isalnum() or unicodedata.category(char) in _PICTURES for char in words)

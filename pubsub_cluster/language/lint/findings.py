@@ -18,6 +18,7 @@ ADVICE_CODES = frozenset(
         "network_as_string",
         "open_repeat",
         "pattern_path",
+        "search_syntax",
     }
 )
 """These never make a call or a command fail, so that rules which passed an earlier release still pass."""

@@ -32,6 +32,7 @@ from pubsub_cluster.language.expression import (
 )
 from pubsub_cluster.language.lint import rules, unindexed
 from pubsub_cluster.language.lint.findings import ADVICE_CODES, COST_CODE, Finding
+from pubsub_cluster.language.lint.searches import search_findings
 from pubsub_cluster.language.lint.selectors import MAY_DIFFER, dialect_findings
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -98,6 +99,8 @@ class Linter:
                 found = _with_cost(found, form.normal_form(), expression)
         elif self._clean_forms.get(expression) is not form:
             found = _with_cost(_first(self._of_normal_form(form, expression)), form, expression)
+            if b'"search"' in expression and len(expression) <= TEXT_BYTES_MAX:
+                found = [*found, *search_findings(expression)][:FINDINGS_MAX]
             if not found:
                 self.note_clean(form, expression)
         if (valid_from is not None or valid_until is not None) and self.real_clock:

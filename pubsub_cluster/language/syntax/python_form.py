@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, TypeAlias, Unpack, cast
+from typing import Any, Literal, TypeAlias, Unpack, cast
 from uuid import UUID
 
 import msgspec
@@ -24,7 +24,8 @@ import numpy as np
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, Limits
-from pubsub_cluster.language.dialects.search_box import check_options, encodable, read_search
+from pubsub_cluster.language.dialects.search_box import check_options, read_search
+from pubsub_cluster.language.dialects.search_tokens import encodable
 from pubsub_cluster.language.expression import (
     And,
     Arithmetic,
@@ -144,6 +145,26 @@ class AnyAttribute:
         """
         return self._test(
             Operator.WORDS, phrase, ignore_case=ignore_case, ignore_accents=ignore_accents, stemmed=stemmed
+        )
+
+    def matches_words(
+        self,
+        pattern: str,
+        *,
+        ignore_case: bool = False,
+        ignore_accents: bool = False,
+        stemmed: str | None = None,
+    ) -> Condition:
+        """As `contains_words`, with beginnings and nearness: ``"solar subsid* ~3"``.
+
+        Words may be written together or apart, so ``"wifi"`` finds "Wi-Fi".
+        """
+        return self._test(
+            Operator.WORD_PATTERN,
+            pattern,
+            ignore_case=ignore_case,
+            ignore_accents=ignore_accents,
+            stemmed=stemmed,
         )
 
     def like(self, pattern: str, *, ignore_case: bool = False, ignore_accents: bool = False) -> Condition:
@@ -394,17 +415,23 @@ def attr(name: str) -> NamedAttribute:
 
 
 def search(
-    text: str, fields: Iterable[str] | None = None, stemmed: str | None = None, ignore_accents: bool = True
+    text: str,
+    fields: Iterable[str] | None = None,
+    stemmed: str | None = None,
+    ignore_accents: bool = True,
+    syntax: Literal["simple", "full"] = "simple",
 ) -> Condition:
     """The condition for what someone has typed into a search box: ``road bike -kids "carbon frame"``.
 
     Each word must occur in one of `fields`, or without them in any attribute. The stored rule has the text.
+    With ``syntax="full"`` it may also have AND, NOT, brackets, ``word*``, ``"a b"~3`` and ``field:word``.
     """
     given = {
         "text": encodable(text) if isinstance(text, str) else text,
         "fields": fields if fields is None or isinstance(fields, str) else list(fields),
         "stemmed": stemmed,
         "ignore_accents": ignore_accents,
+        "syntax": None if syntax == "simple" else syntax,  # earlier releases refuse the member
     }
     written = {"dialect": "search", "filter": {key: one for key, one in given.items() if one is not None}}
     typed = read_search(written["filter"])

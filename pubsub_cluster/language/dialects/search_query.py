@@ -1,0 +1,151 @@
+"""Parses the full syntax of a search: ``(solar OR wind) subsid* NOT title:"op ed"``.
+
+From the tightest to the loosest, the operators are NOT, NEAR, AND, OR and the space. So ``bike red OR blue``
+means what it does in the simple syntax, and ``a AND b OR c`` what it does in Boolean algebra.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, TypeAlias
+
+from pubsub_cluster.base.limits import NEAR_TERMS_MAX, NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX
+from pubsub_cluster.language.dialects.search_tokens import Doubt, Doubts, Token, has_word, tokens_of
+
+BRACKETS_MAX = 16
+"""Deeper ones are ignored. Each adds up to five levels to a rule, which must stay within its limit."""
+
+_BINARY = ("OR", "AND", "NEAR")
+_NOT_PLAIN = re.compile(r"[^A-Za-z0-9 *]|\*[^ ]|(?<![^ ])(?:\*|(?:AND|NOT|NEAR|XOR|TO|ADJ\d*|[Oo][Rr])\b)")
+
+
+class Words(NamedTuple):
+    """A pattern to find in one field, or without one in any of the search's."""
+
+    pattern: str
+    field: str | None = None
+
+
+class Group(NamedTuple):
+    """AND or OR of any number of queries, or NOT of one."""
+
+    operator: str
+    operands: tuple[Query, ...]
+
+
+Query: TypeAlias = Words | Group
+_EMPTY = Group("AND", ())
+
+
+def parse_query(text: str, fields: Sequence[str]) -> tuple[Query, Doubts]:
+    """Return the meaning of any text, and where it is in doubt."""
+    doubts: Doubts = {}
+    if len(text) <= WORD_PATTERN_LENGTH_MAX and not _NOT_PLAIN.search(text):  # most searches
+        return _group("AND", map(Words, text.split())), doubts
+    tokens = _repaired(_balanced(tokens_of(text, fields, doubts), doubts), doubts)
+    return _Parser(tokens, doubts).sequence(None), doubts
+
+
+def with_patterns(query: Query, replace: Callable[[str], str]) -> Query:
+    """Return a query with each pattern replaced, from left to right."""
+    if isinstance(query, Words):
+        return Words(replace(query.pattern), query.field)
+    return Group(query.operator, tuple([with_patterns(one, replace) for one in query.operands]))
+
+
+def _balanced(tokens: Iterable[Token], doubts: Doubts) -> list[Token]:
+    """Return the tokens with brackets in pairs, and one more closing bracket as their end."""
+    kept, depth = [], 0
+    for token in tokens:
+        depth += token.kind == "("
+        if token.kind not in ("(", ")") or 0 < depth <= BRACKETS_MAX:
+            kept.append(token)
+        else:
+            doubts.setdefault(Doubt.DEPTH if depth else Doubt.BRACKET, token.text)
+        depth -= token.kind == ")" and depth > 0
+    if depth:
+        doubts.setdefault(Doubt.BRACKET, "(")
+    return kept + [Token(")", ")")] * (min(depth, BRACKETS_MAX) + 1)
+
+
+def _repaired(tokens: list[Token], doubts: Doubts) -> list[Token]:
+    """Return the tokens without operators that lack an operand. A lone "or" in lower case is a word."""
+    kept: list[Token] = []
+
+    def drop(token: Token) -> None:
+        if token.text in ("or", "Or"):
+            kept.append(Token("term", token.text))
+        else:
+            doubts.setdefault(Doubt.LONE_OPERATOR, token.text)
+
+    for token in tokens:
+        while token.kind == ")" and kept and kept[-1].kind not in ("term", "(", ")"):
+            drop(kept.pop())
+        if token.kind in _BINARY and not (kept and kept[-1].kind in ("term", ")")):
+            drop(token)
+        else:
+            kept.append(token)
+    return kept
+
+
+class _Parser:
+    def __init__(self, tokens: list[Token], doubts: Doubts) -> None:
+        self._pending, self._doubts = tokens[::-1], doubts
+
+    def sequence(self, field: str | None) -> Query:
+        """Read up to and including a closing bracket."""
+        operands = []
+        while self._pending[-1].kind != ")":
+            operands.append(self._binary(0, field))
+        self._pending.pop()
+        return _group("AND", operands)
+
+    def _binary(self, level: int, field: str | None) -> Query:
+        if level == len(_BINARY):
+            return self._operand(field)
+        operands, operators = [self._binary(level + 1, field)], []
+        while self._pending[-1].kind == _BINARY[level]:
+            operators.append(self._pending.pop())
+            operands.append(self._binary(level + 1, field))
+        if not operators:
+            return operands[0]
+        if _BINARY[level] == "NEAR":
+            return self._near(operands, sum(one.distance for one in operators), operators[0].text)
+        return _group(_BINARY[level], operands)
+
+    def _operand(self, field: str | None) -> Query:
+        is_excluded = False
+        while (token := self._pending.pop()).kind in ("NOT", "field"):
+            is_excluded ^= token.kind == "NOT"
+            field = token.text if token.kind == "field" else field
+        found = self.sequence(field) if token.kind == "(" else Words(token.text, field)
+        if token.distance:
+            words = [Words(word, field) for word in token.text.split() if has_word(word)]
+            found = self._near(words, token.distance, f"~{token.distance}") if words[1:] else found
+        return Group("NOT", (found,)) if is_excluded and found != _EMPTY else found
+
+    def _near(self, operands: Sequence[Query], distance: int, typed: str) -> Query:
+        """Return one pattern for operands that are phrases or choices of phrases."""
+        choices = [_flattened("OR", one) for one in operands]
+        terms = [
+            [one for one in each if isinstance(one, Words) and "~" not in one.pattern] for each in choices
+        ]
+        fields = {one.field for term in terms for one in term} - {None}
+        written = ["|".join(["_".join(one.pattern.split()) for one in term]) for term in terms]
+        pattern = " ".join([*written, f"~{distance}"])
+        is_small = len(terms) <= NEAR_TERMS_MAX and len(pattern) <= WORD_PATTERN_LENGTH_MAX
+        if terms == choices and len(fields) <= 1 and is_small and distance <= NEAR_WORDS_MAX:
+            return Words(pattern, *fields)
+        self._doubts.setdefault(Doubt.DISTANCE, typed)
+        return _group("AND", operands)
+
+
+def _flattened(operator: str, query: Query) -> list[Query]:
+    return list(query.operands) if isinstance(query, Group) and query.operator == operator else [query]
+
+
+def _group(operator: str, operands: Iterable[Query]) -> Query:
+    """Join the distinct operands; empty brackets count for nothing."""
+    kept = tuple({each: None for one in operands if one != _EMPTY for each in _flattened(operator, one)})
+    return Group(operator, kept) if kept[1:] else kept[0] if kept else _EMPTY

@@ -1,0 +1,56 @@
+"""Warns where the text of a search box does not mean what it seems to. A site can show these messages."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from pubsub_cluster.language.dialects import filters_in
+from pubsub_cluster.language.dialects.search_box import read_search
+from pubsub_cluster.language.dialects.search_query import parse_query
+from pubsub_cluster.language.dialects.search_tokens import FIELD, NEARNESS, QUOTES
+from pubsub_cluster.language.lint.findings import Finding, cited
+from pubsub_cluster.language.subscription import decoded
+
+SEARCH_CODE = "search_syntax"
+
+# Decoding every search of a bulk load would slow it down, so one pass looks for a text that is not plain.
+_MAY_HAVE_OPERATOR = re.compile(
+    rb'"(?:text|filter)"\s*:\s*"[a-z0-9 -]*+[^"]*?(?:[^"\w ,.\'\x80-\xee-]|[A-Z]{2})'
+)
+_PHRASE = re.compile(rf"(?<!\w)[{QUOTES}][^{QUOTES}]*+[{QUOTES}]")
+_STAR = re.compile(r"(?<!\w)\w++\*(?!\d)")
+_OUTSIDE_PHRASES = {
+    r"(?<![^\s()])AND(?![^\s(])": "is searched for as a word. Leave it out: all words are required",
+    r"(?<![^\s()])NOT(?![^\s(])": "is searched for as a word. To exclude a word, put a minus before it",
+    r"(?<![^\s(])!(?=\w)": "excludes nothing. To exclude a word, put a minus before it",
+    r"\|": "does not separate alternatives. Write OR",
+    r"(?<!\w)\(": "does not group words here",
+    rf"(?<=[^\s\d])~\d*|(?<!\S)(?:{NEARNESS})(?!\S)": "does not find nearby or similar words here",
+    rf"(?<![^\s(])[-+]?{FIELD}": "is searched for as text, and does not choose a field",
+}
+
+
+def search_findings(expression: bytes) -> Iterator[Finding]:
+    """Yield the findings for the searches in a valid expression, which is encoded as JSON."""
+    if not _MAY_HAVE_OPERATOR.search(expression):
+        return
+    for given in filters_in(decoded(expression)):
+        if given["dialect"] != "search":
+            continue
+        search = read_search(given["filter"])
+        if search.syntax == "full":
+            _, doubts = parse_query(search.text, search.fields or ())
+            found = [(typed, doubt.value) for doubt, typed in doubts.items()]
+        else:
+            found = list(_unread_operators(search.text))
+        yield from (Finding(SEARCH_CODE, f"{cited(typed)} {effect}.") for typed, effect in found)
+
+
+def _unread_operators(text: str) -> Iterator[tuple[str, str]]:
+    outside = _PHRASE.sub('""', text)
+    for operator, effect in _OUTSIDE_PHRASES.items():
+        if found := re.search(operator, outside):
+            yield found[0], effect
+    if found := _STAR.search(text):
+        yield found[0], "finds only the whole word, because a star is ignored"
