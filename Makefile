@@ -181,7 +181,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m pubsub_cluster.benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # The parts `queues` and `service` are not in the default list: each takes about as long as all others, or longer.
-PARTS ?= cluster send shared-index words http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues bystander neighbours
+PARTS ?= cluster send shared-index words searches http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues bystander neighbours
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
 FIGURES_service = benchmarks.service
@@ -191,6 +191,7 @@ FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
 FIGURES_send = benchmarks.send
 FIGURES_shared-index = benchmarks.shared_index
 FIGURES_words = benchmarks.words --languages english french
+FIGURES_searches = benchmarks.searches
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
 FIGURES_spark-costs = benchmarks.spark_costs

@@ -288,6 +288,16 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "stemmed, matches per event": "stemmed, matches per event",
         },
     ),
+    "searches": Table(
+        "searches",
+        _part("searches"),
+        {
+            **{one: f"{one}, CPU µs per event" for one in ("words", "beginnings", "phrases", "nearness")},
+            **_as_named("beginnings / words", "nearness / phrases"),
+            **{f"{one} / Lucene, {one}": f"{one} / Lucene Monitor" for one in ("beginnings", "nearness")},
+            **_as_named(*(f"{one}, matches per event" for one in ("beginnings", "phrases", "nearness"))),
+        },
+    ),
     "http": Table(
         "http_gateway",
         _part("http"),

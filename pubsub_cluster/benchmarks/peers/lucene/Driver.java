@@ -50,7 +50,11 @@ public final class Driver {
     }
 
     public static void main(String[] args) throws IOException {
-        Workload workload = args[0].equals("MARKETPLACE") ? new Searches() : new Phrases();
+        Workload workload = switch (args[0]) {
+            case "MARKETPLACE" -> new Searches();
+            case "BEGINNINGS", "NEARNESS" -> new Pairs(args[0].equals("BEGINNINGS"));
+            default -> new Phrases();
+        };
         Driver driver = new Driver(workload, Integer.parseInt(args[1]), Integer.parseInt(args[2]));
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         try {
