@@ -55,7 +55,8 @@ def test_a_long_string_is_parsed_in_little_memory() -> None:
 @pytest.mark.heavy
 def test_damaged_input_raises_only_typed_errors(name: str) -> None:
     outcomes = fuzz(TARGETS[name], 1_000, seed=1)
-    assert 0 < outcomes["accepted"] < 1_000
+    assert outcomes["accepted"] > 0
+    assert (outcomes["accepted"] == 1_000) == (name == "search")  # in which any text is valid
 
 
 @needs_rules

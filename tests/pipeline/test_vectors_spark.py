@@ -135,7 +135,7 @@ def test_executors_stem_words_and_ignore_accents(spark: SparkSession, tmp_path: 
     rules: list[Row] = [
         {"id": "bike", "expr": 'title CONTAINS WORDS "bike" STEMMED "english"'},
         {"id": "city", "expr": 'title SUFFIX "munchen" IGNORE ACCENTS IGNORE CASE'},
-        {"id": "near", "dialect": "search", "expr": {"text": '"munch* biker"~1', "syntax": "full"}},
+        {"id": "near", "expr": 'title MATCHES WORDS "Munch* Biker ~1" IGNORE ACCENTS'},
     ]
     build_folder(tmp_path / "layout", rules)
     frame = spark.createDataFrame(

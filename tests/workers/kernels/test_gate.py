@@ -50,7 +50,8 @@ def random_rule(r, texts, depth=0):
 def random_text_test(r):
     word = r.choice(WORDS)
     phrase = f"CONTAINS WORDS '{word}'" + r.choice(["", " STEMMED 'english'", " IGNORE ACCENTS"])
-    test = r.choice([phrase, phrase, f"CONTAINS '{word}'", f"MATCHES '{word}.' IGNORE ACCENTS"])
+    near = f"MATCHES WORDS '{word} ro* ~1' STEMMED 'english'"
+    test = r.choice([phrase, phrase, near, f"CONTAINS '{word}'", f"MATCHES '{word}.' IGNORE ACCENTS"])
     return r.choice([f"a {test}", f"b {test}", f"(a {test} OR b {test})", f"ANY ATTRIBUTE {test}"])
 
 
