@@ -27,7 +27,6 @@ from pubsub_cluster.coordinator.maintenance.process import table
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.log_compaction import groups, live_changes
 from pubsub_cluster.language.compiler.normalise import normalise
-from pubsub_cluster.language.dialects.search_box import had_other_meaning
 from pubsub_cluster.language.expression import And, Atom, Expression, Not, Operator, Or
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.reference.naive import NaiveMatcher
@@ -122,9 +121,7 @@ class _Verification:
             change
             for _, changes in groups(self._connection, self._task.store_path, self._task.version)
             for change in changes
-            # A snapshot may hold either meaning of such a search.
             if change.version in drawn
-            and not had_other_meaning(msgspec.json.decode(change.expression or b"null"))
         ]
 
     def compare_one(self, change: Change) -> None:

@@ -21,10 +21,10 @@ from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
 from pubsub_cluster.protocol.paths import make_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
-from pubsub_cluster.shm.catalogue.codec import has_outdated_checks
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
 from pubsub_cluster.shm.files.details import Details
+from pubsub_cluster.shm.files.outdated import has_outdated_phrases
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX, PackedFile, PackedWriter, opened
 from pubsub_cluster.shm.segments.column_plan import layout_version
 from pubsub_cluster.system.fault_points import fault_point
@@ -176,9 +176,9 @@ def _read(file: PackedFile) -> Snapshot:
             limit=layout_version("catalogue"),
             path=str(file.path),
         )
-    if has_outdated_checks(file.column):
+    if has_outdated_phrases(file):
         raise StoreError(
-            "the snapshot has phrases that an earlier version split into words", path=str(file.path)
+            "the snapshot has phrases that an earlier version read differently", path=str(file.path)
         )
     names = [name for name in CatalogueColumns._fields if name != "removed_version"]
     catalogue = PackedCatalogue(

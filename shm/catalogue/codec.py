@@ -8,10 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-import numpy.typing as npt
-
 from pubsub_cluster.base.arrays import I8, expand_slices
-from pubsub_cluster.language.checks.storage import CARRIERS, SHAPE, has_split_phrase
+from pubsub_cluster.language.checks.storage import CARRIERS
 from pubsub_cluster.language.predicate import CanonicalConstant, Predicate, PredicateKind, ValueKind
 from pubsub_cluster.language.values import number_key, number_of_key
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -231,18 +229,6 @@ def decode_constant(columns: CatalogueColumns, constant_idx: int) -> tuple[Value
     if kind == ValueKind.BOOLEAN:
         return kind, bool(whole)
     return kind, number_of_key(whole, float(columns.constant_part[constant_idx]))
-
-
-def has_outdated_checks(column: Callable[[str], npt.NDArray[Any]]) -> bool:
-    """Return whether a stored catalogue must be compiled again; `column` reads one by its name."""
-    is_shape = column("predicate_operator") == _OPERATOR_NUMBER[SHAPE]
-    if not is_shape.any():
-        return False
-    shapes, heap = column("predicate_constant_start")[is_shape], column("heap")
-    bounds = zip(
-        column("constant_whole")[shapes].tolist(), column("constant_size")[shapes].tolist(), strict=True
-    )
-    return any(has_split_phrase(heap[start : start + size].tobytes()) for start, size in bounds)
 
 
 def _text(columns: CatalogueColumns, constant_idx: int) -> bytes:

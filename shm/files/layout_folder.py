@@ -27,13 +27,13 @@ from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.paths import make_directory, sync_directory
-from pubsub_cluster.shm.catalogue.codec import has_outdated_checks
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.reader import CatalogueReader
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns, CatalogueCounts
 from pubsub_cluster.shm.files.change_groups import Change, read_groups, write_groups
 from pubsub_cluster.shm.files.details import Details
 from pubsub_cluster.shm.files.holds import remove_unless_held
+from pubsub_cluster.shm.files.outdated import has_outdated_phrases
 from pubsub_cluster.shm.files.packed_file import (
     PackedFile,
     PackedWriter,
@@ -278,9 +278,7 @@ def is_current(path: Path) -> bool:
         usable = [[catalogue, layout]]
         if layout == _COMPUTED_VERSION:  # what `layout_in` converts the earlier ones to
             usable += [[catalogue, earlier] for earlier in _EARLIER_VERSIONS]
-        return file.facts["versions"] in usable and not has_outdated_checks(
-            lambda name: file.column(_CATALOGUE + name)
-        )
+        return file.facts["versions"] in usable and not has_outdated_phrases(file, _CATALOGUE)
 
 
 def changes_of_part(generation: LayoutGeneration, path: Path) -> list[Path]:

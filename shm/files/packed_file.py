@@ -191,6 +191,8 @@ class PackedFile:
     def __init__(self, path: Path, data: memoryview, contents: dict[str, Any]) -> None:
         self.path = path
         self.facts: dict[str, Any] = contents["facts"]
+        self.kind: str = contents["kind"]
+        self.version: int = contents.get("version", 1)
         self._data = data
         self._sections = {section["name"]: section for section in contents["sections"]}
 

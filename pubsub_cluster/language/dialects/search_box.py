@@ -14,7 +14,6 @@ import msgspec
 
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
-from pubsub_cluster.language.dialects import filters_in
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
 from pubsub_cluster.language.dialects.search_tokens import MINUS, QUOTES, has_word, tidied
 from pubsub_cluster.language.dialects.trees import all_of, any_of
@@ -28,7 +27,6 @@ _TERM = re.compile(
     rf"(?:{_BRACKETS})?([{MINUS}]*+)(?:{_BRACKETS})?"
     rf"(?:\+?[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))"
 )
-_SIGN_IN_BRACKET = re.compile(rf"[(\[{{\uff08]\+?[{MINUS}{QUOTES}]")
 _PLAIN_WORDS = re.compile("[A-Za-z0-9 ]*")
 
 Term = tuple[bool, str]
@@ -119,12 +117,6 @@ def _tree(query: Query, search: Search, fields: list[str | None]) -> Expression:
     modifiers: dict[str, Any] = {"ignore_accents": search.ignore_accents, "stemmed": search.stemmed}
     names: list[str | None] = [query.field] if query.field else fields
     return any_of(Atom(name, operator, query.pattern, ignore_case=True, **modifiers) for name in names)
-
-
-def had_other_meaning(expression: Any) -> bool:
-    """Return whether 0.2.0 may have compiled an expression otherwise: its brackets hid a quote or a minus."""
-    searches = [read_search(one["filter"]) for one in filters_in(expression) if one["dialect"] == "search"]
-    return any(one.syntax == "simple" and _SIGN_IN_BRACKET.search(tidied(one.text)) for one in searches)
 
 
 def term_groups(text: str) -> list[tuple[Term, ...]]:

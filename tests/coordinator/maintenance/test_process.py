@@ -75,16 +75,13 @@ def test_a_catalogue_may_be_replaced_while_the_process_starts(tmp_path: Path) ->
     writer.close()
 
 
-@pytest.mark.parametrize(
-    ("typed", "held", "is_intact"),
-    [("red bike", "red bike", True), ("red bike", "red", False), ("red (-bike)", "red bike", True)],
-)
+@pytest.mark.parametrize(("held", "is_intact"), [("red bike", True), ("red", False)])
 def test_verify_accepts_the_form_that_an_earlier_release_stored(
-    typed: str, held: str, is_intact: bool, tmp_path: Path
+    held: str, is_intact: bool, tmp_path: Path
 ) -> None:
     circle = point("lat", "lon").within(meters=500, lat=1, lon=2) & attr("c").is_null()
     form = normalise((search(held, ["a", "b"]) & circle).expression, is_compact=False)
-    written = orjson.dumps((search(typed, ["a", "b"]) & circle).written)
+    written = orjson.dumps((search("red bike", ["a", "b"]) & circle).written)
     writer = CatalogueWriter.create(current_owner("4d2a5c12"), Limits(subscriptions_max=1 << 14))
     registry, store = Registry(writer, EMPTY_SCHEMA, DEFAULT_LIMITS), ChangeLog(tmp_path, "normal")
     store.start()

@@ -1,0 +1,36 @@
+"""Only the files in which an earlier release may have misread a search are compiled again."""
+
+import pytest
+
+from pubsub_cluster import attr
+from pubsub_cluster.language.compiler.normalise import normalise
+from pubsub_cluster.shm.catalogue import CatalogueWriter
+from pubsub_cluster.shm.catalogue.packed import pack_catalogue
+from pubsub_cluster.shm.files import packed_file
+from pubsub_cluster.shm.files.outdated import has_outdated_phrases
+
+
+@pytest.mark.parametrize("stemmed", [None, "english"])
+@pytest.mark.parametrize(
+    ("phrase", "version", "expected"),
+    [
+        ("(-kids)", 2, True),
+        ('("data', 2, True),
+        ("(e-bike)", 2, False),
+        ('27"', 2, False),
+        ("(-kids)", 3, False),
+    ],
+)
+def test_a_sign_beside_a_bracket_outdates_an_old_snapshot(
+    tmp_path, monkeypatch, phrase, version, expected, stemmed
+):
+    monkeypatch.setitem(packed_file.CONTENT_VERSIONS, "snapshot", version)
+    writer = CatalogueWriter.in_memory(1 << 10)
+    form = normalise(attr("t").contains_words(phrase, stemmed=stemmed).expression)
+    writer.append(1, "a", "ann", form, None, None)
+    with packed_file.PackedWriter(tmp_path / "s", "snapshot") as file:
+        for name, column in pack_catalogue(writer.columns, writer.counts(), 0).columns.items():
+            file.add(name, column)
+        file.finish({})
+    with packed_file.opened(tmp_path / "s", "snapshot") as file:
+        assert has_outdated_phrases(file) == expected
