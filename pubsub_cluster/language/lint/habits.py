@@ -8,7 +8,6 @@ from typing import Final
 
 from pubsub_cluster.language.lint.findings import Finding, cited
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
-from pubsub_cluster.language.strings.accents import unaccented
 
 SIGNS: Final = re.compile(rb"\\|\{,|/\d{1,3}\Z|:[\t\n\r]")
 """A constant without any of these has no `string_finding`."""
@@ -40,6 +39,8 @@ def string_finding(predicate: Predicate, text: str) -> Finding | None:
     if predicate.text_operator == "like":
         return _glob_path(text)
     if predicate.text_operator == "matches":
+        from pubsub_cluster.language.strings.accents import unaccented  # clients must not load RE2
+
         plain = _ESCAPE.sub(lambda escape: escape[0] if escape[0] == r"\b" else "_", text)
         plain = unaccented(plain) if predicate.ignore_accents else plain
         return _regex_path(text) or _open_repeat(plain) or _ascii_boundary(plain)
