@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.errors import CallerError, StartError
 from pubsub_cluster.cli.pipeline.pack import pack
 from pubsub_cluster.pipeline.spark import archive, distributions
 from pubsub_cluster.workers.compilation.store import KernelStore
@@ -87,3 +87,11 @@ def test_a_refused_pack_changes_nothing(tmp_path: Path, name: str, include: list
     with pytest.raises(CallerError, match=message):
         archive.pack(tmp_path / name, include)
     assert [path.read_text() for path in tmp_path.iterdir()] == ["precious"]
+
+
+def test_kernels_for_another_target_are_not_packed(monkeypatch: pytest.MonkeyPatch) -> None:
+    done = subprocess.CompletedProcess([], 0, '{"cpu": "generic", "files": []}')
+    monkeypatch.setattr(subprocess, "run", lambda *_, **__: done)
+    assert archive._compiled_kernels({"NUMBA_CPU_NAME": "generic"}) == []
+    with pytest.raises(StartError, match="could not be compiled for x86-64-v4"):
+        archive._compiled_kernels({"NUMBA_CPU_NAME": "x86-64-v4"})

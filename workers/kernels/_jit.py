@@ -19,6 +19,9 @@ import numba
 
 from pubsub_cluster.workers.kernels import _cache
 from pubsub_cluster.workers.kernels._compiler import Helper, Kernel
+from pubsub_cluster.workers.kernels._target import choose_runnable_target
+
+choose_runnable_target()  # before the first kernel is declared
 
 F = TypeVar("F", bound=Callable[..., Any])
 

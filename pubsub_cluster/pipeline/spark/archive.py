@@ -124,16 +124,17 @@ def _compiled_kernels(cpu: Mapping[str, str]) -> list[Path]:
     """Fill this user's cache in another process, because Numba reads its target only once."""
     command = [sys.executable, "-m", "pubsub_cluster.cli", "precompile", "--json"]
     done = subprocess.run(command, env={**os.environ, **cpu}, stdout=subprocess.PIPE, check=False)
-    if done.returncode:
+    result = {} if done.returncode else json.loads(done.stdout)
+    if result.get("cpu") != cpu["NUMBA_CPU_NAME"]:  # it replaces a target that cannot run here
         raise StartError(
             f"the kernels could not be compiled for {cpu['NUMBA_CPU_NAME']}",
-            seen=f"`precompile` ended with code {done.returncode}",
+            seen=result.get("cpu") or f"`precompile` ended with code {done.returncode}",
             remedy="See its message above. This machine must be able to run code for that processor.",
         )
     folders = KernelStore(cache_roots()).folders
     return [
         next(folder / name for folder in reversed(folders) if (folder / name).exists())
-        for name in json.loads(done.stdout)["files"]
+        for name in result["files"]
     ]
 
 
