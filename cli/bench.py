@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from pubsub_cluster.cli.common import emit_json, json_option, note
+from pubsub_cluster.system.platforms import require_linux
 
 
 @click.command()
@@ -56,6 +57,8 @@ def bench(
         return
     if workload not in WORKLOADS:
         raise click.BadParameter(f"there is no workload {workload!r}; see `pubsub-cluster bench --list`")
+    require_linux("a benchmark")
+
     from pubsub_cluster.benchmarks.rivals import BASELINES
     from pubsub_cluster.benchmarks.workload_report import ClusterShape, Settings, run_workload
 

@@ -9,6 +9,7 @@ import click
 
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.cli.common import emit_json, json_option, note
+from pubsub_cluster.system.platforms import require_linux
 
 
 @click.command()
@@ -65,6 +66,7 @@ def reproduce(
         raise click.BadParameter(
             f"there is no experiment {', '.join(sorted(unknown))}; see `pubsub-cluster reproduce --list`"
         )
+    require_linux("an experiment")
     reports: list[dict[str, Any]] = []
     for name in FIGURES if all_figures else figures:
         verdicts, paths = run(name, "paper" if scale == "paper" else "small", folder, note)

@@ -23,6 +23,7 @@ from pubsub_cluster.cli.common import is_running
 from pubsub_cluster.cli.output.render import counted, size
 from pubsub_cluster.protocol.access import OPEN_TCP_REMEDY, OPEN_TCP_WARNING
 from pubsub_cluster.system.cpus import cpu_quota, pinnable_cpus, usable_cpu_count
+from pubsub_cluster.system.platforms import CONTAINER_REMEDY, IS_LINUX
 
 if TYPE_CHECKING:
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -110,8 +111,9 @@ def can_start(findings: list[Finding]) -> bool:
 def check_python() -> Finding:
     """Check the Python version and the operating system."""
     seen = f"{sys.version.split()[0]} on {sys.platform}"
-    if sys.platform != "linux":
-        return Finding("python", MISSING, seen, "Use Linux, which shared memory and CPU pinning require.")
+    if not IS_LINUX:
+        seen += ": Engine, `match` and clients run here, but a cluster needs Linux"
+        return Finding("python", MISSING, seen, CONTAINER_REMEDY)
     if sys.version_info < PYTHON_MIN:
         return Finding("python", MISSING, seen, f"Install Python {'.'.join(map(str, PYTHON_MIN))} or newer.")
     return Finding("python", OK, seen)

@@ -33,6 +33,7 @@ from pubsub_cluster.system.log_setup import (
     log_settings,
     logs_json,
 )
+from pubsub_cluster.system.platforms import require_linux
 
 if TYPE_CHECKING:
     from pubsub_cluster.coordinator.config import ClusterConfig
@@ -152,6 +153,7 @@ def start(
     from pubsub_cluster.base.errors import StartError
     from pubsub_cluster.cli.config_file import command_config
 
+    require_linux("a cluster")
     config = command_config(config_file, options)
     if is_running(config.data_dir):
         raise StartError(
