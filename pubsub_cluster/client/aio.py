@@ -155,7 +155,7 @@ class AsyncSession(Session):
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop = loop
-            loop.add_reader(self._transport.descriptor, self._take_turn)
+            loop.add_reader(self._transport.descriptor, self._transport.loop_reader(self._take_turn))
         elif loop is not self._loop:
             raise CallerError(
                 "an asynchronous client belongs to the event loop of its first call",

@@ -22,6 +22,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.client.session import Outgoing, Session
 from pubsub_cluster.client.transport.heartbeat import HEARTBEAT_S
 from pubsub_cluster.system.greenlets import start_daemon
+from pubsub_cluster.system.polling import Waker
 
 T = TypeVar("T")
 _END: Any = object()
@@ -58,13 +59,13 @@ class _Turns:
         self.sleepers: dict[_Signal, Callable[[], bool]] = {}
         self.has_reader = False
         self.reader_has_work = _Signal()
-        self.wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        self.close = weakref.finalize(self, os.close, self.wake_fd)
+        self.waker = Waker()
+        self.close = weakref.finalize(self, self.waker.close)
         self.close.atexit = False  # other exit handlers may still use the client
 
     def wake_watcher(self) -> None:
         if self.watcher is not None:
-            os.eventfd_write(self.wake_fd, 1)
+            self.waker.set()
 
 
 class SharedSession(Session):
@@ -74,7 +75,7 @@ class SharedSession(Session):
         super().__init__(*args, **kwargs)
         self._turns = _Turns()
         self._turns_by_pid = {self._pid: self._turns}  # a fork may inherit a lock that is held
-        self._transport.wake_on(self._turns.wake_fd)
+        self._transport.wake_on(self._turns.waker.descriptor)
 
     def __enter__(self) -> None:
         pid = os.getpid()
@@ -85,7 +86,7 @@ class SharedSession(Session):
             self._turns = turns
             self._follow_fork()
             if not self.closed:
-                self._transport.wake_on(turns.wake_fd)
+                self._transport.wake_on(turns.waker.descriptor)
 
     def __exit__(self, *_: object) -> None:
         turns = self._turns
@@ -195,8 +196,8 @@ class SharedSession(Session):
             turns.depth = 0
             for _ in range(depth):
                 turns.lock.release()
-            if turns.wake_fd in self._transport.wait(timeout_s):
-                os.eventfd_read(turns.wake_fd)
+            if turns.waker.descriptor in self._transport.wait(timeout_s):
+                turns.waker.clear()
             for _ in range(depth):
                 turns.lock.acquire()
             turns.depth = depth

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import io
 import os
-import select
 import shutil
 import stat
 import tempfile
@@ -14,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any
 
 from pubsub_cluster.base.errors import EventError, PubSubError
+from pubsub_cluster.system.polling import becomes_readable
 
 CHUNK_SIZE_BYTES = 1 << 20
 WAIT_S = 0.1
@@ -121,6 +121,4 @@ def unreadable(error: Exception) -> PubSubError:
 
 
 def _has_more(file: IO[bytes], deadline: float) -> bool:
-    poll = select.poll()
-    poll.register(file, select.POLLIN)
-    return bool(poll.poll(max(deadline - time.monotonic(), 0.0) * 1_000))
+    return becomes_readable(file, max(deadline - time.monotonic(), 0.0))

@@ -30,16 +30,15 @@ def start_daemon(name: str, target: Callable[..., object], *arguments: Any) -> N
         threading.Thread(target=target, args=arguments, name=name, daemon=True).start()
 
 
-def new_epoll() -> select.epoll:
-    """Return an epoll object, although gevent removes the class from `select`."""
+def unpatched_select(name: str) -> Any:
+    """Return a member of `select`, from which gevent removes epoll and kqueue."""
     monkey = sys.modules.get("gevent.monkey")
-    epoll: type[select.epoll] = select.epoll if monkey is None else monkey.get_original("select", "epoll")
-    return epoll()
+    return getattr(select, name) if monkey is None else monkey.get_original("select", name)
 
 
-def yield_until_ready(epoll: select.epoll, timeout_s: float) -> None:
-    """Let other greenlets run until `epoll` has an event, for at most `timeout_s`."""
-    descriptor = os.dup(epoll.fileno())  # another greenlet may close it meanwhile
+def yield_until_ready(descriptor: int, timeout_s: float) -> None:
+    """Let other greenlets run until `descriptor` is readable, for at most `timeout_s`."""
+    descriptor = os.dup(descriptor)  # another greenlet may close it meanwhile
     try:
         poll = select.poll()  # gevent's own
         poll.register(descriptor, select.POLLIN)

@@ -19,8 +19,12 @@ from typing import Any, cast
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.system.platforms import IS_LINUX
+
 _MAPS = Path("/proc/self/maps")
 
+MAP_NORESERVE: int = getattr(mmap, "MAP_NORESERVE", 0x4000) if IS_LINUX else 0
+"""Python names it only from 3.13 on. On macOS this bit is another flag, which is for files alone."""
 KEPT_SIZE_BYTES_MAX = 16 << 20
 FORGOTTEN_BYTES = 4 << 20  # 0.1 milliseconds
 COPIED_BYTES_MAX = 1 << 20
@@ -103,7 +107,10 @@ def untouched_zeros(count: int, dtype: npt.DTypeLike) -> npt.NDArray[Any]:
 
 
 class GrowingBuffer:
-    """Collects bytes. A `bytearray` may copy all that it has to take one more part; this moves no byte."""
+    """Collects bytes. A `bytearray` may copy all that it has to take one more part; this moves no byte.
+
+    Only the cluster may use it: macOS cannot resize a mapping.
+    """
 
     def __init__(self) -> None:
         self._memory = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)

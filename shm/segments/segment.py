@@ -43,6 +43,7 @@ from pubsub_cluster.shm.segments.owner import (
     parse_name,
     unlink_segment,
 )
+from pubsub_cluster.system.memory import MAP_NORESERVE
 
 __all__ = [
     "AnySegment",
@@ -56,8 +57,6 @@ __all__ = [
     "parse_name",
     "unlink_segment",
 ]
-
-_MAP_NORESERVE = getattr(mmap, "MAP_NORESERVE", 0x4000)
 
 
 if sys.version_info >= (3, 13):
@@ -191,7 +190,7 @@ class PrivateSegment(_Views):
         self.name = "(private)"
         self.size_bytes = size_bytes
         self.writable = True
-        flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _MAP_NORESERVE
+        flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | MAP_NORESERVE
         try:
             self._buffer = memoryview(mmap.mmap(-1, size_bytes, flags=flags))
         except (OSError, ValueError, OverflowError) as error:

@@ -17,7 +17,7 @@ import os
 import select
 import time
 import weakref
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import zmq
@@ -28,7 +28,8 @@ from pubsub_cluster.client.transport.credentials import NO_LOGIN, Login
 from pubsub_cluster.client.transport.multicast_reader import MulticastReader
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Buffer
 from pubsub_cluster.protocol.tcp import configure_tcp
-from pubsub_cluster.system.greenlets import new_epoll, threads_are_greenlets, yield_until_ready
+from pubsub_cluster.system.greenlets import threads_are_greenlets, yield_until_ready
+from pubsub_cluster.system.polling import READ_EVENT, SELECT_DESCRIPTORS_MAX, loop_reader, new_poller
 
 QUEUED_MESSAGES_MAX = 1_000
 # Plain numbers: combining pyzmq's flags costs more than sending a frame.
@@ -39,7 +40,6 @@ HANDSHAKE_REFUSED = zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED
 CONNECTION_ENDED = zmq.EVENT_DISCONNECTED | zmq.EVENT_CONNECT_RETRIED
 # Twelve days. With reconnection turned off (-1), ZeroMQ would discard the unread messages at a disconnect.
 RECONNECT_INTERVAL_MS = (1 << 30) - 1
-SELECT_DESCRIPTORS_MAX = 1_024
 DESCRIPTORS_MAX = 4  # three sockets and that of `wake_on`
 COPIED_SIZE_BYTES_MAX = 1 << 19
 """Smaller frames are copied: zero-copy sends have to notify another thread on completion."""
@@ -74,8 +74,8 @@ class Transport:
         self._login = login
         self._endpoint = endpoint
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._epoll = new_epoll()
-        self.descriptor = self._epoll.fileno()
+        self._poller = new_poller()
+        self.descriptor = self._poller.fileno()
         self.unsent_count = 0
         self.records: MulticastReader | None = None
         # For a client that is never closed. Left to the garbage collector, the context could be finalised
@@ -128,7 +128,11 @@ class Transport:
 
     def wake_on(self, descriptor: int) -> None:
         """Make `wait` return whenever `descriptor` is readable."""
-        self._epoll.register(descriptor, select.EPOLLIN)
+        self._poller.register(descriptor, READ_EVENT)
+
+    def loop_reader(self, read: Callable[[], None]) -> Callable[[], None]:
+        """Return the callback with which an event loop watches `descriptor`, in place of `wait`."""
+        return loop_reader(self._poller, read)
 
     def wait(self, timeout_s: float) -> dict[int, int]:
         """Wait at most `timeout_s` and return the ready descriptors; check `readable` first.
@@ -138,16 +142,16 @@ class Transport:
         """
         try:
             if timeout_s > 0.0 and threads_are_greenlets():
-                yield_until_ready(self._epoll, timeout_s)
+                yield_until_ready(self._poller.fileno(), timeout_s)
                 timeout_s = 0.0
             elif 0.0 < timeout_s <= EPOLL_RESOLUTION_S and self.descriptor < SELECT_DESCRIPTORS_MAX:
                 select.select([self.descriptor], (), (), timeout_s)
                 timeout_s = 0.0
             elif timeout_s > EPOLL_RESOLUTION_S:
                 timeout_s -= EPOLL_RESOLUTION_S  # it is rounded up
-            ready = dict(self._epoll.poll(timeout_s if timeout_s > 0.0 else 0.0, DESCRIPTORS_MAX))
+            ready = dict(self._poller.poll(timeout_s if timeout_s > 0.0 else 0.0, DESCRIPTORS_MAX))
         except (OSError, ValueError):
-            if not self._epoll.closed:
+            if not self._poller.closed:
                 raise
             return {}
         self._loss_checked_s = -math.inf if self._monitor_descriptor in ready else time.monotonic()
@@ -220,18 +224,18 @@ class Transport:
         return self._events_seen
 
     def _watch(self, socket: zmq.Socket[bytes]) -> None:
-        self._epoll.register(socket.fileno(), select.EPOLLIN)
+        self._poller.register(socket.fileno(), READ_EVENT)
 
     def _close_records(self) -> None:
         if self.records is not None:
-            self._epoll.unregister(self.records.socket.fileno())
+            self._poller.unregister(self.records.socket.fileno())
             self.records.close()
         self.records = None
 
     def _close_dealer(self) -> None:
         self._socket.disable_monitor()
         for socket in (self._monitor, self._socket):
-            self._epoll.unregister(socket.fileno())
+            self._poller.unregister(socket.fileno())
             socket.close(linger=0)
 
     def _open(self) -> None:
@@ -267,7 +271,7 @@ class Transport:
 
 
 def _destroy(attributes: dict[str, Any], pid: int) -> None:
-    attributes["_epoll"].close()
+    attributes["_poller"].close()
     if pid == os.getpid():
         attributes["_context"].destroy(linger=0)
 
