@@ -55,9 +55,16 @@ def backup(connect: Callable[[], Client], file: Path, no_credentials: bool, as_j
     Example:
       pubsub-cluster backup /var/backups/subscriptions.packed
     """
+    earlier = _identity(file)
     with connect() as client, continues_after_interrupt("backup"):
         found = client.backup(file, credentials=not no_credentials, timeout_s=WAIT_S_MAX)
     _print_result(found, "Backed up", file, as_json)
+    is_remote = str(click.get_current_context().params["endpoint"]).startswith("tcp://")
+    if not is_remote and earlier is not None and _identity(file) == earlier:
+        note(
+            f"Warning: the new backup is not visible here: the cluster has its own {file.absolute().parent}, "
+            "which may be deleted when it stops. Choose another folder: see docs/operations/deploy.md."
+        )
     if not as_json and "queues" in found:  # a cluster of an earlier release does not report them
         note(f"It also has {counted(found['queues'], 'queue')} and {counted(found['accounts'], 'account')}.")
         _note_omissions(found)
@@ -134,6 +141,17 @@ def verify(ctx: click.Context, connect: Callable[[], Client], sample: int | None
             note(f"  {line}")
     if found["differences"]:
         ctx.exit(EXIT_ERROR)
+
+
+def _identity(file: Path) -> tuple[int, ...] | None:
+    """Return a value that changes when the file is written, or None if this user may not look."""
+    try:
+        status = file.stat()
+    except FileNotFoundError:
+        return ()
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns
 
 
 def _confirm() -> None:

@@ -1,0 +1,30 @@
+"""``backup`` notices when a local cluster has written to a folder of its own."""
+
+from unittest import mock
+
+import pytest
+from click.testing import CliRunner
+
+from pubsub_cluster.cli.main import cli
+
+
+@pytest.mark.parametrize("has_older", [False, True])
+@pytest.mark.parametrize(
+    ("is_visible", "options", "warns"),
+    [(True, [], False), (False, [], True), (False, ["--endpoint", "tcp://127.0.0.1:7000"], False)],
+)
+def test_an_invisible_backup_gets_a_warning(tmp_path, has_older, is_visible, options, warns):
+    file, draft = tmp_path / "backup", tmp_path / "draft"
+    if has_older:
+        file.touch()
+
+    def write(*_, **__):
+        draft.touch()
+        if is_visible:
+            draft.replace(file)
+        return {"subscriptions": 1, "version": 1}
+
+    with mock.patch("pubsub_cluster.cli.common.connect_client") as connect:
+        connect.return_value.__enter__.return_value.backup = write
+        done = CliRunner().invoke(cli, ["backup", str(file), *options])
+    assert done.exit_code == 0 and ("Warning" in done.stderr) == warns
