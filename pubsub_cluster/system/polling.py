@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 import select
-import sys
 import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import IO, TypeAlias
 
 from pubsub_cluster.system.greenlets import unpatched_select
@@ -16,7 +16,6 @@ from pubsub_cluster.system.platforms import IS_LINUX
 Poller: TypeAlias = "select.epoll | Kqueue"
 READ_EVENT = select.POLLIN  # EPOLLIN has the same value
 SELECT_DESCRIPTORS_MAX = 1_024
-_ONE = (1).to_bytes(8, sys.byteorder)  # an eventfd takes only 64-bit numbers
 _PIPE_BYTES = 256  # what is left over ends the next wait early, which is harmless
 
 
@@ -96,24 +95,24 @@ os.register_at_fork(after_in_child=_forget_kqueues)
 class Waker:
     """Ends another thread's wait: `descriptor` is readable from `set` until `clear`."""
 
+    set: Callable[[], object]
+    clear: Callable[[], object]  # only while it is set
+
     def __init__(self) -> None:
         if IS_LINUX:
             self.descriptor = self._writer = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+            self.set = partial(os.eventfd_write, self.descriptor, 1)
+            self.clear = partial(os.eventfd_read, self.descriptor)
         else:
             self.descriptor, self._writer = os.pipe()
             os.set_blocking(self.descriptor, False)
             os.set_blocking(self._writer, False)
+            self.set = self._write_to_pipe
+            self.clear = partial(os.read, self.descriptor, _PIPE_BYTES)
 
-    def set(self) -> None:
-        """Make the descriptor readable."""
-        try:  # noqa: SIM105 - `suppress` costs as much as the write
-            os.write(self._writer, _ONE)
-        except BlockingIOError:  # a full pipe is readable already
-            pass
-
-    def clear(self) -> None:
-        """Empty the descriptor, which must be readable."""
-        os.read(self.descriptor, _PIPE_BYTES)
+    def _write_to_pipe(self) -> None:
+        with contextlib.suppress(BlockingIOError):  # a full pipe is readable already
+            os.write(self._writer, b"\0")
 
     def close(self) -> None:
         """Close the descriptors."""

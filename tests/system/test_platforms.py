@@ -54,7 +54,7 @@ waker.set()
 assert poller.poll(60, 1) == [(waker.descriptor, READ_EVENT)]
 waker.clear()
 assert not poller.poll(0, 1)
-for _ in range(10_000):  # more than the pipe holds
+for _ in range(70_000):  # more than the pipe holds
     waker.set()
 
 if not os.fork():
