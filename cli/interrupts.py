@@ -49,6 +49,8 @@ def _on_alarm(signal_number: int, frame: FrameType | None) -> None:
 def run_interruptibly(load: Callable[[], Callable[[], int]]) -> None:
     """Call `load`, which does the slow imports, run the command that it returns, and exit."""
     signal.signal(signal.SIGINT, _leave)
+    if os.getpid() == 1:  # Linux drops the signals for which a container's first process has no handler
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     run = load()
     sys.unraisablehook = _interrupt_again
     signal.signal(signal.SIGINT, _interrupt)
