@@ -1,10 +1,19 @@
 # Build it in the root of a checkout: docker build -f deploy/Dockerfile -t pubsub-cluster .
 # With --shm-size 1g and 3 GiB of memory it fits a million saved searches: see "Sizing" in docs/operations/deploy.md.
-FROM python:3.13-slim
+FROM python:3.13-slim AS base
 
-# The kernels are compiled for any x86-64 processor with AVX2. For others, pass --build-arg CPU=generic.
+# For any x86-64 processor with AVX2. Others compile again at each start, unless you pass --build-arg CPU=generic.
+FROM base AS amd64
 ARG CPU=x86-64-v3
-ENV NUMBA_CPU_NAME=$CPU NUMBA_CPU_FEATURES="" PUBSUB_CLUSTER_CACHE=/opt/pubsub-cache PUBSUB_CLUSTER_DATA=/volume/data
+ENV NUMBA_CPU_NAME=$CPU
+
+FROM base AS arm64
+ARG CPU=generic
+ENV NUMBA_CPU_NAME=$CPU
+
+# BuildKit sets TARGETARCH.
+FROM ${TARGETARCH:-amd64}
+ENV NUMBA_CPU_FEATURES="" PUBSUB_CLUSTER_CACHE=/opt/pubsub-cache PUBSUB_CLUSTER_DATA=/volume/data
 
 COPY . /src
 RUN pip install --no-cache-dir --constraint /src/constraints.txt "/src[http]" \
@@ -13,6 +22,8 @@ RUN pip install --no-cache-dir --constraint /src/constraints.txt "/src[http]" \
 
 USER 10001:10001
 VOLUME /volume
+# So that `backup NAME` writes to the volume.
+WORKDIR /volume
 EXPOSE 8080
 HEALTHCHECK --start-period=120s --timeout=30s CMD ["pubsub-cluster", "status", "--check"]
 CMD ["pubsub-cluster", "start", "--http", "0.0.0.0:8080", "--log-format", "json"]

@@ -12,6 +12,15 @@ spec:
       port: 8080
       targetPort: http
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: pubsub-cluster
+data:
+  cluster.toml: |
+    # 1 GiB. The default, half of the memory limit, does not fit beside a million saved searches.
+    routing_bytes_max = 1_073_741_824
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -43,7 +52,7 @@ spec:
         - name: pubsub-cluster
           image: pubsub-cluster # built from the Dockerfile beside this file
           # Other pods share the node's CPUs, so the workers are not pinned.
-          args: [pubsub-cluster, start, --http, "0.0.0.0:8080", --log-format, json, --no-pin]
+          args: [pubsub-cluster, start, --http, "0.0.0.0:8080", --log-format, json, --no-pin, --config, /etc/pubsub-cluster/cluster.toml]
           ports:
             - name: http
               containerPort: 8080
@@ -74,7 +83,10 @@ spec:
             - { name: data, mountPath: /volume }
             - { name: shm, mountPath: /dev/shm }
             - { name: tmp, mountPath: /tmp }
+            - { name: config, mountPath: /etc/pubsub-cluster }
       volumes:
+        - name: config
+          configMap: { name: pubsub-cluster }
         - name: shm
           emptyDir: { medium: Memory, sizeLimit: 2Gi } # it counts towards the memory limit
         - name: tmp

@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from tests.support.services import COMMAND, started
 ROOT = Path(__file__).parents[2]
 DOCKERFILE = (ROOT / "deploy/Dockerfile").read_text()
 UNIT = (ROOT / "deploy/pubsub-cluster.service").read_text()
-_, STATEFUL_SET = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
+_, CONFIG_MAP, STATEFUL_SET = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
 [CONTAINER] = STATEFUL_SET["spec"]["template"]["spec"]["containers"]
 HEALTH_CHECK, DOCKER_START = map(json.loads, re.findall(r"CMD (\[.*\])", DOCKERFILE))
 PROBES = [CONTAINER[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")]
@@ -40,6 +41,10 @@ def local(command, data_dir):
 def test_the_service_serves_http_and_logs_no_login_link(name, tmp_data_dir, tmp_path):
     (start, probes), log = SERVICES[name], tmp_path / "log"
     env = os.environ | {"PUBSUB_CLUSTER_DATA": str(tmp_data_dir)}
+    [mount] = [one["mountPath"] for one in CONTAINER["volumeMounts"] if one["name"] == "config"]
+    start = [one.replace(mount, str(tmp_path)) for one in start]
+    for file, text in CONFIG_MAP["data"].items():
+        (tmp_path / file).write_text(text)
 
     def run(command):
         return subprocess.run(
@@ -65,3 +70,21 @@ def test_the_image_gets_every_folder_of_the_package():
     assert {f"!{name}" for name in folders} <= set(
         (ROOT / "deploy/Dockerfile.dockerignore").read_text().split()
     )
+
+
+def test_the_manual_uses_the_folders_of_the_deployment_files():
+    manual = (ROOT / "docs/operations/deploy.md").read_text()
+    assert f"{re.search('Environment=(.+)', UNIT)[1]} /opt/alerts/bin/pubsub-cluster precompile" in manual
+    [folder] = set(re.findall(r"(?:backup|restore) /var/lib/([\w-]+)/", manual))
+    assert folder in re.search("StateDirectory=(.+)", UNIT)[1].split()
+    assert "WORKDIR /volume\n" in DOCKERFILE and "--restart unless-stopped" in manual
+
+
+@pytest.mark.heavy
+def test_the_first_process_of_a_container_ends_on_a_sigterm_during_its_imports():
+    code = (
+        "import os, signal; from pubsub_cluster.cli.interrupts import run_interruptibly\n"
+        "os.getpid = lambda: 1; signal.signal(signal.SIGTERM, signal.SIG_IGN)\n"  # as Linux treats PID 1
+        "run_interruptibly(lambda: signal.raise_signal(signal.SIGTERM) or int)"
+    )
+    assert subprocess.run([sys.executable, "-c", code], timeout=60).returncode == 143
