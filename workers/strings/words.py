@@ -19,6 +19,8 @@ from pubsub_cluster.language.strings.words import (
     LETTER,
     MIDDLE_DOTS,
     NUMBER_SEPARATORS,
+    PATTERN_SIGNS,
+    SEPARATOR,
     class_of,
     spaced_words,
 )
@@ -80,6 +82,7 @@ def _joining_classes(compounds: bool) -> U2:
     table[list(map(ord, APOSTROPHES))] = kernels.APOSTROPHE
     table[list(map(ord, NUMBER_SEPARATORS))] = kernels.NUMBER_SEPARATOR
     if compounds:
+        table[list(map(ord, PATTERN_SIGNS))] = SEPARATOR
         table[list(map(ord, HYPHENS))] = kernels.APOSTROPHE  # they join in the same places
         table[list(map(ord, KATAKANA + MIDDLE_DOTS))] |= kernels.IN_NAME
     return frozen(table)

@@ -39,7 +39,7 @@ MIXED_SPELLINGS_MAX = 16
 _STEP_S = 1e-8  # per character of a spelling and of a text, at worst
 _ASCII_WORD = re.compile("[A-Za-z0-9]")
 _MISPLACED_STAR = re.compile(r"(?<![^\s|*_])\*|\*[^\W_]")
-_WORDS = Reading(by_words=True, ignore_accents=True)
+_WORDS = Reading(by_words=True, ignore_accents=True, compounds=True)
 
 
 class WordPattern(NamedTuple):

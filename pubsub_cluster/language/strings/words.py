@@ -23,6 +23,8 @@ APOSTROPHES = "'`\u00b4\u05f3\u2018\u2019\uff07"  # many people type an accent f
 NUMBER_SEPARATORS = ".,\u066b\u066c\uff0e\uff0c"
 MIDDLE_DOTS = "\u00b7\u30fb\uff65"
 HYPHENS = f"{MIDDLE_DOTS}\u05be\u2010\u2011\uff0d-"
+PATTERN_SIGNS = "~|\uff5e\uff5c"
+"""A pattern cannot ask for these symbols, so for ``matches words`` they are separators."""
 KATAKANA = "".join(map(chr, [*range(0x30A1, 0x30FB), 0x30FC, *range(0xFF66, 0xFFA0)]))
 
 GAP = "."
@@ -94,6 +96,7 @@ _JOINING = _ByClass(_TEMPLATES)
 _JOINING.update({ord(char): char for char in _JOINERS})
 _COMPOUNDING = _ByClass(_TEMPLATES)
 _COMPOUNDING.update({ord(char): char for char in _JOINERS + HYPHENS})
+_COMPOUNDING.update({ord(char): " " for char in PATTERN_SIGNS})
 _VISIBLE = _ByClass(("{}",) * IGNORED + ("",))
 
 

@@ -158,3 +158,11 @@ def test_wrong_patterns_are_refused():
     for pattern in ("a b ~1001", "a " * 33 + "~1", "a" * 2_000 + "*"):
         with pytest.raises(LimitError):
             Engine().subscribe(attr("t").matches_words(pattern))
+
+
+@pytest.mark.parametrize("sign", "~|\uff5e\uff5c")
+def test_signs_of_patterns_separate_the_words_of_a_text(sign):
+    assert in_kernel("10 20", f"10{sign}20") and in_kernel("東 京", f"東{sign}京")
+    assert not in_kernel("東京", f"東{sign}京")
+    with pytest.raises(ExpressionError):
+        Engine().subscribe(attr("t").matches_words(f"a {sign} ~1"))
