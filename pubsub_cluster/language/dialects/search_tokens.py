@@ -26,11 +26,12 @@ _WORDS = Reading(by_words=True, ignore_accents=True)
 
 _NARROW = str.maketrans("\uff08\uff09\uff0a\uff5c", "()*|")
 _ESCAPE = re.compile(r'\\([-+&|!(){}\[\]^"~*?:\\/ ])')
-_BOOST = re.compile(r"(?<=\S)\^[\d.]++(?![^\s)])")  # it only ranks
+_BOOST = re.compile(r"\^[\d.]++(?![^~])")  # it only ranks
 # A minus right after a bracket or a quote is a hyphen: (re)-use, "smart"-watch.
 _SIGN = re.compile(rf"\s*+[\[{{]*+(?:(?<![){QUOTES}])([{MINUS}]++|!(?!!))|\+(?=[\w({QUOTES}]))?")
 _BODY = re.compile(
-    rf"[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}](\*?)(?:~(\d*+))?|([()]|\|++|&&|(?:(?!&&)[^\s()|])*)"
+    rf"[\[{{]*+[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}](\*?)(?:\^[\d.]++)?(?:~(\d*+)(?:\.\d++)?)?"
+    rf"|([()]|\|++|&&|(?:AND|OR|NOT)(?=[{QUOTES}])|(?:(?!&&)[^\s()|])*)"
 )
 _NAME = re.compile(rf"([^\s()|{QUOTES}:&]++):\s*+(?=[^)|])")
 _OTHER_FIELD, _NEARNESS = re.compile(FIELD), re.compile(NEARNESS)
@@ -88,7 +89,7 @@ def has_word(phrase: str) -> bool:
 
 def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Token]:
     """Yield the tokens of a text in the full syntax, and add to `doubts`."""
-    text = _BOOST.sub("", _ESCAPE.sub(_unescaped, tidied(text).translate(_NARROW)))
+    text = _ESCAPE.sub(_unescaped, tidied(text).translate(_NARROW))
     names = {name.lower(): name for name in fields} | {name: name for name in fields}
     at = 0
     while at < len(text):
@@ -99,7 +100,7 @@ def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Toke
         if phrase is not None:
             token = Token("term", _pattern(phrase + star, doubts), _distance(distance or "0"))
         else:
-            token = _token(word, bool(before), doubts)
+            token = _token(_BOOST.sub("", word), bool(before), doubts)
         if token.text:
             yield from before if token.kind in ("term", "(") else ()
             yield token
