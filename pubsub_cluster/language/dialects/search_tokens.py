@@ -35,10 +35,10 @@ _BODY = re.compile(
 )
 _NAME = re.compile(rf"([^\s()|{QUOTES}:&]++):\s*+(?=[^)|])")
 _OTHER_FIELD, _NEARNESS = re.compile(FIELD), re.compile(NEARNESS)
-_UNKNOWN = re.compile(r"(?i:pre|onear)/\d+|ADJ\d*|XOR|TO|[<>]=?\d.*|/.+/|~\d+")
+_UNKNOWN = re.compile(r"(?i:pre|onear)/\d+|ADJ\d*|XOR|TO|[<>]=?\d.*|/.+/|[~/]\d+")
 _FUZZY = re.compile(r"([^\d~][^~]*+)~[\d.]*+")  # not the range 10~20
 _INNER_WILDCARD = re.compile(r"(?<=[^\s\d*?])[*?]++[^\W_]\S*+")  # not the size 120*60
-_LEADING_WILDCARD = re.compile(r"(?<!\S)\*++[^\W_]")
+_LEADING_WILDCARD = re.compile(r"(?<!\S)[*?]++[^\W_]")
 _SEPARATOR = re.compile(r"[~|]|(?<![^\s~|*_])\*|\*(?=[^\W_])")
 
 
@@ -48,7 +48,8 @@ class Doubt(enum.Enum):
     FIELD = "is searched for as text, because the search has no such field"
     FUZZY = "finds only this spelling, not similar ones"
     WILDCARD = "has a wildcard that is not at the end of a word. All that follows one in a word is ignored"
-    LEADING_WILDCARD = "is searched for without its first star, because a star can only end a word"
+    LEADING_WILDCARD = "is searched for without its first sign, because a wildcard cannot begin a word"
+    LONE_STAR = "is ignored, because a star needs the beginning of a word"
     OPERATOR = "is not an operator here, and is searched for as text"
     LONE_OPERATOR = "is ignored, because a word is missing beside it"
     BRACKET = "has no partner"
@@ -91,7 +92,7 @@ def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Toke
     """Yield the tokens of a text in the full syntax, and add to `doubts`."""
     text = _ESCAPE.sub(_unescaped, tidied(text).translate(_NARROW))
     names = {name.lower(): name for name in fields} | {name: name for name in fields}
-    at = 0
+    at, follows_not = 0, False
     while at < len(text):
         before, at = _prefixes(text, at, names, doubts)
         body = _BODY.match(text, at)
@@ -104,6 +105,12 @@ def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Toke
         if token.text:
             yield from before if token.kind in ("term", "(") else ()
             yield token
+            follows_not = token.kind == "NOT"
+        elif follows_not and body[0]:  # or NOT would exclude the next term
+            yield from (Token("(", "("), Token(")", ")"))
+            follows_not = False
+        if word == "*" and before and before[-1].kind == "field":
+            doubts.setdefault(Doubt.LONE_STAR, f"{before[-1].text}:*")
 
 
 def _prefixes(text: str, at: int, names: dict[str, str], doubts: Doubts) -> tuple[list[Token], int]:
