@@ -132,10 +132,14 @@ class _Parser:
             [one for one in each if isinstance(one, Words) and "~" not in one.pattern] for each in choices
         ]
         fields = {one.field for term in terms for one in term} - {None}
+        # A field holds for the whole pattern only if some term can be nowhere else.
+        is_one_place = not fields or (
+            len(fields) == 1 and any(all(one.field for one in term) for term in terms)
+        )
         written = ["|".join(["_".join(one.pattern.split()) for one in term]) for term in terms]
         pattern = " ".join([*written, f"~{distance}"])
         is_small = len(terms) <= NEAR_TERMS_MAX and len(pattern) <= WORD_PATTERN_LENGTH_MAX
-        if terms == choices and len(fields) <= 1 and is_small and distance <= NEAR_WORDS_MAX:
+        if terms == choices and is_one_place and is_small and distance <= NEAR_WORDS_MAX:
             return Words(pattern, *fields)
         self._doubts.setdefault(Doubt.DISTANCE, typed)
         return _group("AND", operands)

@@ -118,6 +118,7 @@ def test_only_the_given_fields_can_be_chosen():
         ("NOT title:* bike", "bike", "title:*"),
         ("?ike", "ike", "?ike"),
         ("a /3 b", "a 3 b", "/3"),
+        ("(title:a OR b) W/3 c", "b c", "W/3"),
         ("bike)", "bike", ")"),
         ("(a b) W/1 c", "a b x y c", "W/1"),
         ('"a b"~5000', "b a", "~5000"),
