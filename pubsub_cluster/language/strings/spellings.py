@@ -40,7 +40,8 @@ _DIGITS_AFTER_LETTER = re.compile(rf"(?<=[^\W\d{_SMALL_DIGITS}])[{_SMALL_DIGITS}
 _HYPHEN = re.compile(f"[{HYPHENS}]")
 _HYPHEN_AT_DIGIT = re.compile(rf"(?<=\d)[{HYPHENS}]|[{HYPHENS}](?=\d)")  # 1-2 is not 12
 _LETTER = rf"[^\W\d{_SMALL_DIGITS}]"
-_LETTER_AT_DIGIT = re.compile(rf"(?<=\d)(?={_LETTER})|(?<={_LETTER})(?=\d)")
+_LETTER_OR_MARK = rf"[^\s\d{_SMALL_DIGITS}{APOSTROPHES}{NUMBER_SEPARATORS}]"  # within a joined word
+_LETTER_AT_DIGIT = re.compile(rf"(?<=\d)(?={_LETTER})|(?<={_LETTER_OR_MARK})(?=\d)")
 
 
 def at_hyphens(word: str) -> list[str]:

@@ -39,6 +39,8 @@ MIXED_SPELLINGS_MAX = 16
 _STEP_S = 1e-8  # per character of a spelling and of a text, at worst
 _ASCII_WORD = re.compile("[A-Za-z0-9]")
 _MISPLACED_STAR = re.compile(r"(?<![^\s|*_])\*|\*[^\W_]")
+# A text's "m²" is read as "m2" and never split, so "50m2" must also be looked for as "50 m2".
+_BEFORE_UNIT = re.compile(r"(?<=\d)(?=[^\W\d_]{1,2}[23](?![^\W_]))")
 _WORDS = Reading(by_words=True, ignore_accents=True, compounds=True)
 
 
@@ -91,6 +93,7 @@ def split_pattern(pattern: str) -> tuple[list[list[str]], int]:
 def word_pattern(pattern: str, ignore_case: bool, reading: Reading) -> WordPattern:
     """Return a pattern as it is searched for; raises as `split_pattern` does."""
     terms, distance = split_pattern(pattern)
+    terms = [list(dict.fromkeys([*term, *[_BEFORE_UNIT.sub(" ", one) for one in term]])) for term in terms]
     spelt = ([one for phrase in term for one in _spellings(phrase, reading)] for term in terms)
     distinct = [list(dict.fromkeys(map(fold, term) if ignore_case else term)) for term in spelt]
     return WordPattern(distinct, distance, ignore_case)

@@ -88,6 +88,8 @@ def messages(text, syntax):
         ('a NOT"b c"', "a c b", "a not b c"),
         ('bike -["for parts"]', "bike", "bike for parts"),
         ("bike NOT € red", "red bike", "bike"),
+        ("50m2", "50 m²", "50 m"),
+        ("कक्षा 10", "कक्षा10", "कक्षा100"),
         ("(re)-use", "re-use", "re"),
         ("bike OR () -& -() red", "red bike", "red"),
     ],
