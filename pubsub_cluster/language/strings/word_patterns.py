@@ -26,7 +26,13 @@ from pubsub_cluster.language.strings.reading import (
     reading_of,
 )
 from pubsub_cluster.language.strings.spellings import with_split_thousands
-from pubsub_cluster.language.strings.words import GAP, UNSPACED, class_of, with_optional_gaps
+from pubsub_cluster.language.strings.words import (
+    GAP,
+    OPTIONAL_GAPS_MAX,
+    UNSPACED,
+    class_of,
+    with_optional_gaps,
+)
 from pubsub_cluster.language.values import fold
 
 SKIP = "\0"
@@ -153,7 +159,8 @@ def _spellings(phrase: str, reading: Reading) -> list[str]:
         for word, is_beginning in _words_of(phrase, reading)
     ]
     distinct = [dict.fromkeys(versions) for versions in words]
-    may_mix = math.prod(map(float, map(len, distinct))) <= MIXED_SPELLINGS_MAX
+    gap_count = min(sum(f"{GAP} " in versions for versions in distinct), OPTIONAL_GAPS_MAX)
+    may_mix = math.prod(map(float, map(len, distinct))) * 2**gap_count <= MIXED_SPELLINGS_MAX
     found = [f" {''.join(one)}" for one in (product(*distinct) if may_mix else zip(*words, strict=True))]
     found += list(map(with_split_thousands, found))
     return [each for one in dict.fromkeys(found) if one != " " for each in with_optional_gaps(one)]

@@ -11,7 +11,9 @@ from pubsub_cluster.base.deadline import OutOfTime, Watch
 from pubsub_cluster.language.compiler.normalise import normalise
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.strings.match import compile_operator
+from pubsub_cluster.language.strings.reading import Reading
 from pubsub_cluster.language.strings.stems import LANGUAGES, stem
+from pubsub_cluster.language.strings.word_patterns import word_pattern
 from pubsub_cluster.shm.index.layout import frozen
 from pubsub_cluster.workers.kernels.strings.bits import TextRows
 from pubsub_cluster.workers.strings.search import TextSearch
@@ -166,3 +168,10 @@ def test_signs_of_patterns_separate_the_words_of_a_text(sign):
     assert not in_kernel("東京", f"東{sign}京")
     with pytest.raises(ExpressionError):
         Engine().subscribe(attr("t").matches_words(f"a {sign} ~1"))
+
+
+def test_gaps_count_among_the_ways_to_spell_a_phrase():
+    phrase = "a-b c-d e-f g-h 東 京 大 阪 都"
+    (spellings,) = word_pattern(phrase, True, Reading(by_words=True, compounds=True)).terms
+    assert len(spellings) == 32
+    assert in_kernel(phrase, phrase) and in_kernel(phrase, "ab cd ef gh 東京大阪都")
