@@ -115,7 +115,12 @@ def _without_credentials(definition: Definition) -> Definition:
 
 def write_state(file: PackedWriter, state: ServiceState) -> None:
     """Append the state to a backup."""
-    file.add(COLUMN, np.frombuffer(outbox_format.encode(state), np.uint8))
+    stored = msgspec.to_builtins(state, builtin_types=(bytes,))
+    for _, definition in stored["queues"]:
+        for name in "notify_cleared", "repeat":  # a rollback to 0.2.0 would refuse them even if they are off
+            if not definition["settings"][name]:
+                del definition["settings"][name]
+    file.add(COLUMN, np.frombuffer(outbox_format.encode(stored), np.uint8))
 
 
 def state_in(file: PackedFile) -> ServiceState | None:

@@ -126,6 +126,7 @@ def _picked(body: bytes, versions: Sequence[int]) -> list[Change]:
 def write_groups(file: PackedWriter, groups: Iterable[list[Change]]) -> None:
     """Append groups of changes to a packed file."""
     for number, changes in enumerate(groups):
+        file.has_clear_when |= any(column_of(changes, "clear_when"))
         file.add(f"{_GROUP}{number}", np.frombuffer(encode_changes(changes), np.uint8))
 
 

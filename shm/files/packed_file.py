@@ -34,8 +34,10 @@ from pubsub_cluster.system.fault_points import fault_point
 MAGIC = b"PSCPACK\n"
 END_MAGIC = b"PSCDONE\n"
 PACKED_FORMAT = 1
-CONTENT_VERSIONS = {"backup": 3, "snapshot": 3, "layout": 4, "changes": 3}
+CONTENT_VERSIONS = {"backup": 2, "snapshot": 3, "layout": 4, "changes": 2}
 """By kind; 1 where none is given. Raise one when older code would misread the contents."""
+CLEAR_WHEN_VERSIONS = {"backup": 3, "changes": 3}
+"""Only for files that have a ``clear_when``, so that a rollback can use all others."""
 ALIGN_BYTES = 64
 PART_SUFFIX = ".part"
 STEP_SIZE_BYTES = 1 << 20
@@ -68,6 +70,7 @@ class PackedWriter:
         unique = f".{os.urandom(6).hex()}" if concurrent else ""
         self._part = path.with_name(path.name + unique + PART_SUFFIX)
         self._kind = kind
+        self.has_clear_when = False
         self._sections: list[dict[str, Any]] = []
         self._waiting_bytes = 0  # written since the last synchronisation
         self._file: BinaryIO
@@ -123,7 +126,7 @@ class PackedWriter:
     def finish(self, facts: dict[str, Any]) -> int:
         """Write the table of contents with `facts`, rename the file into place and return its size."""
         start = self._file.tell()
-        version = CONTENT_VERSIONS.get(self._kind, 1)
+        version = (CLEAR_WHEN_VERSIONS if self.has_clear_when else CONTENT_VERSIONS).get(self._kind, 1)
         contents = orjson.dumps(
             {"kind": self._kind, "version": version, "facts": facts, "sections": self._sections}
         )
@@ -272,7 +275,8 @@ def _contents(path: Path, data: memoryview, kind: str) -> dict[str, Any]:
     contents: dict[str, Any] = orjson.loads(bytes(body))
     if contents["kind"] != kind:
         raise _refused(path, "it contains the wrong kind of data", contents["kind"], kind)
-    version, newest = contents.get("version", 1), CONTENT_VERSIONS.get(kind, 1)
+    version = contents.get("version", 1)
+    newest = max(CONTENT_VERSIONS.get(kind, 1), CLEAR_WHEN_VERSIONS.get(kind, 1))
     if version > newest:
         raise _refused(path, "a newer version of pubsub-cluster wrote it", version, newest)
     return contents

@@ -135,6 +135,8 @@ def test_publish_fast_path_skips_long_fields(more: dict[str, object]) -> None:
         "at": None,
         "valid_until": None,
         "unopened": None,
+        "after": None,
+        "ordered": True,
         **whole.header,
     }
     protocol.check_request(whole)

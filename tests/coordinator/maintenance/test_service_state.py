@@ -236,6 +236,16 @@ def test_backups_and_saved_engines_remain_interchangeable(old: Path, new: Path) 
     assert "queues" in restore(new)["not_included"][0] and not queues_of(new)
 
 
+def test_a_backup_has_only_the_new_fields_that_it_needs(old: Path) -> None:
+    assert b"notify_cleared" not in (path := old.parent / "backup").read_bytes()
+    engine = Engine()
+    for clear_when, version in (None, 2), ("a < 0", 3):
+        engine.subscribe("a > 1", clear_when=clear_when)
+        engine.save(path)
+        with opened(path, "backup") as file:
+            assert file.version == version
+
+
 def test_state_of_a_later_release_is_refused(tmp_path: Path) -> None:
     with PackedWriter(tmp_path / "backup", "backup") as writer:
         writer.add(service_state.COLUMN, np.zeros(1, np.uint8))

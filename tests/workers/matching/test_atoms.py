@@ -36,6 +36,7 @@ NUMBERS = (*INTEGERS, *FLOATS)
 POOL = (*BOOLEANS, *NUMBERS, *TEXTS, *ADDRESSES)
 PATTERNS = {
     Operator.WORDS: ("a", "AB", "0.0", "é", "😀"),
+    Operator.WORD_PATTERN: ("a*", "AB", "a b* ~2", "é|K a ~1", "😀"),
     Operator.MATCHES: ("^a", "b$", ".", "[a-c]{2}", "K"),
     Operator.IN_NETWORK: ("10.0.0.0/8", "::/0", "::ffff:0:0/96"),
     Operator.LIKE: ("*", "?", "a*", "*B?", "a\\*\\?\\\\"),
