@@ -237,7 +237,8 @@ def test_backups_and_saved_engines_remain_interchangeable(old: Path, new: Path) 
 
 
 def test_a_backup_has_only_the_new_fields_that_it_needs(old: Path) -> None:
-    assert b"notify_cleared" not in (path := old.parent / "backup").read_bytes()
+    path = old.parent / "backup"
+    assert b"notify_cleared" not in path.read_bytes()
     engine = Engine()
     for clear_when, version in (None, 2), ("a < 0", 3):
         engine.subscribe("a > 1", clear_when=clear_when)
