@@ -103,7 +103,7 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
     if queue.get("digest_at"):  # a cluster of an earlier release has none of these
         shown["digest"] = f"daily at {queue['digest_at']} {queue['time_zone']}"
     if key := queue.get("key"):
-        names = key if isinstance(key, str) else " + ".join(key)
+        names = " + ".join(queue.get("key_parts", [key]))
         shown["key"] = f"{names}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
     if queue.get("cooldown_s"):
         shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"

@@ -152,6 +152,8 @@ def read_settings(given: Any) -> QueueSettings:
         given = {name: value for name, value in given.items() if value is not None}
         if "webhook" in given:
             given = {"on_full": "drop_oldest", "attempts_max": WEBHOOK_ATTEMPTS_DEFAULT, **given}
+        if isinstance(given.get("key"), str):
+            given["key"] = _read_key(given["key"])
         if not re.fullmatch(TIME_OF_DAY, str(given.get("digest_at", "00:00"))):
             raise CallerError(
                 "`digest_at` is not a time of day",
@@ -166,6 +168,25 @@ def read_settings(given: Any) -> QueueSettings:
     if isinstance(settings.key, tuple) and len(settings.key) == 1:  # the same key, so nothing is forgotten
         return msgspec.structs.replace(settings, key=settings.key[0])
     return settings
+
+
+def described_key(key: Key | None) -> dict[str, Any]:
+    """Return ``key`` and ``key_parts`` of a queue's description.
+
+    Released programs expect text in ``key``, and may put it back with the other settings. So a key of
+    several parts is shown as the text of a JSON list, which `read_settings` takes for that list.
+    """
+    if isinstance(key, tuple):
+        return {"key": msgspec.json.encode(key).decode(), "key_parts": list(key)}
+    return {"key": key, "key_parts": [] if key is None else [key]}
+
+
+def _read_key(text: str) -> Key:
+    try:
+        parts = msgspec.json.decode(text, type=tuple[str, ...])
+    except (msgspec.DecodeError, UnicodeError):
+        return text
+    return parts if len(parts) > 1 else text
 
 
 def _check_alerts(settings: QueueSettings) -> None:

@@ -265,3 +265,13 @@ def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> 
     )
     post(http, "nack", receipts=receipts(http), delay_s=60)
     assert [one["state"] for one in http.get("/console/queues").json()["items"]] == ["full", "failing"]
+
+
+@pytest.mark.parametrize("parts", [["id"], ['["id"]'], ["host,disk"], ["host", '`a", "ü`']])
+def test_a_key_is_shown_as_text_that_can_be_put_back(served: Cluster, parts: list[str]) -> None:
+    with tenant_client(served) as http:
+        first = http.put(QUEUE, json={"key": parts})
+        assert isinstance(text := first.json()["key"], str)
+        second = http.put(QUEUE, json={"key": text})
+        assert first.json()["key_parts"] == second.json()["key_parts"] == parts
+        assert first.headers["etag"] == second.headers["etag"]

@@ -1032,7 +1032,9 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | string[] | null;
+            /** @description Several parts are shown as the text of a JSON list. */
+            key: string | null;
+            key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
@@ -1463,7 +1465,9 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | string[] | null;
+            /** @description Several parts are shown as the text of a JSON list. */
+            key: string | null;
+            key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;
@@ -1877,7 +1881,9 @@ export interface components {
             dropped: number;
             failed: number;
             include: ("expr" | "metadata")[];
-            key: string | string[] | null;
+            /** @description Several parts are shown as the text of a JSON list. */
+            key: string | null;
+            key_parts: string[];
             key_ttl_s: number;
             last_error: components["schemas"]["LastError"] | null;
             leased: number;

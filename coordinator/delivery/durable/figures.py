@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_
 from pubsub_cluster.coordinator.delivery.durable.news.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.protocol.queues import described_key
 
 SHOWN_MAX = 100
 _NONE: Counter[str] = Counter()
@@ -32,6 +33,7 @@ def describe(
         "tenant": queue.tenant,
         "name": queue.name,
         **settings,
+        **described_key(queue.defined.settings.key),
         "suspended": queue.defined.suspended,
         "backlog": queue.waiting_count - queue.dead_count,
         "leased": consumed.leases.leased_count,

@@ -100,7 +100,8 @@ class QueueSummary(Struct, kw_only=True):
     digest_s: float
     digest_at: str | None
     time_zone: str
-    key: str | list[str] | None
+    key: Annotated[str | None, Meta(description="Several parts are shown as the text of a JSON list.")]
+    key_parts: list[str]
     key_ttl_s: float
     cooldown_s: float
     repeat: bool

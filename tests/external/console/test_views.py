@@ -245,7 +245,12 @@ def test_a_queue_is_created_edited_and_deleted(page, visit, client, expect, scre
     page.get_by_label("Webhook headers").fill("X-Key: c")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("Saved hook.")).to_be_visible()
-    stored |= {"key": ["host", "disk"], "notify_cleared": True, "repeat": True}
+    stored |= {
+        "key": '["host","disk"]',
+        "key_parts": ["host", "disk"],
+        "notify_cleared": True,
+        "repeat": True,
+    }
     assert client.queue_get("hook") == stored | {"cooldown_s": 60, "consumers": ANY}
 
     page.get_by_role("button", name="Edit").click()

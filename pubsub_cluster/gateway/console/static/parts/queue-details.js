@@ -169,7 +169,7 @@ function factsOf(queue) {
     Digests: queue.digest_at
       ? `Daily at ${queue.digest_at} ${queue.time_zone}`
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
-    Key: queue.key && `${[queue.key].flat().join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
+    Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
     Notifies: queue.notify_cleared && "When matched and when cleared",
     Filtered:

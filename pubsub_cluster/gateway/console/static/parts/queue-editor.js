@@ -23,7 +23,7 @@ export function queueEditor({ stored, tag, onClose }) {
   const lines = (value, placeholder) =>
     element("textarea", { value, placeholder, rows: 2, spellcheck: false });
   const owners = lines(stored?.owners?.join("\n") ?? "", "All, or one on each line");
-  const keyParts = lines([stored?.key ?? []].flat().join("\n"), "None, or one attribute on each line");
+  const keyParts = lines(stored?.key_parts.join("\n") ?? "", "None, or one attribute on each line");
   const switches = Object.keys(SWITCHES).map((value) =>
     element("input", { type: "checkbox", value, checked: stored?.[value] ?? false }),
   );
