@@ -34,7 +34,6 @@ from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.describe import row_expression
-from pubsub_cluster.coordinator.handlers.listen import ListenHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.queues import QueueHandler
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
@@ -282,9 +281,6 @@ class Components:
         self.changes.workers_lag = self.scheduler.lags_behind
         self._compiler = Compiler(self.backend)
         self.changes.compile_with(self._compiler)
-        self.listen_handler = ListenHandler(
-            config=self.config, delivery=self.delivery, durable=self.receivers
-        )
         self.schema_handler = SchemaHandler(
             config=self.config,
             store=self.store,
@@ -331,7 +327,7 @@ class Components:
             "webhooks": self.webhooks.status(),
             "watchdog": self.watchdog.status(),
             "incidents": self.incidents.status(),
-            "notifications_missed": self.listen_handler.missed_count,
+            "notifications_missed": self.delivery.missed,
             "listeners": self.delivery.listeners.count,
             "multicast": {**self.multicast.status(), "forming": self.groups.status()},
             "unmatched_listeners": sum(one.count for one in self.delivery.unmatched.values()),
@@ -371,7 +367,7 @@ class Components:
     def _incident_counts(self) -> dict[str, int]:
         return {
             "notifications_dropped": self.delivery.dropped,
-            "notifications_missed": self.listen_handler.missed_count,
+            "notifications_missed": self.delivery.missed,
             "durable_dropped": self.durable.outbox.dropped.total(),
             "queue_refused": self.durable.refused.total(),
             "not_remembered": sum(one["not_remembered"] for one in self.durable.memory.totals.values()),

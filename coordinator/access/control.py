@@ -15,7 +15,7 @@ from pubsub_cluster.base.errors import AuthenticationError, PubSubError
 from pubsub_cluster.base.tenants import Scope, check_label
 from pubsub_cluster.coordinator.access.accounts import Accounts, is_expired
 from pubsub_cluster.coordinator.access.audit import AuditLog
-from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal, authorise, request_type
+from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Permission, Principal, authorise
 from pubsub_cluster.coordinator.transport.peers import KEY, LOCAL, OPEN_TCP, TOKEN, split_identity
 from pubsub_cluster.protocol.messages import Message, PublishRequest
 
@@ -52,7 +52,7 @@ class AccessControl:
             self.audit.denied(address, "a connection", f"unknown key {public_key.decode()}")
         return is_known
 
-    def check(self, identity: bytes, message: Message | PublishRequest) -> Principal:
+    def check(self, identity: bytes, message: Message | PublishRequest, permission: Permission) -> Principal:
         """Return the sender of a permitted request; raise `AuthenticationError` or `ForbiddenError`."""
         known = self._publishers.get(identity) if type(message) is PublishRequest else None
         if known is not None and time.time() < known[1]:
@@ -63,14 +63,14 @@ class AccessControl:
                 "the credentials are unknown, revoked or expired",
                 remedy="The cluster's owner can issue new ones with `pubsub-cluster account`.",
             )
+        authorise(who, permission)
         if isinstance(message, PublishRequest):
-            authorise(who, message.op)
             if len(self._publishers) >= PUBLISHERS_MAX:
                 self._publishers.clear()
             expires_at = None if who.account is None else self.accounts.by_name[who.account].expires_at
             self._publishers[identity] = who, math.inf if expires_at is None else expires_at
-        elif authorise(who, request := request_type(message.op, message.header)).is_logged:
-            self.audit.action(who.label, request, message.header)
+        elif permission.rule.is_logged:
+            self.audit.action(who.label, permission.request, message.header)
         return who
 
     def denied(self, identity: bytes, request: str, error: PubSubError) -> None:

@@ -1,14 +1,12 @@
-"""Who may send which request. A request without a rule is denied to every account."""
+"""Who sends a request, and the rules that requests declare for their senders."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from pubsub_cluster.base.errors import CallerError, ForbiddenError
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified
 from pubsub_cluster.protocol.access import Role
-from pubsub_cluster.protocol.messages import Op
 
 
 class Principal(NamedTuple):
@@ -48,9 +46,10 @@ class Principal(NamedTuple):
                 "this belongs to another owner", limit=self.scope.owner, remedy="Use that owner's account."
             )
 
-    def to_json(self) -> dict[str, Any]:
-        """Return the reply to `whoami`."""
-        return {"account": self.account, **self.scope._asdict(), "roles": sorted(self.roles)}
+    @property
+    def may_take_records(self) -> bool:
+        """Whether multicast is allowed: a record shows its event and matches to every reader."""
+        return self.account is None and self.scope == DEFAULT_SCOPE
 
 
 LOCAL_OWNER = Principal(is_local_owner=True)
@@ -63,81 +62,33 @@ class Rule(NamedTuple):
     all_owners: bool = False  # not for an account that is bound to one owner
     all_tenants: bool = False  # only for accounts of the default tenant
     is_logged: bool = False
+    is_local: bool = False  # not even on an open TCP port
 
 
-_ANYONE = Rule(frozenset(Role))
-_PUBLISHER = Rule(frozenset({Role.PUBLISHER}))
-_SUBSCRIBER = Rule(frozenset({Role.SUBSCRIBER}))
-_READER = Rule(frozenset({Role.SUBSCRIBER, Role.OPERATOR}))
-_OPERATOR = Rule(frozenset({Role.OPERATOR}), all_owners=True)
-_CLUSTER_VIEW = _OPERATOR._replace(all_tenants=True)
-_CLUSTER_CHANGE = _CLUSTER_VIEW._replace(is_logged=True)
-_NO_ACCOUNT = Rule(frozenset(), is_logged=True)
+class Permission(NamedTuple):
+    """A rule, and what errors and the log call the request that it applies to."""
 
-RULES: dict[str, Rule] = {
-    Op.HELLO: _ANYONE,
-    Op.PING: _ANYONE,
-    Op.WHOAMI: _ANYONE,
-    "schema show": _ANYONE,
-    Op.PUBLISH: _PUBLISHER,
-    Op.SUBSCRIBE: _SUBSCRIBER,
-    Op.UPDATE: _SUBSCRIBER,
-    Op.UNSUBSCRIBE: _SUBSCRIBER,
-    Op.APPLY: _SUBSCRIBER._replace(all_owners=True),
-    Op.SETS: _READER._replace(all_owners=True),
-    Op.LISTEN: _SUBSCRIBER,
-    Op.UNLISTEN: _SUBSCRIBER,
-    Op.ACKNOWLEDGE: _SUBSCRIBER,
-    Op.FORGET: _SUBSCRIBER,
-    Op.QUEUE: _SUBSCRIBER,  # not logged: its settings may have secrets
-    Op.RECEIVE: _SUBSCRIBER,
-    Op.SETTLE: _SUBSCRIBER,
-    **{f"queue {action}": _READER for action in ("get", "list", "dead", "replay", "purge", "resume")},
-    "queue waiting": _READER,
-    "queue skip": _READER._replace(is_logged=True),
-    "queue discard": _READER._replace(is_logged=True),
-    Op.DESCRIBE: _READER,
-    Op.LIST: _READER,
-    Op.STATS: _READER,
-    Op.SAMPLE: _READER,
-    Op.SEARCH: _READER,
-    Op.HISTORY: _OPERATOR,
-    Op.TAIL: _OPERATOR,
-    Op.STATUS: _OPERATOR,
-    "listen all": _SUBSCRIBER._replace(all_owners=True),
-    "listen unmatched": _OPERATOR._replace(is_logged=True),
-    "unlisten unmatched": _OPERATOR,
-    "stats group": _CLUSTER_VIEW,
-    "tune show": _CLUSTER_VIEW,
-    Op.TUNE: _CLUSTER_CHANGE,
-    Op.SCHEMA: _CLUSTER_CHANGE,
-    Op.RESIZE: _CLUSTER_CHANGE,
-    # These name files, reveal every tenant's subscriptions, grant rights or end the service.
-    "tune import_statistics": _NO_ACCOUNT,
-    Op.BACKUP: _NO_ACCOUNT,
-    Op.RESTORE: _NO_ACCOUNT,
-    Op.VERIFY: _NO_ACCOUNT,
-    Op.JOB: _NO_ACCOUNT._replace(is_logged=False),
-    Op.ACCOUNT: _NO_ACCOUNT,
-    Op.STOP: _NO_ACCOUNT,
-    "queue watch": _NO_ACCOUNT._replace(is_logged=False),
-    "queue suspend": _NO_ACCOUNT._replace(is_logged=False),
-}
-_LOCAL_ONLY = (Op.ACCOUNT, "queue watch", "queue suspend")  # not even on an open TCP port
+    request: str
+    rule: Rule
 
 
-def request_type(op: str, header: Mapping[str, Any]) -> str:
-    """Return a request's key in `RULES`: its op, with its variant if that has a rule of its own."""
-    flag = "unmatched" if "unmatched" in header else "all" if "all" in header else None
-    variant = flag or header.get("action", header.get("kind"))
-    return f"{op} {variant}" if isinstance(variant, str) and f"{op} {variant}" in RULES else op
+ANYONE = Rule(frozenset(Role))
+PUBLISHER = Rule(frozenset({Role.PUBLISHER}))
+SUBSCRIBER = Rule(frozenset({Role.SUBSCRIBER}))
+READER = Rule(frozenset({Role.SUBSCRIBER, Role.OPERATOR}))
+OPERATOR = Rule(frozenset({Role.OPERATOR}), all_owners=True)
+CLUSTER_VIEW = OPERATOR._replace(all_tenants=True)
+CLUSTER_CHANGE = CLUSTER_VIEW._replace(is_logged=True)
+NO_ACCOUNT = Rule(frozenset(), is_logged=True)
+"""For requests that name files, reveal every tenant's subscriptions or end the service."""
+LOCAL_ONLY = NO_ACCOUNT._replace(is_local=True)
 
 
-def authorise(who: Principal, request: str) -> Rule:
-    """Return the rule that permits a request type, or raise `ForbiddenError`."""
-    rule = RULES.get(request, _NO_ACCOUNT)
-    if who.is_local_owner or (who.account is None and request not in _LOCAL_ONLY):
-        return rule
+def authorise(who: Principal, permission: Permission) -> None:
+    """Raise `ForbiddenError` unless a sender has a permission."""
+    request, rule = permission
+    if who.is_local_owner or (who.account is None and not rule.is_local):
+        return
     if not rule.roles:
         raise ForbiddenError(
             f"only the cluster's owner may request `{request}`",
@@ -160,4 +111,3 @@ def authorise(who: Principal, request: str) -> Rule:
             seen=who.scope.tenant,
             remedy="Use an operator account of the default tenant.",
         )
-    return rule

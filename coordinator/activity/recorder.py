@@ -10,22 +10,20 @@ import time
 from collections import deque
 from typing import Any, TypeVar
 
-from pubsub_cluster.base.errors import CallerError, ProtocolError, UnknownIdError
-from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.base.errors import CallerError, UnknownIdError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History
 from pubsub_cluster.coordinator.activity.tail import Tail, TailFilter
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.scheduling.worker_pool import PoolManager
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.protocol.messages import query_words
+from pubsub_cluster.protocol.replies import Timeline
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.buffers.results import DIRECTORY_WORDS, directory_of
 
 MARKS_MAX = 1_000
 TAIL_IDLE_S = 5.0
 TAILS_MAX = 8  # different filters of one tenant
-_FILTER_FIELDS = ("text", "id", "owner")
 _Watched = TypeVar("_Watched", History, Tail)
 
 
@@ -90,13 +88,13 @@ class ActivityRecorder:
     def _unexpired(self, watched: dict[str, tuple[_Watched, float]]) -> dict[str, tuple[_Watched, float]]:
         return {key: entry for key, entry in watched.items() if entry[1] > self._now_s()}
 
-    def history(self, tenant: str, since: Any) -> dict[str, Any]:
+    def history(self, tenant: str, since: int) -> Timeline:
         """Return the reply to `history`. Like `status`, it covers the cluster for the default tenant."""
         history, marks, current = self._cluster, list(self._marks), int(self._now_s())
         if tenant != DEFAULT_TENANT:
             history = self._histories[tenant][0] if tenant in self._histories else History(current)
             self._histories[tenant], marks = (history, current + HISTORY_S), []
-        first = min(current, max(_cursor("since", since), history.first_second, current - HISTORY_S))
+        first = min(current, max(since, history.first_second, current - HISTORY_S))
         return {
             "since": first,
             "until": current,
@@ -104,19 +102,20 @@ class ActivityRecorder:
             "marks": [mark for mark in marks if first <= mark["at_s"] < current],
         }
 
-    def tail(self, tenant: str, header: dict[str, Any], registry: Registry) -> dict[str, Any]:
-        """Return the reply to `tail`; raises `CallerError`."""
-        after, selecting = _cursor("after", header.get("after", 0)), _filter(tenant, header, registry)
-        tails, key = self._tails.setdefault(tenant, {}), repr([header.get(name) for name in _FILTER_FIELDS])
+    def tail(
+        self, registry: Registry, tenant: str, after: int, words: tuple[str, ...], id: object, owner: object
+    ) -> list[dict[str, Any]]:
+        """Return the sampled events that pass a filter; raises `CallerError`."""
+        selecting = _filter(registry, tenant, words, id, owner)
+        tails, key = self._tails.setdefault(tenant, {}), repr([words, id, owner])
         tail = tails.pop(key)[0] if key in tails else Tail()
         if len(tails) == TAILS_MAX:
             del tails[next(iter(tails))]
         tails[key], tail.filter = (tail, self._now_s() + TAIL_IDLE_S), selecting
-        return {"events": tail.after(after)}
+        return tail.after(after)
 
 
-def _filter(tenant: str, header: dict[str, Any], registry: Registry) -> TailFilter:
-    text, id, owner = map(header.get, _FILTER_FIELDS)
+def _filter(registry: Registry, tenant: str, words: tuple[str, ...], id: object, owner: object) -> TailFilter:
     handle = number = None
     if id is not None:
         try:
@@ -129,12 +128,4 @@ def _filter(tenant: str, header: dict[str, Any], registry: Registry) -> TailFilt
         number = registry.catalogue.owner_number(name)
         if number is None:
             raise CallerError("no subscription has this owner", seen=owner)
-    return TailFilter(tuple(query_words("" if text is None else text)), handle, number)
-
-
-def _cursor(name: str, value: Any) -> int:
-    if type(value) is not int or not 0 <= value <= INT64_MAX:
-        raise ProtocolError(
-            f"`{name}` must be 0 or a time from a previous reply", seen=value, limit=INT64_MAX
-        )
-    return value
+    return TailFilter(words, handle, number)

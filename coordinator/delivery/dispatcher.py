@@ -35,6 +35,7 @@ from pubsub_cluster.coordinator.notifications.pushes import Runs, Source, stream
 from pubsub_cluster.coordinator.notifications.unmatched_events import UnmatchedNotifier
 from pubsub_cluster.protocol.messages import Buffer, bulk_frames, notify_frames
 from pubsub_cluster.protocol.pushes import Push, columns_of, encode_push
+from pubsub_cluster.protocol.replies import Listening
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 KEEP_ALIVE_S = 30.0
@@ -58,6 +59,8 @@ class Dispatcher:
     ----------
     sent, dropped : int
         Notifications since the start.
+    missed : int
+        Those that listeners have reported as lost, wherever that happened.
     unmatched : dict of str to UnmatchedNotifier
         Listeners for unmatched events, by tenant.
     """
@@ -72,6 +75,7 @@ class Dispatcher:
         self.unmatched: dict[str, UnmatchedNotifier] = {}
         self.sent = 0
         self.dropped = 0
+        self.missed = 0
         self._now_s = self._swept_at_s = 0.0
 
     @property
@@ -86,7 +90,7 @@ class Dispatcher:
         now_s: float = 0.0,
         takes_records: bool = False,
         takes_bulk: bool = False,
-    ) -> dict[str, Any]:
+    ) -> Listening:
         """Let a connection listen for an owner or a stream; return the fields of the reply.
 
         Raises

@@ -1,4 +1,4 @@
-"""Request handlers, one module per kind of request.
+"""The work behind requests that is too long for their declarations in `coordinator.requests`.
 
 Start with `publish`.
 """

@@ -14,7 +14,6 @@ import orjson
 
 from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import LimitError, ProtocolError, PubSubError, StoreError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE, Scope, qualified, unqualified
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER, Principal
 from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
@@ -25,6 +24,7 @@ from pubsub_cluster.protocol.messages import (
     LISTED_MAX,
     LISTED_SIZE_BYTES_MAX,
 )
+from pubsub_cluster.protocol.replies import Listed
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.shm.catalogue.expiry import expired_among
@@ -39,7 +39,7 @@ LOG_ROWS_PER_PAGE_MAX = 64
 def describe(
     registry: Registry,
     store: ChangeLog,
-    ids: Any,
+    ids: list[Any],
     with_expressions: bool = False,
     who: Principal = LOCAL_OWNER,
 ) -> list[dict[str, Any]]:
@@ -48,10 +48,8 @@ def describe(
     Raises
     ------
     ProtocolError
-        `ids` is not a list or is too long.
+        `ids` is too long.
     """
-    if not isinstance(ids, list):
-        raise ProtocolError("`ids` must be a list of strings", seen=type(ids).__name__)
     limit = DESCRIBED_EXPRESSIONS_MAX if with_expressions else DESCRIBED_IDS_MAX
     if len(ids) > limit:
         raise ProtocolError("too many ids in one request", seen=len(ids), limit=limit)
@@ -107,11 +105,11 @@ def _refused(error: PubSubError) -> dict[str, Any]:
 def list_page(
     registry: Registry,
     store: ChangeLog,
-    after: Any,
+    after: int | None,
     scope: Scope = DEFAULT_SCOPE,
-    limit: Any = None,
+    limit: int | None = None,
     expired_by_us: int | None = None,
-) -> dict[str, Any]:
+) -> Listed:
     """Return a page of live subscriptions in handle order, and the next cursor.
 
     Parameters
@@ -123,19 +121,10 @@ def list_page(
 
     Raises
     ------
-    ProtocolError
-        The cursor or the limit is invalid.
     StoreError
         An expression cannot be read.
     """
-    first = 0 if after is None else after
-    if type(first) is not int or not 0 <= first <= INT64_MAX:
-        raise ProtocolError(
-            "`after` must be the `next` value of a previous page", seen=after, limit=INT64_MAX
-        )
-    limit = LISTED_MAX if limit is None else limit
-    if type(limit) is not int or not 1 <= limit <= LISTED_MAX:
-        raise ProtocolError("`limit` must be an integer in range", seen=limit, limit=f"1 to {LISTED_MAX}")
+    first, limit = after or 0, limit or LISTED_MAX
     version, handle = registry.version, registry.catalogue.columns.handle
     rows, following = rows_from(registry, first, scope)
     if expired_by_us is not None:

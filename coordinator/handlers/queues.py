@@ -1,4 +1,4 @@
-"""Requests about named queues: ``queue``, ``receive`` and ``settle``."""
+"""The actions of the ``queue`` request."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ from pubsub_cluster.base.errors import (
     CallerError,
     ForbiddenError,
     PreconditionError,
-    ProtocolError,
     PubSubError,
     StoreError,
     UnknownQueueError,
@@ -37,29 +36,25 @@ from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
-from pubsub_cluster.coordinator.transport.command_replies import KEPT_S, READING_ACTIONS
+from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.names import check_name
-from pubsub_cluster.protocol.messages import Buffer, Message, Op
+from pubsub_cluster.protocol.messages import Buffer, Message
 from pubsub_cluster.protocol.queues import (
     ERROR_LENGTH_MAX,
-    DeadLetters,
+    READING_ACTIONS,
+    SEARCHES,
+    QueueAction,
     QueueSettings,
-    Receive,
-    Settle,
+    SearchAction,
     Waiting,
     Webhook,
     new_webhook_secret,
-    read_fields,
     read_settings,
 )
+from pubsub_cluster.protocol.replies import QueueReply
 from pubsub_cluster.system.log_setup import event
 
-SEARCHES = ("waiting", "skip", "discard")
-ACTIONS = (
-    "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch", *SEARCHES,
-)  # fmt: skip
 LISTED_MAX = 500
 PREVIOUS_SECRET_S = 86_400.0
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -68,7 +63,7 @@ Respond = Callable[[dict[str, Any], StoreError | None], None]
 
 @dataclass(kw_only=True, eq=False, repr=False)
 class QueueHandler:
-    """Checks who may use which queue, manages queues, and passes consumers' requests on."""
+    """Checks who may use which queue, and manages queues."""
 
     durable: DurableService
     feed: WebhookFeed
@@ -78,63 +73,57 @@ class QueueHandler:
     check_webhook: Callable[[Webhook], None]  # raises `CallerError`
     _changing: set[tuple[str, str]] = field(default_factory=set)  # tenants and names with a write in progress
 
-    def answer(self, identity: bytes, message: Message, op: Op, who: Principal, now_s: float) -> Reply | None:
+    def answer(
+        self,
+        identity: bytes,
+        message: Message,
+        who: Principal,
+        asked: QueueAction,
+        page: Waiting,
+        now_s: float,
+    ) -> QueueReply | None:
         """Return the reply, or None if it is sent separately."""
-        header, consumers = message.header, self.durable.consumers
-        scope = _scope(header, who)
-        if op is Op.RECEIVE:
-            options = read_fields(header, Receive, "options of `receive`")
-            consumers.receive(self._find(header, scope), identity, message.request, options, now_s)
-            return None
-        if op is Op.SETTLE:
-            fields = read_fields(header, Settle, "receipts or options")
-            counts = consumers.settle(queue := self._find(header, scope), fields, now_s)
-            if consumers.of(queue).take_found_empty():  # these owners may have more
-                self.feed.touch(queue)
-            return Reply(counts)
-        action = header["action"]
-        if action not in ACTIONS:
-            raise ProtocolError("no such action for queues", seen=action, limit=list(ACTIONS))
+        action, scope, consumers = asked.action, who.scope, self.durable.consumers
         digest = ""
         if action not in READING_ACTIONS:
-            digest = digest_of(self.accounts.name_of(who), scope.tenant, header)
-            if (first := self._first_reply(header, scope, digest)) is not None:
+            digest = digest_of(self.accounts.name_of(who), scope.tenant, message.header)
+            if (first := self._first_reply(asked, scope, digest)) is not None:
                 self.reply(identity, first.frames(message.request))
                 return None
         if action in SEARCHES:
-            self._search(identity, message, self._find(header, scope), digest, now_s)
+            self._search(identity, message, self.find(asked.name, scope), action, page, digest, now_s)
             return None
-        if unused := sorted(header.keys() & {"owner", "all_owners", "through"}):  # `purge` would take all
-            raise ProtocolError(f"`{action}` has no field `{unused[0]}`", remedy="Omit it.")
-        page = read_fields(header, DeadLetters, f"options of `{action}`")
         result: dict[str, Any] | None = None
         match action:
             case "get":
-                result = describe(self.durable, queue := self._find(header, scope), now_s, with_owners=True)
-                return Reply({"result": result, "tag": _tag(queue)})
+                result = describe(
+                    self.durable, queue := self.find(asked.name, scope), now_s, with_owners=True
+                )
+                return {"result": result, "tag": _tag(queue)}
             case "check":
-                result = {"change": self._change_by_put(header, scope)}
+                result = {"change": self._change_by_put(asked, scope)}
             case "list":
                 result = self._list(scope, page.after, now_s)
             case "dead":
-                consumers.dead_letters(self._find(header, scope), identity, message.request, page)
+                consumers.dead_letters(self.find(asked.name, scope), identity, message.request, page)
             case "replay" | "purge":
-                leases = consumers.of(queue := self._find(header, scope)).leases
+                leases = consumers.of(queue := self.find(asked.name, scope)).leases
                 count = (leases.replay if action == "replay" else leases.purge)(page.sequences)
                 self._wake(queue)
                 self._answer_when_stored(identity, message, Command(digest, {"count": count}))
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
-                result = self._change(identity, message, scope, self.accounts.name_of(who), digest)
-        return None if result is None else Reply({"result": result})
+                result = self._change(identity, message, asked, scope, self.accounts.name_of(who), digest)
+        return None if result is None else {"result": result}
 
     def tick(self) -> None:
         """Store the suspensions of revoked accounts' webhooks."""
         self.accounts.store(self._changing)
 
-    def _find(self, header: dict[str, Any], scope: Scope) -> Queue:
-        name = check_label(header.get("name"), "queue")
+    def find(self, given: object, scope: Scope) -> Queue:
+        """Return the queue of a name, if the scope may use it; raises `CallerError`."""
+        name = check_label(given, "queue")
         queue = self.durable.outbox.queues.named(scope.tenant, name)
         if queue is None or not queue.is_open:
             raise _unknown(name)
@@ -144,12 +133,12 @@ class QueueHandler:
             )
         return queue
 
-    def _change_by_put(self, header: dict[str, Any], scope: Scope) -> str | None:
+    def _change_by_put(self, asked: QueueAction, scope: Scope) -> str | None:
         """Validate a ``put``, and return what it would do to the queue."""
-        settings = self._settings(header, scope)
-        if self.durable.outbox.queues.named(scope.tenant, check_label(header.get("name"), "queue")) is None:
+        settings = self._settings(asked, scope)
+        if self.durable.outbox.queues.named(scope.tenant, check_label(asked.name, "queue")) is None:
             return "added"
-        return None if settings == self._find(header, scope).defined.settings else "changed"
+        return None if settings == self.find(asked.name, scope).defined.settings else "changed"
 
     def _list(self, scope: Scope, after: int, now_s: float) -> dict[str, Any]:
         queues = self.durable.outbox.queues.of_tenant(scope.tenant)
@@ -158,12 +147,18 @@ class QueueHandler:
         following = page[-1].number if len(page) == LISTED_MAX else None
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
 
-    def _search(self, identity: bytes, message: Message, queue: Queue, digest: str, now_s: float) -> None:
+    def _search(
+        self,
+        identity: bytes,
+        message: Message,
+        queue: Queue,
+        action: SearchAction,
+        options: Waiting,
+        digest: str,
+        now_s: float,
+    ) -> None:
         """List, skip or discard waiting notifications. A change is answered once it is stored."""
-        action, durable = message.header["action"], self.durable
-        options = _search_options(message.header)
-
-        respond = partial(self._respond, identity, message)
+        durable, respond = self.durable, partial(self._respond, identity, message)
 
         def done(search: Search, error: StoreError | None) -> None:
             if queue not in durable.outbox.queues:
@@ -201,15 +196,14 @@ class QueueHandler:
         self.durable.after_checkpoint(partial(self._respond, identity, message, command.result))
 
     def _change(
-        self, identity: bytes, message: Message, scope: Scope, account: str, digest: str
+        self, identity: bytes, message: Message, asked: QueueAction, scope: Scope, account: str, digest: str
     ) -> dict[str, Any] | None:
-        header = message.header
-        action, key = header["action"], (scope.tenant, check_label(header.get("name"), "queue"))
+        action, key = asked.action, (scope.tenant, check_label(asked.name, "queue"))
         if key in self._changing:
             raise _being_changed()
         named = self.durable.outbox.queues.named
-        if "if_tag" in header and header["if_tag"] != _tag(
-            None if named(*key) is None else self._find(header, scope)
+        if asked.if_tag is not msgspec.UNSET and asked.if_tag != _tag(
+            None if named(*key) is None else self.find(asked.name, scope)
         ):
             raise _changed_by_another(key[1])
 
@@ -232,25 +226,25 @@ class QueueHandler:
             if scope.owner is not None:
                 outbox, owner = self.durable.outbox, qualified(scope.tenant, scope.owner)
                 outbox.bounds.check_owner_share(outbox.queues, owner, is_named=True)
-            self._create(*key, self._settings(header, scope), partial(signed, None), respond)
+            self._create(*key, self._settings(asked, scope), partial(signed, None), respond)
         elif action == "delete":
-            self._delete(self._find(header, scope), digest, respond)
+            self._delete(self.find(asked.name, scope), digest, respond)
         else:
-            queue = self._find(header, scope)
-            if header.get("version", queue.version) != queue.version:  # a late answer of a replaced URL
-                raise CallerError("the queue has changed", seen=header["version"], limit=queue.version)
-            changed = self._redefined(queue.defined, header, scope, account)
+            queue = self.find(asked.name, scope)
+            if asked.version not in (msgspec.UNSET, queue.version):  # a late answer of a replaced URL
+                raise CallerError("the queue has changed", seen=asked.version, limit=queue.version)
+            changed = self._redefined(queue.defined, asked, scope, account)
             self._redefine(queue, signed(queue.defined, changed), action, respond)
         self._changing.add(key)
         return None
 
-    def _first_reply(self, header: dict[str, Any], scope: Scope, digest: str) -> Reply | None:
+    def _first_reply(self, asked: QueueAction, scope: Scope, digest: str) -> Reply | None:
         """Return the reply to a command that was carried out before a restart; None for a new one."""
-        action, result = header["action"], self.durable.earlier_result(digest)
+        action, result = asked.action, self.durable.earlier_result(digest)
         if action not in ("put", "rotate"):
             tag = {"tag": _tag(None)} if action == "delete" else {}
             return None if result is None else Reply({"result": result, **tag})
-        name = check_label(header.get("name"), "queue")
+        name = check_label(asked.name, "queue")
         queue = self.durable.outbox.queues.named(scope.tenant, name)
         last = None if queue is None else queue.defined.last_command
         if last is not None and last.digest == digest and abs(time.time() - last.at) <= KEPT_S:
@@ -266,8 +260,8 @@ class QueueHandler:
             result["secret"] = queue.defined.secret
         return Reply({"result": result, "tag": _tag(queue)})
 
-    def _settings(self, header: dict[str, Any], scope: Scope) -> QueueSettings:
-        given = header.get("settings", {})
+    def _settings(self, asked: QueueAction, scope: Scope) -> QueueSettings:
+        given = asked.settings
         if scope.owner is not None and isinstance(given, dict):
             own = {"owners": [scope.owner], "owner_prefix": None, "on_full": "drop_oldest"}
             for name, value in own.items():
@@ -285,12 +279,10 @@ class QueueHandler:
             self.check_webhook(settings.webhook)
         return settings
 
-    def _redefined(
-        self, before: Definition, header: dict[str, Any], scope: Scope, account: str
-    ) -> Definition:
-        match header["action"]:
+    def _redefined(self, before: Definition, asked: QueueAction, scope: Scope, account: str) -> Definition:
+        match asked.action:
             case "put":
-                settings = self._settings(header, scope)
+                settings = self._settings(asked, scope)
                 sole_owner = before.sole_owner if settings.owners == before.settings.owners else None
                 kept = replace(before, settings=settings, suspended=None, sole_owner=sole_owner)
                 kept = replace(kept, key_changes=before.key_changes + (settings.key != before.settings.key))
@@ -305,12 +297,12 @@ class QueueHandler:
                     else replace(kept, secret=new_webhook_secret())
                 )
             case "resume":
-                _check_credentials(before, header["name"])
+                _check_credentials(before, asked.name)
                 return replace(before, suspended=None)
             case "suspend":
-                return replace(before, suspended=str(header.get("error") or "suspended")[:ERROR_LENGTH_MAX])
+                return replace(before, suspended=str(asked.error or "suspended")[:ERROR_LENGTH_MAX])
         if before.settings.webhook is None:
-            raise CallerError("the queue has no webhook, and so no secret", seen=header["name"])
+            raise CallerError("the queue has no webhook, and so no secret", seen=asked.name)
         until = time.time() + PREVIOUS_SECRET_S if before.secret else 0.0
         return replace(
             before, secret=new_webhook_secret(), previous_secret=before.secret, previous_until=until
@@ -372,15 +364,7 @@ class QueueHandler:
         self.durable.delete(queue, done, Command(digest, {"deleted": True}))
 
 
-def _scope(header: dict[str, Any], who: Principal) -> Scope:
-    if "tenant" not in header:
-        return who.scope
-    if not who.is_local_owner:
-        raise ForbiddenError("only the cluster's owner may name a tenant", remedy="Omit `tenant`.")
-    return Scope(check_label(header["tenant"], "tenant"))
-
-
-def _check_credentials(definition: Definition, name: str) -> None:
+def _check_credentials(definition: Definition, name: object) -> None:
     """Refuse to resume a restored webhook whose every request the target would reject."""
     if definition.suspended != NO_SECRET or (webhook := definition.settings.webhook) is None:
         return
@@ -390,26 +374,6 @@ def _check_credentials(definition: Definition, name: str) -> None:
     if definition.secret is None:
         remedy = "Rotate its secret and give the new one to the target, then resume it."
         raise CallerError("the webhook was restored without its secret", seen=name, remedy=remedy)
-
-
-def _search_options(header: dict[str, Any]) -> Waiting:
-    """Read a search's options. A missing one must never widen what is skipped or discarded."""
-    action = header["action"]
-    if header.get("owner") == "":
-        raise CallerError("the owner is empty", remedy="Give an owner's name.")
-    options = read_fields(header, Waiting, f"options of `{action}`")
-    if action == "discard":
-        if (options.owner is not None) == options.all_owners or options.sequences is not None:
-            raise CallerError(
-                "`discard` needs either `owner` or `all_owners`",
-                remedy="Give one of them. To remove single notifications, skip them.",
-            )
-        return options
-    if action == "skip" and options.sequences is None:
-        raise CallerError(
-            "`skip` needs `sequences`", remedy="Take them from the list of waiting notifications."
-        )
-    return replace(options, all_owners=False)
 
 
 def _is_visible(queue: Queue, scope: Scope) -> bool:

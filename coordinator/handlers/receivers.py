@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
+from pubsub_cluster.protocol.replies import Forgotten, Listening
 
 SHOWN_MAX = 100
 
@@ -51,7 +52,7 @@ class ReceiverHandler:
         window: Any,
         takes_bulk: bool = False,
         is_bound: bool = False,
-    ) -> dict[str, Any] | None:
+    ) -> Listening | None:
         """Attach a connection to a receiver; return the reply, or None if it is deferred.
 
         `is_bound` says that the sender's account is bound to the owner.
@@ -86,13 +87,13 @@ class ReceiverHandler:
 
     def forget(
         self, identity: bytes, request: str, owner: str, name: str, digest: str | None = None
-    ) -> dict[str, Any] | None:
+    ) -> Forgotten | None:
         """Remove a receiver and its notifications; return the reply, or None if it is deferred.
 
         With a `digest`, the request is recognised after a restart.
         """
         if digest is not None and (first := self._durable.earlier_result(digest)) is not None:
-            return first
+            return {"forgotten": first["forgotten"]}
         receiver = self._queues.find(owner, name)
         if receiver is None or not receiver.is_open:
             return {"forgotten": False}
@@ -146,10 +147,10 @@ class ReceiverHandler:
         if receiver is not None:
             self._on_owner(owner, True)
         for identity, request, window, takes_bulk in self._asking.pop((owner, name)):
-            fields = {} if receiver is None else self._connected(receiver, identity, window, takes_bulk)
-            self._reply(identity, Reply(fields, error=error).frames(request))
+            fields = None if receiver is None else self._connected(receiver, identity, window, takes_bulk)
+            self._reply(identity, Reply(fields or {}, error=error).frames(request))
 
-    def _connected(self, receiver: Queue, identity: bytes, window: int, takes_bulk: bool) -> dict[str, Any]:
+    def _connected(self, receiver: Queue, identity: bytes, window: int, takes_bulk: bool) -> Listening:
         # After a reconnect, the request on the closed connection may be read later than its repetition.
         if receiver.identity in (None, identity) or not self._sender.is_gone(receiver, identity):
             before = self._queues.connect(receiver, identity, window)
@@ -157,8 +158,13 @@ class ReceiverHandler:
             if before is not None:
                 self._sender.end(receiver, before, "taken_over")
         self._sender.wake(receiver)
-        names = {"owner": unqualified(receiver.owner), "durable": receiver.name}
-        return {**names, "number": receiver.number, "sequence": receiver.acked + 1, "last": receiver.kept}
+        return {
+            "owner": unqualified(receiver.owner),
+            "durable": receiver.name,
+            "number": receiver.number,
+            "sequence": receiver.acked + 1,
+            "last": receiver.kept,
+        }
 
     def status(self, tenant: str | None = None) -> dict[str, Any]:
         """Return the status of one tenant or of all, listing the largest backlogs first.

@@ -1,4 +1,4 @@
-"""The `schema` request: show or extend the schema of a running cluster.
+"""Extends the schema of a running cluster.
 
 An extension neither changes the meaning of a stored subscription nor invalidates past events, so it needs no
 rebuild. It is persisted and then sent to every component. Processes handle messages in order, so any batch
@@ -8,11 +8,9 @@ accepted after the reply is validated against the new schema.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 import orjson
 
-from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.retained import RetainedService
@@ -20,12 +18,10 @@ from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, SendWor
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.transport.backend import Backend
-from pubsub_cluster.language.schema.extensions import RULES, extended
+from pubsub_cluster.language.schema.extensions import extended
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.tuner import messages as tuner_wire
 from pubsub_cluster.workers import messages as worker_wire
-
-SHOW = "show"
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -41,34 +37,24 @@ class SchemaHandler:
     scheduler: Scheduler
     carry_out: CarryOut
 
-    def answer(self, header: dict[str, Any]) -> dict[str, Any]:
-        """Show or extend the schema; return the resulting schema.
+    def extend(self, action: str, definition: object) -> None:
+        """Apply one of the `RULES` of `language.schema.extensions`.
 
         Raises
         ------
-        ProtocolError
-            The action is unknown, or `definition` is missing or unexpected.
         SchemaConflictError, LimitError, CallerError
             The rule cannot be applied; nothing is changed.
         StoreError
             The schema cannot be saved; nothing is changed.
         """
-        action = header["action"]
-        if action not in (SHOW, *RULES):
-            raise ProtocolError("unknown schema action", seen=action, limit=[SHOW, *RULES])
-        if ("definition" in header) is (action == SHOW):
-            needs = "takes no" if action == SHOW else "needs a"
-            raise ProtocolError(f"`{action}` {needs} `definition`", seen=sorted(header))
-        if action != SHOW:
-            schema = extended(self.registry.schema, action, header["definition"], self.config.limits)
-            self.store.keep_schema(orjson.dumps(schema.to_json()).decode())
-            self.registry.take_schema(schema)
-            self.groups.take_schema(schema)
-            self.retained.take_schema(schema)
-            changed = schema.to_json()
-            self.backend.send_tuner(tuner_wire.SchemaExtended(changed))
-            message = worker_wire.SchemaExtended(changed)
-            self.carry_out(
-                [SendWorker(idx, message) for idx, one in self.scheduler.workers.items() if one.greeted]
-            )
-        return {"schema": self.registry.schema.to_json()}
+        schema = extended(self.registry.schema, action, definition, self.config.limits)
+        self.store.keep_schema(orjson.dumps(schema.to_json()).decode())
+        self.registry.take_schema(schema)
+        self.groups.take_schema(schema)
+        self.retained.take_schema(schema)
+        changed = schema.to_json()
+        self.backend.send_tuner(tuner_wire.SchemaExtended(changed))
+        message = worker_wire.SchemaExtended(changed)
+        self.carry_out(
+            [SendWorker(idx, message) for idx, one in self.scheduler.workers.items() if one.greeted]
+        )

@@ -13,12 +13,11 @@ from typing import Any
 import msgspec
 import orjson
 
-from pubsub_cluster.base.errors import ProtocolError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import Scope, unqualified
 from pubsub_cluster.coordinator.handlers.describe import written_expression
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
-from pubsub_cluster.protocol.messages import LISTED_MAX, LISTED_SIZE_BYTES_MAX, query_words
+from pubsub_cluster.protocol.messages import LISTED_SIZE_BYTES_MAX
+from pubsub_cluster.protocol.replies import Found
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -29,17 +28,10 @@ STEP_S = 0.005
 """No further read starts after this much CPU time."""
 
 
-def search(registry: Registry, store: ChangeLog, header: dict[str, Any], scope: Scope) -> dict[str, Any]:
-    """Return the next subscriptions, in handle order, that contain every word of ``text``.
-
-    Raises
-    ------
-    ProtocolError
-        A field is invalid.
-    """
-    words = query_words(header["text"])
-    first = _integer("after", header.get("after", 0), 0, INT64_MAX)
-    limit = _integer("limit", header.get("limit", LISTED_MAX), 1, LISTED_MAX)
+def search(
+    registry: Registry, store: ChangeLog, words: list[str], first: int, limit: int, scope: Scope
+) -> Found:
+    """Return the next subscriptions, from the handle `first` on, that contain all `words`."""
     handle = registry.catalogue.columns.handle[: registry.catalogue.counts().rows]
     if not registry.by_handle.follow(handle):
         return {"items": [], "next": first, "scanned": 0}
@@ -79,9 +71,3 @@ def _searchable(expression: bytes) -> str:
     if b"\\u" in expression:  # some clients escape all non-ASCII text
         expression = msgspec.json.encode(msgspec.json.decode(expression))
     return expression.decode()
-
-
-def _integer(name: str, value: Any, least: int, most: int) -> int:
-    if type(value) is not int or not least <= value <= most:
-        raise ProtocolError(f"`{name}` must be an integer in range", seen=value, limit=f"{least} to {most}")
-    return value

@@ -8,18 +8,18 @@ import orjson
 
 from pubsub_cluster.base.tenants import check_label, qualified, tenant_of, unqualified
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.coordinator.transport.reply_cache import Reply
+from pubsub_cluster.protocol.replies import Result
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.files.details import Members
 
 SLICED_ATTEMPTS = 2
 
 
-def sets(registry: Registry, name: Any, tenant: str) -> Steps[Reply]:
+def sets(registry: Registry, name: Any, tenant: str) -> Steps[Result[Any]]:
     """Return the size of each set by name or, with a `name`, the digests of its members by id."""
     if name is None:
         mine = sorted(key for key in registry.sets if tenant_of(key) == tenant)
-        return Reply({"result": {unqualified(key): len(registry.sets[key].digests) for key in mine}})
+        return {"result": {unqualified(key): len(registry.sets[key].digests) for key in mine}}
     key, attempt = qualified(tenant, check_label(name, "set")), 0
     while True:
         members, attempt = registry.sets.get(key, Members()), attempt + 1
@@ -34,4 +34,4 @@ def sets(registry: Registry, name: Any, tenant: str) -> Steps[Reply]:
         else:
             text = b"".join([b"{", *encoded[1:], b"}"])
             yield None
-            return Reply({"result": orjson.Fragment(text)})
+            return {"result": orjson.Fragment(text)}

@@ -8,14 +8,13 @@ from typing import Any
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.errors import ProtocolError, UnknownIdError
+from pubsub_cluster.base.errors import UnknownIdError
 from pubsub_cluster.base.tenants import Scope, qualified, tenant_of, unqualified
-from pubsub_cluster.coordinator.access.scoped_changes import unqualify_results
 from pubsub_cluster.coordinator.handlers.describe import rows_from
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.protocol.messages import COUNTED_ITEMS, COUNTED_ITEMS_MAX, STATS_KINDS
+from pubsub_cluster.protocol.replies import OwnerStats, SubscriptionStats
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -23,30 +22,15 @@ MICROSECONDS = 1_000_000
 
 
 def stats(
-    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, header: dict[str, Any], scope: Scope
-) -> Steps[list[dict[str, Any]]]:
-    """Return the counters of the named, or the top, subscriptions, owners or groups.
-
-    Raises
-    ------
-    ProtocolError
-        `kind`, `names` or `top` is invalid.
-    """
-    kind, names, top = header["kind"], header.get("names"), header.get("top", COUNTED_ITEMS)
-    if kind not in STATS_KINDS:
-        raise ProtocolError("unknown kind of counters", seen=kind, limit=list(STATS_KINDS))
-    if type(top) is not int or not 0 < top <= COUNTED_ITEMS_MAX:
-        raise ProtocolError(
-            "`top` must be an integer in the allowed range", seen=top, limit=COUNTED_ITEMS_MAX
-        )
-    if names is not None and not (isinstance(names, list) and len(names) <= COUNTED_ITEMS_MAX):
-        raise ProtocolError(
-            "`names` must be a list within the length limit", seen=names, limit=COUNTED_ITEMS_MAX
-        )
-    named_by = int if kind == "group" else str
-    if names is not None and any(type(name) is not named_by for name in names):
-        what = "numbers" if kind == "group" else "strings"
-        raise ProtocolError(f"{kind} names must be {what}", seen=names)
+    registry: Registry,
+    matched: MatchCounters,
+    sent: DeliveryCounters,
+    scope: Scope,
+    kind: str,
+    names: list[Any] | None,
+    top: int,
+) -> Steps[list[SubscriptionStats] | list[OwnerStats] | list[dict[str, Any]]]:
+    """Return the counters of the named, or the top, subscriptions, owners or groups."""
     if kind == "group":
         return _groups(sent, names, top)
     if names is not None:
@@ -54,24 +38,24 @@ def stats(
     if kind == "subscription":
         if names is None:
             names = yield from _most_matched(registry, matched, top, scope)
-        items = _subscriptions(registry, matched, names)
-    else:
-        items = []
-        for name in sent.most(top, scope.has_owner) if names is None else filter(scope.has_owner, names):
-            items.append((yield from _owner(registry, matched, name)) | sent.of(name)._asdict())
-    items = [item for item in items if scope.has_owner(item["owner"])]
-    unqualify_results(items)
-    return items
+        return _subscriptions(registry, matched, names, scope)
+    owners = []
+    for name in sent.most(top, scope.has_owner) if names is None else filter(scope.has_owner, names):
+        owners.append((yield from _owner(registry, matched, sent, name)))
+    return owners
 
 
-def _subscriptions(registry: Registry, matched: MatchCounters, names: list[Any]) -> list[dict[str, Any]]:
+def _subscriptions(
+    registry: Registry, matched: MatchCounters, names: list[str], scope: Scope
+) -> list[SubscriptionStats]:
     found = []
     for name in names:
         try:
             text, _, live = registry.live(name)
         except UnknownIdError:
             continue
-        found.append((text, live.handle, live.owner))
+        if scope.has_owner(live.owner):
+            found.append((unqualified(text), live.handle, unqualified(live.owner)))
     counts, last_s = matched.of(np.array([handle for _, handle, _ in found], np.uint64))
     return [
         {"id": name, "handle": handle, "owner": owner, "matches": count, "last_match": _instant(last)}
@@ -92,14 +76,27 @@ def _most_matched(registry: Registry, matched: MatchCounters, top: int, scope: S
     return [name for _, name in best]
 
 
-def _owner(registry: Registry, matched: MatchCounters, name: str) -> Steps[dict[str, Any]]:
+def _owner(
+    registry: Registry, matched: MatchCounters, sent: DeliveryCounters, name: str
+) -> Steps[OwnerStats]:
     count = match_count = latest_s = 0
     for rows in _pages(registry, Scope(tenant_of(name), unqualified(name))):
         counts, last_s = matched.of(registry.catalogue.columns.handle[rows])
         count, match_count = count + len(rows), match_count + int(counts.sum())
         latest_s = int(last_s.max(initial=latest_s))
         yield None
-    return {"owner": name, "subscriptions": count, "matches": match_count, "last_match": _instant(latest_s)}
+    own = sent.of(name)
+    return {
+        "owner": unqualified(name),
+        "subscriptions": count,
+        "matches": match_count,
+        "last_match": _instant(latest_s),
+        "notifications": own.notifications,
+        "dropped": own.dropped,
+        "bytes_sent": own.bytes_sent,
+        "receipts": own.receipts,
+        "wasted_receipts": own.wasted_receipts,
+    }
 
 
 def _pages(registry: Registry, scope: Scope) -> Iterator[I8]:

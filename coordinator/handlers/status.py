@@ -16,13 +16,14 @@ from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.messages import PROTOCOL_VERSION
 from pubsub_cluster.protocol.multipart import REQUESTS_MAX
+from pubsub_cluster.protocol.replies import Greeting
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.segments.lease import LEASE_KIND
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY, list_segments, parse_name
 from pubsub_cluster.system.process import pid_namespace
 
 
-def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_working: bool) -> dict[str, Any]:
+def greeting(resources: Resources, schema: Schema, is_compiling: bool, is_working: bool) -> Greeting:
     """Return the reply to `hello`."""
     limits = asdict(resources.config.limits)
     return {

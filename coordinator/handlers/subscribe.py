@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pubsub_cluster.base.errors import SegmentError
-from pubsub_cluster.base.tenants import DEFAULT_TENANT, check_label, qualified, tenant_of
+from pubsub_cluster.base.tenants import DEFAULT_TENANT, qualified, tenant_of
 from pubsub_cluster.coordinator.access.audit import AuditLog
 from pubsub_cluster.coordinator.access.quotas import SubscriptionQuotas
 from pubsub_cluster.coordinator.access.rules import Principal
@@ -22,8 +22,7 @@ from pubsub_cluster.coordinator.subscriptions.set_change import SetChange
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.refusal_log import RefusalLog
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, change_reply
-from pubsub_cluster.protocol.messages import RETAINED_DEFAULT, Message, Op
-from pubsub_cluster.protocol.queues import read_fields
+from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.sets import ApplyFields
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.histogram import LatencyHistogram
@@ -54,16 +53,24 @@ class ChangeHandler:
             self.registry, self.store, self.answer, self.retained, recalled, self.is_publishing
         )
 
-    def submit(self, identity: bytes, message: Message, op: Op, who: Principal) -> Reply | None:
+    def submit(
+        self,
+        identity: bytes,
+        message: Message,
+        who: Principal,
+        changes: list[Any] | ApplyFields,
+        retained: int = 0,
+    ) -> Reply | None:
         """Accept a request; return the cached reply if it is a retry.
 
         Raises
         ------
-        ProtocolError, LimitError, BusyError
+        LimitError, BusyError
             As `ChangeQueue.submit`.
         """
         # Replies are replayed only to the account that asked.
         request = message.request if who.account is None else f"{who.account}/{message.request}"
+        op = Op(message.op)
         key: Key = ("change", op, qualified(who.scope.tenant, request))
         known = self.reply_cache.begin(key, identity, message.request)
         if isinstance(known, Reply):
@@ -72,15 +79,11 @@ class ChangeHandler:
             return None
         self._received_s[key] = time.monotonic()
         try:
-            scoped, header = ScopedChanges(who, self.registry, self.quotas, self.audit), message.header
-            if op is Op.APPLY:
-                fields = read_fields(header, ApplyFields, "fields of `apply`")
-                check_label(fields.name, "set")
-                self.queue.submit_set(identity, key, SetChange(scoped, fields, message.buffers))
+            scoped = ScopedChanges(who, self.registry, self.quotas, self.audit)
+            if isinstance(changes, ApplyFields):
+                self.queue.submit_set(identity, key, SetChange(scoped, changes, message.buffers))
             else:
-                items = header["ids" if op is Op.UNSUBSCRIBE else "items"]
-                retained = header.get("retained", RETAINED_DEFAULT)
-                self.queue.submit(identity, key, op, items, retained, scoped.stage_many)
+                self.queue.submit(identity, key, op, changes, retained, scoped.stage_many)
         except Exception:
             self._received_s.pop(key, None)
             self.reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more

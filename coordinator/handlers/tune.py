@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.maintenance.jobs import MaintenanceService
@@ -14,7 +13,6 @@ from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout
 from pubsub_cluster.coordinator.tuning.layout_reports import LayoutReports
 from pubsub_cluster.coordinator.tuning.settings import RuntimeSettings
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
-from pubsub_cluster.protocol.messages import TUNE_ACTIONS
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -29,26 +27,26 @@ class TuneHandler:
     layouts: LayoutReports
     multicast: Multicast
 
-    def answer(self, header: dict[str, Any], request: str) -> dict[str, Any]:
+    def answer(self, request: str, action: str, name: object, value: object, path: object) -> dict[str, Any]:
         """Carry out ``pubsub-cluster tune ACTION``; return what it prints, or the job that it is."""
-        if header["action"] not in ("show", "set"):
+        if action not in ("show", "set"):
             needs_layout_engine(self.config, "does not support tuning")
-        match header["action"]:
+        match action:
             case "show":
                 return self._tuning()
             case "now":
                 self.tuner.policy.asked = True
                 return {"asked": True, "generation": self.scheduler.current}
             case "set":
-                self.runtime_settings.set(header.get("name"), header.get("value"))
-            case "freeze" | "thaw" as action:
+                self.runtime_settings.set(name, value)
+            case "freeze" | "thaw":
                 self.runtime_settings.freeze(action == "freeze")
             case "import_statistics":
-                return {"job": self.maintenance.submit("statistics", request, header.get("path")).number}
+                return {"job": self.maintenance.submit("statistics", request, path).number}
             case "clear_statistics":
                 self.runtime_settings.take_statistics(None)
-            case action:
-                raise ProtocolError("unknown tune action", seen=action, limit=list(TUNE_ACTIONS))
+            case _:
+                raise NotImplementedError(action)
         return {"settings": self.runtime_settings.status()}
 
     def _tuning(self) -> dict[str, Any]:

@@ -45,6 +45,7 @@ from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeL
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
+from pubsub_cluster.protocol.replies import JobState
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.registry.index_cache import (
     CACHED_FROM_ROWS,
@@ -105,10 +106,16 @@ class Job:
     answer: dict[str, Any] = field(default_factory=dict)
     error: dict[str, Any] | None = None
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> JobState:
         """Return the job's state for a client."""
-        names = ("number", "kind", "state", "seconds", "answer", "error")
-        return {name: getattr(self, name) for name in names}
+        return JobState(
+            number=self.number,
+            kind=self.kind,
+            state=self.state,
+            seconds=self.seconds,
+            answer=self.answer,
+            error=self.error,
+        )
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -274,7 +281,7 @@ class MaintenanceService:
         self._waiting.append(job)
         return job
 
-    def job(self, number: Any) -> dict[str, Any]:
+    def job(self, number: Any) -> JobState:
         """Return a job's state.
 
         Raises

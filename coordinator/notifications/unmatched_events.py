@@ -16,6 +16,7 @@ import orjson
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.coordinator.notifications.listeners import Listener
 from pubsub_cluster.protocol.messages import UNMATCHED, Buffer, notify_frames
+from pubsub_cluster.protocol.replies import Listening
 
 UNMATCHED_LISTENERS_MAX = 16
 UNMATCHED_PER_S_MAX = 2_000
@@ -52,7 +53,7 @@ class UnmatchedNotifier:
         """Connections that listen."""
         return len(self._listeners)
 
-    def listen(self, identity: bytes) -> dict[str, Any]:
+    def listen(self, identity: bytes) -> Listening:
         """Let a connection listen; return the fields of the reply.
 
         Raises

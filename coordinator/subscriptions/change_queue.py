@@ -27,7 +27,6 @@ from pubsub_cluster.base.errors import (
     DuplicateIdError,
     LimitError,
     PreconditionError,
-    ProtocolError,
     PubSubError,
     StoreError,
     UnknownIdError,
@@ -44,7 +43,7 @@ from pubsub_cluster.coordinator.throttle import Throttle
 from pubsub_cluster.coordinator.transport.reply_cache import defect
 from pubsub_cluster.language.predicate import NormalForm
 from pubsub_cluster.language.schema import Schema
-from pubsub_cluster.protocol.messages import RETAINED_PER_REPLY_MAX, Op
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX
 from pubsub_cluster.registry.held import STEP_CHANGES_MAX
 from pubsub_cluster.registry.registry import Registry
@@ -195,29 +194,19 @@ class ChangeQueue:
         identity: bytes,
         key: tuple[str, ...],
         op: Op,
-        items: Any,
-        retained_max: Any = 0,
+        items: list[Any],
+        retained_max: int = 0,
         stage: Stage | None = None,
     ) -> None:
         """Queue a request; `retained_max` limits the retained events per new subscription.
 
         Raises
         ------
-        ProtocolError, LimitError
-            `items` is not a list or is too long; nothing is changed.
+        LimitError
+            `items` is too long; nothing is changed.
         BusyError
             The per-connection or global queue is full.
         """
-        if type(retained_max) is not int or not 0 <= retained_max <= RETAINED_PER_REPLY_MAX:
-            raise ProtocolError(
-                "`retained` must be the maximum number of retained events to return per subscription",
-                seen=retained_max,
-                limit=f"0 to {RETAINED_PER_REPLY_MAX}",
-            )
-        if not isinstance(items, list):
-            raise ProtocolError(
-                "the items of a change request must be a JSON list", seen=type(items).__name__
-            )
         limit = self._registry.limits.subscriptions_per_request_max
         if len(items) > limit:
             raise LimitError(

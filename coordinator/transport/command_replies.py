@@ -19,15 +19,8 @@ import orjson
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, REPLIES_SIZE_BYTES_MAX
-from pubsub_cluster.protocol.messages import Buffer, Message, Op, PublishRequest
+from pubsub_cluster.protocol.messages import Buffer, Message
 
-COMMANDS = frozenset(
-    {
-        Op.QUEUE, Op.RECEIVE, Op.SETTLE, Op.FORGET, Op.SCHEMA, Op.TUNE, Op.RESIZE, Op.ACCOUNT,
-        Op.BACKUP, Op.RESTORE, Op.VERIFY,
-    }
-)  # fmt: skip
-READING_ACTIONS = ("show", "get", "list", "check", "dead", "waiting", "watch")
 KEPT_S = 600.0
 """Longer than a client resends. After this time, a script may use the same request ids again."""
 
@@ -49,13 +42,6 @@ class _Command:
     identity: bytes  # the last connection that has sent it
     at_s: float
     frames: Sequence[bytes] = ()  # the reply, once there is one
-
-
-def is_command(message: Message | PublishRequest) -> bool:
-    """Return whether a request may change something, and is not a change of subscriptions."""
-    if isinstance(message, PublishRequest):
-        return False
-    return message.op in COMMANDS and message.header.get("action") not in READING_ACTIONS
 
 
 class CommandReplies:

@@ -45,7 +45,6 @@ from pubsub_cluster.protocol.messages import (
     Message,
     Op,
     PublishRequest,
-    check_request,
     parse_message,
     parse_publish,
 )
@@ -129,7 +128,7 @@ class Frontend:
     def receive(
         self, socket: zmq.Socket[bytes]
     ) -> Iterator[tuple[bytes, Message | PublishRequest | PubSubError]]:
-        """Yield validated requests or their errors, for up to `MESSAGES_PER_TURN` messages.
+        """Yield parsed requests or their errors, for up to `MESSAGES_PER_TURN` messages.
 
         Also stops after `TURN_S`, including the caller's time. Call only when the socket is readable.
         """
@@ -273,13 +272,13 @@ def _requests_of(frames: list[Buffer]) -> list[Message | PublishRequest | PubSub
     return [_parse_other(frames)] if several is None else [_parse_part(one) for one in several]
 
 
-def _parse_part(frames: list[Buffer]) -> PublishRequest | PubSubError:
+def _parse_part(frames: list[Buffer]) -> Message | PublishRequest | PubSubError:
     """Parse one part of a multipart request; only publishes are allowed, to bound its cost."""
     publish = parse_publish(frames)
     if publish is not None:
         return publish
     found = _parse_other(frames)
-    if isinstance(found, PubSubError):
+    if isinstance(found, PubSubError) or found.op == Op.PUBLISH:  # the router says what is wrong with it
         return found
     return ProtocolError(
         "a multipart request may contain only publish requests", seen=found.op, request=found.request
@@ -288,18 +287,10 @@ def _parse_part(frames: list[Buffer]) -> PublishRequest | PubSubError:
 
 def _parse_other(frames: list[Buffer]) -> Message | PubSubError:
     """Parse a request other than publish; return it or its error."""
-    request = ""
     try:
-        change = parse_change(frames)
-        if change is not None:
-            return change
-        message = parse_message(frames)
-        request = message.request
-        if check_request(message) is Op.PUBLISH:  # these two checks diagnose a bad publish
-            raise ProtocolError("the header of a publish request cannot be read")
+        return parse_change(frames) or parse_message(frames)
     except PubSubError as error:
-        error.fields.setdefault("request", request)
+        error.fields.setdefault("request", "")
         return error.detached()
     except Exception as error:  # bytes from outside must never stop the loop
-        return ProtocolError("the message cannot be read", seen=repr(error), request=request)
-    return message
+        return ProtocolError("the message cannot be read", seen=repr(error), request="")

@@ -40,6 +40,7 @@ from pubsub_cluster.gateway.http.draining import Drain
 from pubsub_cluster.gateway.http.middleware import STATIC_PATH, GatewayMiddleware
 from pubsub_cluster.gateway.http.preconditions import check_untagged
 from pubsub_cluster.gateway.http.responses import PROBLEM_TYPE, handle_framework_error
+from pubsub_cluster.gateway.http.rights import BodyRoutes
 from pubsub_cluster.gateway.http.slots import Slots
 
 STATIC_DIR = Path(__file__).parent / "console" / "static"
@@ -86,14 +87,19 @@ def create_app(data_dir: Path, cors_allow: Iterable[str] = ()) -> FastAPI:
     app.state.long_polls = LongPolls(app.state.drain, app.state.held_connections)
     app.state.set_locks = weakref.WeakValueDictionary()
     app.state.evaluation_lock = asyncio.Lock()
+    modules = (events, subscriptions, sets, notifications, queues, checks, operations)
+    routers = [*(module.router for module in modules), console_router]
     app.add_middleware(
-        GatewayMiddleware, callers=app.state.callers, drain=app.state.drain, cors=app.state.cors
+        GatewayMiddleware,
+        callers=app.state.callers,
+        drain=app.state.drain,
+        cors=app.state.cors,
+        routes=BodyRoutes(route for router in routers for route in router.routes),
     )
     for kind in (HTTPException, RequestValidationError):
         app.add_exception_handler(kind, handle_framework_error)
-    for module in (events, subscriptions, sets, notifications, queues, checks, operations):
-        app.include_router(module.router)
-    app.include_router(console_router)
+    for router in routers:
+        app.include_router(router)
     app.add_api_route("/", _index, name="index", include_in_schema=False)
     app.mount(STATIC_PATH, StaticFiles(directory=STATIC_DIR), name="static")
     return app

@@ -1,8 +1,7 @@
 """Builds and parses the messages between clients and the coordinator. Does no I/O.
 
 A message is a list of frames: the magic ``PSC1``, a JSON header object, then raw buffers that the header
-describes. Unknown fields and malformed messages raise `ProtocolError`. A test keeps the field tables below
-consistent with `docs/reference/protocol.md`.
+describes. A malformed message raises `ProtocolError`. Each request is declared in `coordinator.requests`.
 """
 
 from __future__ import annotations
@@ -91,111 +90,12 @@ TUNE_ACTIONS = ("show", "now", "set", "freeze", "thaw", "import_statistics", "cl
 
 
 class Fields(NamedTuple):
-    """Names of header fields beside ``op`` and ``request``."""
+    """Names of an item's fields, or of a header's beside ``op`` and ``request``."""
 
     required: frozenset[str] = frozenset()
     optional: frozenset[str] = frozenset()
 
 
-REQUEST_FIELDS: dict[Op, Fields] = {
-    Op.HELLO: Fields(frozenset({"client", "version"}), frozenset({"replies"})),
-    Op.PING: Fields(optional=frozenset({"mark", "missed"})),
-    Op.SUBSCRIBE: Fields(frozenset({"items"}), frozenset({"retained"})),
-    Op.UPDATE: Fields(frozenset({"items"})),
-    Op.UNSUBSCRIBE: Fields(frozenset({"ids"})),
-    Op.DESCRIBE: Fields(frozenset({"ids"}), frozenset({"expressions"})),
-    Op.LIST: Fields(optional=frozenset({"after", "owner", "limit", "expired"})),
-    Op.PUBLISH: Fields(
-        frozenset({"batch", "batch_id", "publisher"}),
-        frozenset({"answer", "ids", "at", "sizes", "valid_until", "dry_run", "unopened", "after", "ordered"}),
-    ),
-    Op.LISTEN: Fields(
-        optional=frozenset({"owner", "durable", "window", "records", "unmatched", "all", "bulk"})
-    ),
-    Op.UNLISTEN: Fields(optional=frozenset({"owner", "durable", "unmatched", "all"})),
-    Op.ACKNOWLEDGE: Fields(frozenset({"number", "sequence"})),
-    Op.FORGET: Fields(frozenset({"owner", "durable"})),
-    Op.SAMPLE: Fields(),
-    Op.SEARCH: Fields(frozenset({"text"}), frozenset({"after", "limit"})),
-    Op.HISTORY: Fields(optional=frozenset({"since"})),
-    Op.TAIL: Fields(optional=frozenset({"after", "text", "id", "owner"})),
-    Op.STATUS: Fields(),
-    Op.STATS: Fields(frozenset({"kind"}), frozenset({"names", "top"})),
-    Op.TUNE: Fields(frozenset({"action"}), frozenset({"name", "value", "path"})),
-    Op.SCHEMA: Fields(frozenset({"action"}), frozenset({"definition"})),
-    Op.RESIZE: Fields(frozenset({"shards", "replicas"})),
-    Op.BACKUP: Fields(frozenset({"path"}), frozenset({"credentials"})),
-    Op.RESTORE: Fields(frozenset({"path"})),
-    Op.VERIFY: Fields(frozenset(), frozenset({"sample"})),
-    Op.JOB: Fields(frozenset({"job"})),
-    Op.STOP: Fields(),
-    Op.WHOAMI: Fields(),
-    Op.ACCOUNT: Fields(frozenset({"action"}), frozenset({"name", "settings"})),
-    Op.QUEUE: Fields(
-        frozenset({"action"}),
-        frozenset({"name", "tenant", "settings", "after", "max", "sequences", "error", "version", "if_tag"})
-        | {"owner", "all_owners", "through"},
-    ),
-    Op.RECEIVE: Fields(frozenset({"name"}), frozenset({"tenant", "max", "wait_s", "lease_s"})),
-    Op.SETTLE: Fields(
-        frozenset({"action", "name", "receipts"}),
-        frozenset({"tenant", "delay_s", "lease_s", "error", "is_final"}),
-    ),
-    Op.APPLY: Fields(frozenset({"name", "size", "checksum"}), frozenset({"dry_run", "adopt", "if_tag"})),
-    Op.SETS: Fields(optional=frozenset({"name"})),
-}
-REPLY_FIELDS: dict[Op, frozenset[str]] = {
-    Op.HELLO: frozenset(
-        {
-            "cluster_id",
-            "life",
-            "version",
-            "requests",
-            "limits",
-            "values_per_event_max",
-            "schema",
-            "bulk",
-            "unopened",
-            "ordered",
-            "compiling",
-            "working",
-        }
-    ),
-    Op.PING: frozenset({"position"}),
-    Op.SUBSCRIBE: frozenset({"results", "version"}),
-    Op.UPDATE: frozenset({"results", "version"}),
-    Op.UNSUBSCRIBE: frozenset({"results", "version"}),
-    Op.DESCRIBE: frozenset({"results"}),
-    Op.LIST: frozenset({"items", "next", "version"}),
-    Op.PUBLISH: frozenset({"event_count", "generation", "version", "match_count", "refused"}),
-    Op.LISTEN: frozenset({"owner", "all", "durable", "number", "sequence", "last", "records"}),
-    Op.UNLISTEN: frozenset(),
-    Op.ACKNOWLEDGE: frozenset(),
-    Op.FORGET: frozenset({"forgotten"}),
-    Op.SAMPLE: frozenset({"schema"}),
-    Op.SEARCH: frozenset({"items", "next", "scanned"}),
-    Op.HISTORY: frozenset({"since", "until", "points", "marks"}),
-    Op.TAIL: frozenset({"events"}),
-    Op.STATUS: frozenset(),
-    Op.STATS: frozenset({"since", "items"}),
-    Op.TUNE: frozenset(),
-    Op.SCHEMA: frozenset({"schema"}),
-    Op.RESIZE: frozenset(),
-    Op.BACKUP: frozenset({"job"}),
-    Op.RESTORE: frozenset({"job"}),
-    Op.VERIFY: frozenset({"job"}),
-    Op.JOB: frozenset({"number", "kind", "state", "seconds", "answer", "error"}),
-    Op.STOP: frozenset(),
-    Op.WHOAMI: frozenset({"result"}),
-    Op.ACCOUNT: frozenset({"result"}),
-    Op.QUEUE: frozenset({"result", "sequences", "attempts", "errors", "include", "tag", "next", "states"}),
-    Op.RECEIVE: frozenset(
-        {"receipts", "sequences", "attempts", "include", "digests", "more", "version", "states"}
-    ),
-    Op.SETTLE: frozenset({"settled", "late"}),
-    Op.APPLY: frozenset({"errors", "error_count", "warnings", "version"}),
-    Op.SETS: frozenset({"result"}),
-}
 SUBSCRIBE_ITEM_FIELDS = Fields(frozenset({"expr"}), frozenset(OPTIONAL_KEYS))
 UPDATE_ITEM_FIELDS = Fields(frozenset({"id"}), CHANGEABLE_KEYS | {"if_revision"})
 RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX = 100, 1_000
@@ -211,8 +111,6 @@ SEARCH_LENGTH_MAX = 1_000
 LISTED_MAX = 1_000
 LISTED_SIZE_BYTES_MAX = 1 << 20
 """Limits per page: subscriptions, and approximate bytes. A single subscription may exceed the latter."""
-_ALWAYS = frozenset({"op", "request"})
-_OPS = {op.value: op for op in Op}
 INVITE_FIELDS = frozenset({"generation", "groups", "token"})
 NOTIFY_FIELDS = frozenset({"owner", "durable", "publisher", "batch_id", "dropped", "events", "ended"})
 BULK_FIELDS = frozenset({"publisher", "batch_id", "all", "durable"})
@@ -431,32 +329,6 @@ def unpacked(frames: Sequence[Buffer], sizes: Any) -> list[Buffer]:
     if at != view.nbytes:
         raise ProtocolError("`sizes` do not fill the frame", seen=at, limit=view.nbytes)
     return found
-
-
-def check_request(message: Message) -> Op:
-    """Return the op of a request after checking it and the names of its header fields.
-
-    Raises
-    ------
-    ProtocolError
-        No request id, an unknown op (the remedy lists the known ones), a missing or an unknown field.
-    """
-    if not message.request:
-        raise ProtocolError("the field `request` is missing", remedy="Give each request a unique id.")
-    if len(message.request) > REQUEST_ID_SIZE_MAX:
-        raise ProtocolError(
-            "the field `request` is too long", seen=len(message.request), limit=REQUEST_ID_SIZE_MAX
-        )
-    op = _OPS.get(message.op)
-    if op is None:
-        raise ProtocolError(
-            "no such op", seen=message.op, remedy=f"Valid ops: {', '.join(Op)}.", request=message.request
-        )
-    fields = REQUEST_FIELDS[op]
-    # The common case first: a client's requests are alike.
-    if message.header.keys() - _ALWAYS - fields.optional != fields.required:
-        check_field_names(f"a {op} request", message.header.keys() - _ALWAYS, fields)
-    return op
 
 
 def check_field_names(what: str, names: Collection[str], fields: Fields) -> None:

@@ -25,6 +25,13 @@ ERROR_LENGTH_MAX = 200
 KEY_TTL_S_DEFAULT, KEY_TTL_S_MAX = 30 * 86_400.0, 3_660 * 86_400.0
 TIME_OF_DAY = r"^([01][0-9]|2[0-3]):[0-5][0-9](:[0-5][0-9])?$"
 KEY_PARTS_MAX = 32
+SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
+SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
+ACTIONS = (
+    "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
+    "watch", *SEARCHES,
+)  # fmt: skip
+READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch")
 Key: TypeAlias = str | tuple[str, ...]
 _KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
 _Fields = TypeVar("_Fields", bound=msgspec.Struct)
@@ -88,6 +95,17 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def filters(self) -> bool:
         """Whether it takes only the matches that are news."""
         return self.key is not None or self.cooldown_s > 0
+
+
+class QueueAction(msgspec.Struct, frozen=True):
+    """What a ``queue`` request does to which queue. Each action checks the fields that it uses."""
+
+    action: str
+    name: object = None
+    settings: object = {}
+    error: object = None
+    version: object = msgspec.UNSET
+    if_tag: object = msgspec.UNSET
 
 
 class Receive(msgspec.Struct, frozen=True):

@@ -19,7 +19,7 @@ def test_a_reply_that_cannot_be_encoded_becomes_an_error(value: Any) -> None:
     parts: Any = SimpleNamespace(frontend=frontend, publishing=SimpleNamespace(is_in_use=bool))
     router: Any = RequestRouter(parts, lambda: None)
     router._route = lambda *_: Reply({"items": [value]})
-    router.handle(b"me", Message("stats", "r", {}, []), 0.0)
+    router.handle(b"me", Message("stats", "r", {"kind": "owner"}, []), 0.0)
     [(identity, frames)] = sent
     reply = parse_message(frames)
     assert (identity, reply.op, reply.request) == (b"me", "error", "r")

@@ -36,9 +36,9 @@ def test_counters_are_right_although_rules_are_edited_between_slices(top):
     matched.add(np.array(handles, np.uint64), 1)
     running = tenant_lines.TenantLines(lambda _: False)
 
-    def scan(**header):
-        answers[header["kind"]] = yield from stats(
-            registry, matched, DeliveryCounters(), header, DEFAULT_SCOPE
+    def scan(kind, names=None, top=1):
+        answers[kind] = yield from stats(
+            registry, matched, DeliveryCounters(), DEFAULT_SCOPE, kind, names, top
         )
 
     running.add("t", scan(kind="subscription", top=top), 0)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+from typing import Any, get_origin, get_type_hints
 
 import pytest
 import zmq
 
 from pubsub_cluster.base import errors
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.coordinator.transport import reply_cache
 from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol import multipart as together
@@ -58,9 +59,10 @@ def test_ops_and_their_fields_match_the_code() -> None:
     for op in protocol.Op:
         required, reply = rows[op.value][1], rows[op.value][2]
         optional = set(re.findall(r"`([a-z_]+)`\?", required))
-        assert optional == protocol.REQUEST_FIELDS[op].optional, op
-        assert names(required) - optional == protocol.REQUEST_FIELDS[op].required, op
-        assert names(reply) == protocol.REPLY_FIELDS[op], op
+        assert optional == DECLARATIONS[op].fields.optional, op
+        assert names(required) - optional == DECLARATIONS[op].fields.required, op
+        kind = DECLARATIONS[op].reply
+        assert names(reply) == set(get_type_hints(get_origin(kind) or kind)), op
 
 
 def test_item_fields_match_the_code() -> None:

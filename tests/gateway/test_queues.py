@@ -271,7 +271,8 @@ def test_the_console_lists_problems_first_and_totals_all(http: httpx.Client) -> 
 def test_a_key_is_shown_as_text_that_can_be_put_back(served: Cluster, parts: list[str]) -> None:
     with tenant_client(served) as http:
         first = http.put(QUEUE, json={"key": parts})
-        assert isinstance(text := first.json()["key"], str)
+        text = first.json()["key"]
+        assert isinstance(text, str)
         second = http.put(QUEUE, json={"key": text})
         assert first.json()["key_parts"] == second.json()["key_parts"] == parts
         assert first.headers["etag"] == second.headers["etag"]

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pubsub_cluster.base.errors import LimitError, ProtocolError, error_from_dict
+from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.protocol import messages as protocol
 from pubsub_cluster.protocol.change_items import parse_change
 from pubsub_cluster.protocol.messages import MAGIC, Op, packed, unpacked
@@ -19,7 +20,7 @@ def test_request_round_trips() -> None:
     message = protocol.parse_message(frames)
     assert (message.op, message.request, message.header["owner"]) == ("listen", "r-1", "düsseldorf")
     assert [bytes(b) for b in message.buffers] == [b"a", b"b"]
-    assert protocol.check_request(message) is Op.LISTEN
+    assert check_request(message).op is Op.LISTEN
 
 
 def test_an_error_reply_carries_every_field() -> None:
@@ -72,18 +73,14 @@ def test_foreign_message_is_refused(frames: list[bytes], condition: str) -> None
 def test_a_request_with_other_fields_is_refused(header: dict[str, object], condition: str) -> None:
     message = protocol.parse_message([MAGIC, orjson.dumps(header)])
     with pytest.raises(ProtocolError, match=condition):
-        protocol.check_request(message)
-
-
-def test_every_op_has_its_fields() -> None:
-    assert set(protocol.REQUEST_FIELDS) == set(protocol.REPLY_FIELDS) == set(Op)
+        check_request(message)
 
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.binary(max_size=40), max_size=4), st.booleans())
 def test_garbage_raises_only_protocol_errors(frames: list[bytes], with_magic: bool) -> None:
     try:
-        protocol.check_request(protocol.parse_message([MAGIC, *frames] if with_magic else frames))
+        check_request(protocol.parse_message([MAGIC, *frames] if with_magic else frames))
     except ProtocolError:
         return
 
@@ -139,7 +136,7 @@ def test_publish_fast_path_skips_long_fields(more: dict[str, object]) -> None:
         "ordered": True,
         **whole.header,
     }
-    protocol.check_request(whole)
+    check_request(whole)
 
 
 @pytest.mark.parametrize(
@@ -174,7 +171,7 @@ def test_change_fast_path_keeps_expressions_encoded(op: str, item: dict[str, obj
         b"x",
     ]
     quick, whole = parse_change(frames), protocol.parse_message(frames)
-    assert quick is not None and protocol.check_request(quick) is protocol.check_request(whole)
+    assert quick is not None and check_request(quick) is check_request(whole)
     assert (quick.op, quick.request, quick.buffers) == (op, "r", [b"x"])
     bodies = [one.body() for one in quick.header["items"]]
     assert [{**body, "expr": msgspec.json.decode(body["expr"])} for body in bodies] == whole.header["items"]

@@ -16,11 +16,11 @@ import zmq
 
 from pubsub_cluster.base.errors import DuplicateIdError, PubSubError, UnknownIdError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.protocol.messages import (
     Buffer,
     Message,
     Op,
-    check_request,
     notify_frames,
     parse_message,
     reply_frames,
@@ -101,7 +101,7 @@ class FakeCluster:
 
     def _answer(self, identity: bytes, frames: Frames) -> Frames:
         message = parse_message(frames)
-        op = check_request(message)
+        op = check_request(message).op
         self.seen.append(message)
         self._last_identity = identity
         if op is Op.LISTEN:

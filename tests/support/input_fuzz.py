@@ -26,6 +26,7 @@ from pubsub_cluster.base.budget import Budget
 from pubsub_cluster.base.errors import ExpressionError, PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.coordinator.events.batch_headers import BatchShapeCache
+from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.coordinator.subscriptions.compiler_process import Outcome
 from pubsub_cluster.coordinator.transport.frontend import _requests_of
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
@@ -103,6 +104,8 @@ def _messages() -> list[bytes]:
         request_frames(Op.SUBSCRIBE, "1", {"items": [{"id": "a", "expr": "a = 1"}], "retained": 1}),
         request_frames(Op.UNSUBSCRIBE, "1", {"ids": ["a", "b"]}),
         request_frames(Op.LISTEN, "1", {"owner": "o", "durable": "d", "window": 5}),
+        request_frames(Op.QUEUE, "1", {"action": "skip", "name": "q", "sequences": [1], "owner": "o"}),
+        request_frames(Op.SEARCH, "1", {"text": "a b", "after": 1, "limit": 5}),
     ]
     return [FRAME_BREAK.join(frames) for frames in messages]
 
@@ -114,6 +117,8 @@ def _read_message(data: bytes) -> None:
         if isinstance(request, PublishRequest):
             shape, frames, _ = _shapes.read(request.header.batch, request.header.sizes, request.buffers)
             decode_payload(shape.batch, shape.buffers(frames), EMPTY_SCHEMA, DEFAULT_LIMITS)
+        else:
+            check_request(request).read(request.header)
 
 
 def _dialect_target(dialect: str, draw: Callable[[random.Random], str]) -> Target:

@@ -23,6 +23,7 @@ from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
+from pubsub_cluster.protocol.replies import Settled
 
 INDEXED_PER_TURN = 4_000
 RETEST_S = 0.0025  # per turn, for checking a keyed digest against the present subscriptions
@@ -197,7 +198,7 @@ class Consumers:
         self._active[consumed] = None
         self._serve(consumed, now_s)
 
-    def settle(self, queue: Queue, fields: Settle, now_s: float) -> dict[str, int]:
+    def settle(self, queue: Queue, fields: Settle, now_s: float) -> Settled:
         """Apply receipts and count them; raise `CallerError`, and change nothing, if one is invalid."""
         consumed, held = self.of(queue), _read_receipts(queue, fields.receipts)
         leases, settled = consumed.leases, 0

@@ -9,19 +9,17 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Literal, TypeAlias
 
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Share
-from pubsub_cluster.protocol.queues import Waiting
+from pubsub_cluster.protocol.queues import SearchAction, Waiting
 
 ROWS_PER_TURN = 10_000
 ROWS_PER_STEP = 20  # visiting a chunk or a share costs about as much as this many rows
 SEARCH_S_MAX = 1.0
 SEARCHES_MAX = 256  # per tenant
-Action: TypeAlias = Literal["waiting", "skip", "discard"]
 
 
 @dataclass(slots=True, eq=False)
@@ -41,7 +39,7 @@ class Search:
     """
 
     leases: Leases
-    action: Action
+    action: SearchAction
     options: Waiting
     done: Callable[[Search, StoreError | None], None]
     end_s: float
@@ -93,7 +91,7 @@ class Searches:
     def start(
         self,
         leases: Leases,
-        action: Action,
+        action: SearchAction,
         options: Waiting,
         done: Callable[[Search, StoreError | None], None],
         now_s: float,

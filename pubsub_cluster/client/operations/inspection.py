@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pubsub_cluster.client.session import Session
-from pubsub_cluster.protocol.messages import LISTED_MAX, REPLY_FIELDS, Op
+from pubsub_cluster.protocol.messages import LISTED_MAX, Op
 
 
 class InspectionCalls:
@@ -41,4 +41,4 @@ class InspectionCalls:
 
     async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:
         header = (await self._session.ask(op, fields)).header
-        return {name: header[name] for name in sorted(REPLY_FIELDS[op])}
+        return {name: header[name] for name in sorted(header.keys() - {"op", "request", "ok"})}

@@ -19,12 +19,14 @@ from pubsub_cluster.gateway.api.reply_models import Explanation, Preview
 from pubsub_cluster.gateway.api.subscriptions import describe
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.responses import json_response
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.dialects import in_dialect
 from pubsub_cluster.language.reference.explain import explain as explain_expression
 from pubsub_cluster.language.reference.explain import explanation_to_json
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.protocol.batch.decode import flat_events
 from pubsub_cluster.protocol.batch.payload import payload_from_dicts
+from pubsub_cluster.protocol.messages import Op
 
 TIME_LIMIT_S = 2
 WAIT_S_MAX = 10.0
@@ -52,6 +54,7 @@ class ExplainRequest(RequestBody):
 
 
 @router.post("/preview", response_model=Preview)
+@body_needs(Op.SAMPLE)
 async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest) -> Response:
     """Report an expression's warnings, match rate and cost, without subscribing."""
     async with evaluation_turn(request):
@@ -65,6 +68,7 @@ async def preview(request: Request, caller: CurrentCaller, body: PreviewRequest)
 
 
 @router.post("/explain", response_model=Explanation)
+@body_needs(Op.SAMPLE)
 async def explain(request: Request, caller: CurrentCaller, body: ExplainRequest) -> Response:
     """Show why an event satisfies an expression or not, as a tree. The event is not published."""
     if (body.id is None) == (body.expr is None):

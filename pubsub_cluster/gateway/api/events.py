@@ -23,10 +23,11 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.publishing import PublishingClient
 from pubsub_cluster.gateway.http.responses import REPORTED_MAX, json_body, problem_of
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.envelopes import ENVELOPE_CHOICES, check_envelope, unopened_warning
-from pubsub_cluster.protocol.messages import Answer
+from pubsub_cluster.protocol.messages import Answer, Op
 from pubsub_cluster.readers.envelopes.cloudevents import OPENING_CLOUDEVENTS, Headers, is_binary_mode
 from pubsub_cluster.readers.envelopes.control import ControlLog
 from pubsub_cluster.readers.messages import (
@@ -50,6 +51,7 @@ router = APIRouter(tags=["events"])
 
 
 @router.post("/v1/events", response_model=Published, openapi_extra=raw_body({"type": "object"}))
+@body_needs(Op.PUBLISH)
 async def publish(
     request: Request,
     caller: CurrentCaller,

@@ -20,8 +20,10 @@ from pubsub_cluster.gateway.api.times import queue_with_times, time_text, with_t
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.metrics import REGISTRY
 from pubsub_cluster.gateway.http.responses import json_response
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.gateway.login_links import redeem
 from pubsub_cluster.gateway.prometheus import exposition
+from pubsub_cluster.protocol.messages import Op
 
 READY_CACHED_S = 0.5
 READY_WAIT_S_MAX = 2.0
@@ -130,6 +132,7 @@ async def metrics(caller: CurrentCaller) -> Response:
 
 
 @router.post("/v1/resize", response_model=replies.ClusterStatus)
+@body_needs(Op.RESIZE)
 async def resize(caller: CurrentCaller, body: ResizeRequest) -> Response:
     """Change the number of workers, and return the status."""
     return _status_response(await caller.client.resize(body.shards, body.replicas, wait=body.wait))
@@ -145,6 +148,7 @@ async def show_tuner(caller: CurrentCaller) -> Response:
 
 
 @router.post("/v1/tune", response_model=replies.RebuildRequested | replies.TunerSettings)
+@body_needs(Op.TUNE)
 async def tune(caller: CurrentCaller, body: TuneRequest) -> Response:
     """Request a rebuild, change a setting, or freeze or thaw the tuner."""
     arguments = {"name", "value"} if body.action == "set" else set()

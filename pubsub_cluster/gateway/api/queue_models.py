@@ -177,13 +177,6 @@ class WaitingPage(DeadLetterPage):
     """Waiting notifications, oldest first."""
 
 
-class Settled(Struct):
-    """How many receipts came within their lease, and how many did not."""
-
-    settled: int
-    late: int
-
-
 class Counted(Struct):
     """How many notifications were affected."""
 
@@ -196,12 +189,12 @@ class Secret(Struct):
     secret: str
 
 
-_documented: list[type[Struct]] = []
+_documented: list[type] = []
 
 
 def documented(
     body: type[Struct] | None,
-    result: type[Struct],
+    result: type,
     statuses: tuple[int, ...] = (200,),
     others: dict[int | str, dict[str, Any]] | None = None,
 ) -> dict[str, Any]:
@@ -219,6 +212,6 @@ def schemas() -> dict[str, Any]:
     return msgspec.json.schema_components(_documented, ref_template=REFERENCE)[1]
 
 
-def _content(kind: type[Struct]) -> dict[str, Any]:
+def _content(kind: type) -> dict[str, Any]:
     _documented.append(kind)
     return {"application/json": {"schema": {"$ref": REFERENCE.format(name=kind.__name__)}}}

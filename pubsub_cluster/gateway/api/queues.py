@@ -19,13 +19,16 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import (
     RECEIVE_DEFAULT,
     RECEIVE_MAX,
     QueueSettings,
     read_fields,
 )
+from pubsub_cluster.protocol.replies import Settled
 
 _Body = TypeVar("_Body", bound=msgspec.Struct)
 _After = Annotated[int, Query(ge=0, le=INT64_MAX, description="`next` of the previous page.")]
@@ -40,6 +43,7 @@ async def list_queues(caller: CurrentCaller) -> Response:
 
 
 @router.put("/{name}", **documented(QueueSettings, models.StoredQueue, (200, 201)))
+@body_needs(Op.QUEUE, action="put")
 async def put_queue(
     request: Request,
     caller: CurrentCaller,
@@ -76,6 +80,7 @@ async def delete_queue(
 
 
 @router.post("/{name}/receive", **documented(models.ReceiveRequest, models.Received))
+@body_needs(Op.RECEIVE)
 async def receive(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Lease notifications. Their owners get no others until these are settled or their leases end."""
     options = await _body(request, models.ReceiveRequest)
@@ -83,14 +88,16 @@ async def receive(request: Request, caller: CurrentCaller, name: str) -> Respons
     return json_response({"items": _with_times(items)})
 
 
-@router.post("/{name}/ack", **documented(models.AckRequest, models.Settled))
+@router.post("/{name}/ack", **documented(models.AckRequest, Settled))
+@body_needs(Op.SETTLE)
 async def ack(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Remove notifications that have been handled. `late` ones may have been delivered again."""
     body = await _body(request, models.AckRequest)
     return json_response(await caller.client.queue_ack(name, body.receipts))
 
 
-@router.post("/{name}/nack", **documented(models.NackRequest, models.Settled))
+@router.post("/{name}/nack", **documented(models.NackRequest, Settled))
+@body_needs(Op.SETTLE)
 async def nack(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Report failed deliveries. Each is repeated, or becomes a dead letter after `attempts_max`."""
     body = await _body(request, models.NackRequest)
@@ -99,14 +106,16 @@ async def nack(request: Request, caller: CurrentCaller, name: str) -> Response:
     )
 
 
-@router.post("/{name}/release", **documented(models.ReleaseRequest, models.Settled))
+@router.post("/{name}/release", **documented(models.ReleaseRequest, Settled))
+@body_needs(Op.SETTLE)
 async def release(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Hand back notifications that were not tried, without using up an attempt."""
     body = await _body(request, models.ReleaseRequest)
     return json_response(await caller.client.queue_release(name, body.receipts, delay_s=body.delay_s))
 
 
-@router.post("/{name}/extend", **documented(models.ExtendRequest, models.Settled))
+@router.post("/{name}/extend", **documented(models.ExtendRequest, Settled))
+@body_needs(Op.SETTLE)
 async def extend(request: Request, caller: CurrentCaller, name: str) -> Response:
     """Move the end of leases."""
     body = await _body(request, models.ExtendRequest)
@@ -126,6 +135,7 @@ async def list_waiting(
 
 
 @router.post("/{name}/skip", **documented(models.SkipRequest, models.Counted))
+@body_needs(Op.QUEUE, action="skip")
 async def skip(
     request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
 ) -> Response:
@@ -135,6 +145,7 @@ async def skip(
 
 
 @router.post("/{name}/discard", **documented(models.DiscardRequest, models.Counted))
+@body_needs(Op.QUEUE, action="discard")
 async def discard(
     request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
 ) -> Response:
@@ -153,6 +164,7 @@ async def list_dead_letters(
 
 
 @router.post("/{name}/replay", **documented(models.DeadLetterSelection, models.Counted))
+@body_needs(Op.QUEUE, action="replay")
 async def replay(
     request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
 ) -> Response:
@@ -162,6 +174,7 @@ async def replay(
 
 
 @router.post("/{name}/purge", **documented(models.DeadLetterSelection, models.Counted))
+@body_needs(Op.QUEUE, action="purge")
 async def purge(
     request: Request, caller: CurrentCaller, name: str, idempotency_key: IdempotencyKey = ""
 ) -> Response:

@@ -2,30 +2,44 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args, get_type_hints
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, create_model
 from pydantic.json_schema import models_json_schema
 
+from pubsub_cluster.client import notifications
 from pubsub_cluster.gateway.api.models import Finding, Problem
 from pubsub_cluster.gateway.api.queue_models import REFERENCE
+from pubsub_cluster.preview import report
+from pubsub_cluster.protocol import replies
 
-Microseconds = Annotated[int | None, Field(description="Microseconds since the epoch.")]
 TimeText = Annotated[str | None, Field(description="The same instant in RFC 3339.")]
 
 
-class Notification(BaseModel):
-    """One event and the subscriptions of one owner that it matched."""
+def _derived(kind: type, summary: str | None = None, /, **changes: Any) -> Any:
+    """Return the model of a type that a route passes on. A change is a member's description, or its type."""
+    members: dict[str, Any] = {}
+    for name, hint in get_type_hints(kind, include_extras=True).items():
+        members[name] = hint
+        if hasattr(hint, "__metadata__"):
+            plain, meta = get_args(hint)
+            members[name] = plain, Field(description=meta.description)
+        if hint == replies.Microseconds:
+            members[f"{name}_time"] = TimeText
+    for name, change in changes.items():
+        members[name] = (members[name], Field(description=change)) if isinstance(change, str) else change
+    return create_model(kind.__name__, __doc__=summary or kind.__doc__, **members)
 
-    owner: str
-    publisher: str
-    batch_id: str
-    event_index: int = Field(description="With `owner`, `publisher` and `batch_id`, it identifies a repeat.")
-    handles: list[int]
-    ids: list[str]
-    event: Any
-    sequence: int
-    dropped: int = Field(description="Notifications lost in the cluster just before this one.")
+
+Identity: Any = _derived(replies.Identity, account=str)  # a token always has an account
+SubscriptionStats: Any = _derived(replies.SubscriptionStats)
+OwnerStats: Any = _derived(replies.OwnerStats)
+Notification: Any = _derived(
+    notifications.Notification,
+    "One event and the subscriptions of one owner that it matched.",
+    event_index="With `owner`, `publisher` and `batch_id`, it identifies a repeat.",
+    dropped="Notifications lost in the cluster just before this one.",
+)
 
 
 class Ready(BaseModel):
@@ -73,22 +87,18 @@ class Condition(BaseModel):
     match_count: int
 
 
-class Preview(BaseModel):
-    """How a subscription would behave."""
-
-    event_count: int = Field(description="Valid events tested.")
-    match_count: int
-    match_rate: float | None = Field(description="Null without events.")
-    refused_count: int
-    complete: bool = Field(description="False if the time limit left events untested.")
-    examples: list[dict[str, Any]] = Field(description="The first matching events.")
-    conditions: list[Condition]
-    attributes: dict[str, dict[str, int]] = Field(
-        description="For each attribute, the events with a `string`, `number` or `boolean` in it."
-    )
-    warnings: list[Finding]
-    clauses: int
-    cost_ns: float = Field(description="The modelled time of the index look-up alone; not the matching time.")
+Preview: Any = _derived(
+    report.Preview,
+    "How a subscription would behave.",
+    event_count="Valid events tested.",
+    match_rate=Annotated[float | None, Field(description="Null without events.")],
+    complete="False if the time limit left events untested.",
+    examples="The first matching events.",
+    conditions=list[Condition],
+    attributes="For each attribute, the events with a `string`, `number` or `boolean` in it.",
+    warnings=list[Finding],
+    cost_ns="The modelled time of the index look-up alone; not the matching time.",
+)
 
 
 class ExplanationNode(BaseModel):
@@ -113,32 +123,6 @@ class Explanation(ExplanationNode):
     enabled: bool | None = Field(None, description="With `id`: false while it is paused.")
 
 
-class SubscriptionStats(BaseModel):
-    """A subscription's counters."""
-
-    id: str
-    handle: int
-    owner: str
-    matches: int
-    last_match: Microseconds
-    last_match_time: TimeText
-
-
-class OwnerStats(BaseModel):
-    """An owner's counters."""
-
-    owner: str
-    subscriptions: int
-    matches: int
-    last_match: Microseconds
-    last_match_time: TimeText
-    notifications: int = Field(description="Sent to the owner's listeners.")
-    dropped: int
-    bytes_sent: int
-    receipts: int = Field(description="Multicast messages received.")
-    wasted_receipts: int = Field(description="Those without a match for this owner.")
-
-
 class Stats(BaseModel):
     """Counters since the cluster started."""
 
@@ -152,15 +136,6 @@ class Login(BaseModel):
     name: str
     expires_at: float = Field(description="Seconds since the epoch.")
     expires_at_time: TimeText
-
-
-class Identity(BaseModel):
-    """What a token may do."""
-
-    account: str
-    tenant: str
-    owner: str | None = Field(description="The only owner that it may act for.")
-    roles: list[str]
 
 
 class _Report(BaseModel):

@@ -24,7 +24,9 @@ from pubsub_cluster.gateway.http.responses import (
     problem_of,
     status_of,
 )
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.protocol.batch.payload import DECODE_ERRORS, json_bytes
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.subscription_lines import read_item
 from pubsub_cluster.readers.rules.collections import Incomplete, items_of
 
@@ -121,6 +123,7 @@ async def get_set(caller: CurrentCaller, name: str, conditions: Conditions) -> R
     response_model=Plan,
     openapi_extra={"requestBody": {"required": True, "content": {"application/json": {"schema": _BODY}}}},
 )
+@body_needs(Op.SUBSCRIBE, Op.SETS)
 async def apply_set(
     request: Request,
     caller: CurrentCaller,

@@ -38,10 +38,11 @@ from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.idempotency import IdempotencyKey
 from pubsub_cluster.gateway.http.preconditions import NOT_MODIFIED, Conditions, Preconditions, tagged_response
 from pubsub_cluster.gateway.http.responses import json_response, problem_of
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.language.dialects import item_fields, wrap_expressions
 from pubsub_cluster.language.lint.findings import findings_to_json
 from pubsub_cluster.language.record import ITEM_KEYS, WINDOW_KEYS, State, name_text, standard_update, state_of
-from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX
+from pubsub_cluster.protocol.messages import LISTED_MAX, RETAINED_DEFAULT, RETAINED_PER_REPLY_MAX, Op
 
 T = TypeVar("T")
 Expired = Annotated[bool, Query(description="Only those whose `valid_until` has passed.")]
@@ -102,6 +103,7 @@ async def delete_subscriptions(
 @router.post(
     "", response_model=Loaded, openapi_extra=raw_body({"$ref": "#/components/schemas/SubscriptionItem"})
 )
+@body_needs(Op.SUBSCRIBE)
 async def load_subscriptions(
     request: Request,
     caller: CurrentCaller,
@@ -121,6 +123,7 @@ async def load_subscriptions(
 
 
 @router.put("/{id:text}", response_model=Stored, responses={201: {"model": Stored}})
+@body_needs(Op.SUBSCRIBE)
 async def put_subscription(
     caller: CurrentCaller,
     id: str,
@@ -147,6 +150,7 @@ async def put_subscription(
 
 
 @router.patch("/{id:text}", response_model=Patched)
+@body_needs(Op.SUBSCRIBE)
 async def patch_subscription(
     caller: CurrentCaller,
     id: str,

@@ -23,7 +23,9 @@ from pubsub_cluster.gateway.console import listing, queues
 from pubsub_cluster.gateway.console.draft import Draft
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
+from pubsub_cluster.gateway.http.rights import body_needs
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.clear_conditions import check_condition
 
 Cursor = Annotated[int, Query(ge=0, le=INT64_MAX)]
@@ -102,6 +104,7 @@ async def console_open(caller: CurrentCaller, id: str) -> Draft:
 
 
 @router.post("/draft")
+@body_needs(Op.SUBSCRIBE)
 async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Create a subscription; an existing id is an error."""
     made = await caller.client.subscribe(
@@ -116,6 +119,7 @@ async def console_create(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
 
 
 @router.put("/draft")
+@body_needs(Op.SUBSCRIBE)
 async def console_update(caller: CurrentCaller, draft: Draft) -> dict[str, str]:
     """Change the given fields, unless the subscription has changed since the draft's revision."""
     stored, fields = Draft.of(await describe(caller.client, draft.id), await caller.limits()), draft.fields()
@@ -139,6 +143,7 @@ async def console_delete(caller: CurrentCaller, id: str) -> dict[str, str]:
 
 
 @router.post("/preview")
+@body_needs(Op.SAMPLE)
 async def console_preview(request: Request, caller: CurrentCaller, draft: Draft) -> dict[str, Any]:
     """Test a draft on recent events."""
     async with evaluation_turn(request):
@@ -151,6 +156,7 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
 
 
 @router.post("/matches")
+@body_needs(Op.SAMPLE, Op.PUBLISH)
 async def console_matches(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
     """Return an event's matches, with reasons."""
     async with evaluation_turn(request):
@@ -158,6 +164,7 @@ async def console_matches(request: Request, caller: CurrentCaller, body: TrialRe
 
 
 @router.post("/nearest")
+@body_needs(Op.SAMPLE)
 async def console_nearest(request: Request, caller: CurrentCaller, body: TrialRequest) -> dict[str, Any]:
     """Return an event's nearest misses among the next subscriptions, with reasons."""
     async with evaluation_turn(request):

@@ -75,6 +75,10 @@ class ConditionalClient(AsyncClient):
                 continue
         raise BusyError("other requests keep changing this queue", seen=name, remedy="Retry.")
 
+    async def attempt(self, op: Op, fields: dict[str, Any]) -> None:
+        """Send a request that is expected to be denied."""
+        await self._session.ask(op, fields)
+
     async def tagged_set(self, name: str) -> tuple[list[str], str]:
         """Return the sorted ids of a set, and its tag."""
         digests = await self._digests(check_label(name, "set"))

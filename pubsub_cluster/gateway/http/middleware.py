@@ -28,7 +28,7 @@ from pubsub_cluster.gateway.http.responses import (
     URL_REMEDY,
     problem_response,
 )
-from pubsub_cluster.gateway.http.rights import check_rights, needed_rights
+from pubsub_cluster.gateway.http.rights import BodyRoutes
 from pubsub_cluster.gateway.http.uploads import Upload
 
 OPEN_PATHS = frozenset({"/", "/favicon.ico", "/healthz", "/readyz", "/v1/login"})  # login checks its code
@@ -43,7 +43,10 @@ log = logging.getLogger("pubsub_cluster.gateway")
 class GatewayMiddleware:
     """ASGI middleware; routes find their caller, exchange and original headers in ``request.state``."""
 
-    def __init__(self, app: ASGIApp, callers: Callers, drain: Drain, cors: CorsPolicy) -> None:
+    def __init__(
+        self, app: ASGIApp, callers: Callers, drain: Drain, cors: CorsPolicy, routes: BodyRoutes
+    ) -> None:
+        self._routes = routes
         self._app, self._callers, self._drain, self._cors = app, callers, drain, cors
         self._budget = BodyBudget()
         self._responses = ResponseCache()
@@ -107,8 +110,8 @@ class GatewayMiddleware:
             request.state.held = held  # for what a route keeps until its response has ended
             request.state.caller, request.state.exchange = caller, exchange
             body = b""
-            if needed := needed_rights(request.method, path):
-                await check_rights(caller, needed)
+            if needs := self._routes.needs(request.method, path):
+                await needs.check(caller)
                 size_bytes_max = (await caller.limits()).batch_size_bytes_max
                 if path == "/v1/subscriptions" or path.startswith("/v1/sets/"):
                     size_bytes_max = max(size_bytes_max, BULK_BODY_BYTES_MAX)

@@ -9,7 +9,7 @@ import time
 import pytest
 from click.testing import CliRunner
 
-from pubsub_cluster import CallerError, Client, ForbiddenError, QuotaError, StoreError
+from pubsub_cluster import CallerError, Client, QuotaError, StoreError
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, SERVER_KEY_FILE
@@ -17,7 +17,6 @@ from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.audit import DENIALS_PER_INTERVAL_MAX, AuditLog
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
-from pubsub_cluster.coordinator.access.rules import Principal, authorise
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.transport.peers import OPEN_TCP, TOKEN
@@ -96,11 +95,6 @@ def test_a_temporary_token_survives_a_restart_and_expires(tmp_path, monkeypatch)
     assert access.is_valid(token) and access.is_valid(OPEN_TCP)
     monkeypatch.setattr(time, "time", lambda: until_s)
     assert not access.is_valid(token)
-
-
-def test_a_request_without_a_rule_is_denied():
-    with pytest.raises(ForbiddenError):
-        authorise(Principal("has-every-role"), "new_request")
 
 
 @pytest.mark.parametrize("contents", [b"", b"[]", b"{}", b'{"token": null}', b"\xff"])

@@ -27,7 +27,7 @@ from pubsub_cluster.cli.cluster.doctor_checks import check_access
 from pubsub_cluster.cli.main import cli
 from pubsub_cluster.client import session
 from pubsub_cluster.client.blocking import run
-from pubsub_cluster.coordinator.access.rules import RULES
+from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.syntax.text_form import parse_text
 from pubsub_cluster.protocol.messages import Op
@@ -142,7 +142,8 @@ def matched(client, event, **options):
 
 
 def test_every_request_type_has_a_rule_and_a_case():
-    assert set(Op) <= set(RULES) == set(REQUESTS)
+    variants = {f"{op} {variant}" for op, declared in DECLARATIONS.items() for variant in declared.variants}
+    assert set(Op) | variants == set(REQUESTS)
 
 
 @pytest.mark.parametrize("tenant", ["default", "acme"])

@@ -24,6 +24,7 @@ from pubsub_cluster.coordinator.handlers import queues
 from pubsub_cluster.protocol.messages import Message, Op
 from pubsub_cluster.protocol.queues import QueueSettings, Webhook
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.requests import handled
 
 ANN, DEPLOY = Principal("ann", scope=Scope(owner="ann")), Principal("deploy")
 HERS, OURS = {"url": "https://ann.invalid/"}, {"url": "https://shop.invalid/"}
@@ -46,7 +47,7 @@ class Running:
 
     def send(self, who, action, request=None, **fields):
         header = {"request": request or str(time.monotonic_ns()), "action": action, "name": "q", **fields}
-        self.handler.answer(b"c", Message(Op.QUEUE, header["request"], header, []), Op.QUEUE, who, 0.0)
+        handled(Message(Op.QUEUE, header["request"], header, []), who, queue_handler=self.handler)
 
     def result(self):
         self.outbox.until(lambda: self._replies)

@@ -20,6 +20,7 @@ from pubsub_cluster.client.blocking import each
 from pubsub_cluster.client.operations.calls import Calls
 from pubsub_cluster.coordinator.handlers import describe as describe_module
 from pubsub_cluster.coordinator.handlers.describe import describe, list_page
+from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE, ChangeLog
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -125,7 +126,7 @@ def test_pages_show_the_live_subscriptions_once(harness: Harness, monkeypatch: p
         monkeypatch.undo()
     for wrong in (-1, "x", True, 1 << 63):
         with pytest.raises(ProtocolError):
-            list_page(stage, harness.store, wrong)
+            DECLARATIONS["list"].read({"after": wrong})
 
 
 class Written:

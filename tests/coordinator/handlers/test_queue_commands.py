@@ -13,9 +13,8 @@ from pubsub_cluster.base.tenants import Scope
 from pubsub_cluster.coordinator.access.rules import LOCAL_OWNER
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_store
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
-from pubsub_cluster.coordinator.handlers.queues import ACTIONS
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
-from pubsub_cluster.coordinator.transport.command_replies import READING_ACTIONS
+from pubsub_cluster.protocol.queues import ACTIONS, READING_ACTIONS
 from tests.coordinator.access.test_webhook_accounts import HERS, Running
 from tests.support.outbox_driver import OutboxDriver
 

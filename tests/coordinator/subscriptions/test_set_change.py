@@ -68,7 +68,7 @@ def finished(steps):
         try:
             next(steps)
         except StopIteration as done:
-            return orjson.loads(orjson.dumps(done.value.fields["result"]))
+            return orjson.loads(orjson.dumps(done.value["result"]))
 
 
 def sets(registry, name, tenant):

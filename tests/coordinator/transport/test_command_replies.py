@@ -8,11 +8,12 @@ import zmq
 
 from pubsub_cluster import Cluster, Schema
 from pubsub_cluster.base.errors import BusyError
-from pubsub_cluster.coordinator.handlers.queues import ACTIONS
-from pubsub_cluster.coordinator.routing import WORK
-from pubsub_cluster.coordinator.transport.command_replies import COMMANDS, KEPT_S, CommandReplies
+from pubsub_cluster.coordinator.requests import DECLARATIONS
+from pubsub_cluster.coordinator.requests.declaration import Effect
+from pubsub_cluster.coordinator.transport.command_replies import KEPT_S, CommandReplies
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply
 from pubsub_cluster.protocol.messages import Message, Op, request_frames
+from pubsub_cluster.protocol.queues import ACTIONS
 from tests.support.clusters import wait_until
 
 READS = {
@@ -20,6 +21,8 @@ READS = {
     Op.STATUS, Op.STATS, Op.JOB,
 }  # fmt: skip
 SAME_WHEN_REPEATED = {Op.LISTEN, Op.UNLISTEN, Op.ACKNOWLEDGE, Op.STOP}
+WORK = {Op.PUBLISH, Op.SUBSCRIBE, Op.UPDATE, Op.UNSUBSCRIBE, Op.APPLY}
+COMMANDS = {one.op for one in DECLARATIONS.values() if one.effect is Effect.COMMAND}
 
 
 class Harness:

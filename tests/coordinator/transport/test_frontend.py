@@ -10,6 +10,7 @@ import zmq
 
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.coordinator.requests import check_request
 from pubsub_cluster.coordinator.transport import frontend as module
 from pubsub_cluster.coordinator.transport.frontend import MESSAGES_PER_TURN, TURN_S, Frontend
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest, request_frames
@@ -57,7 +58,9 @@ def test_bad_request_does_not_affect_others_in_its_message() -> None:
     frames = multipart_frames(REQUESTS, [good, bad, other, good])
     first, refused, alone, last = module._requests_of(frames)
     assert isinstance(first, PublishRequest) and isinstance(last, PublishRequest) and first.request == "good"
-    assert isinstance(refused, PubSubError) and refused.fields["request"] == "bad"
+    assert refused.request == "bad"
+    with pytest.raises(PubSubError, match="no field `unknown`"):
+        check_request(refused)
     assert isinstance(alone, PubSubError) and alone.fields["request"] == "other"
     assert isinstance(module._requests_of(other)[0], Message)
     (whole,) = module._requests_of([*frames[:2], b"", b""])

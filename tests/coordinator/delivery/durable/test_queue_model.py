@@ -34,9 +34,12 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.handlers.queues import QueueHandler
 from pubsub_cluster.coordinator.maintenance import service_state
-from pubsub_cluster.coordinator.transport.command_replies import CommandReplies, is_command
+from pubsub_cluster.coordinator.requests import check_request
+from pubsub_cluster.coordinator.transport.command_replies import CommandReplies
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.requests import handled
 
 TENANTS, OWNERS = ("default", "acme"), ("ann", "bob", "cy", "dee")
 BACKLOG_MAX, LEASE_S = 40, 1_000.0
@@ -71,12 +74,12 @@ class Service(OutboxDriver):
     def ask(self, scope, op=Op.QUEUE, name="q", **fields):
         """Send a request, and a command a second time; return the reply."""
         message = parse_message(request_frames(op, str(next(self._numbers)), {"name": name, **fields}))
-        replies = []
-        for _ in range(1 + is_command(message)):
-            if not is_command(message) or self.commands.begin(scope, b"c", message, self._now_s):
-                reply = self.handler.answer(b"c", message, op, Principal(scope=scope), self._now_s)
+        replies, is_command = [], check_request(message).is_command(message.header)
+        for _ in range(1 + is_command):
+            if not is_command or self.commands.begin(scope, b"c", message, self._now_s):
+                reply = handled(message, Principal(scope=scope), self._now_s, queue_handler=self.handler)
                 if reply is not None:
-                    self.commands.send(b"c", reply.frames(message.request))
+                    self.commands.send(b"c", Reply(reply).frames(message.request))
             self.until(lambda: self._leases)
             replies.append(self._leases.pop())
         assert replies[0].header == replies[-1].header and replies[0].header["ok"]

@@ -1,0 +1,41 @@
+"""Every client request, declared once with its fields, reply, rights and handler."""
+
+from __future__ import annotations
+
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.coordinator.requests import (
+    connection,
+    events,
+    inspection,
+    listeners,
+    operations,
+    queues,
+    subscriptions,
+)
+from pubsub_cluster.coordinator.requests.declaration import Declaration, declarations
+from pubsub_cluster.coordinator.requests.fields import ENVELOPE
+from pubsub_cluster.protocol.messages import REQUEST_ID_SIZE_MAX, Message, Op, check_field_names
+
+DECLARATIONS = declarations(connection, events, inspection, listeners, operations, queues, subscriptions)
+
+
+def check_request(message: Message) -> Declaration:
+    """Return a request's declaration, after checking its id and the names of its fields.
+
+    Raises
+    ------
+    ProtocolError
+        No request id, an unknown op (the remedy lists the known ones), a missing or an unknown field.
+    """
+    if not message.request:
+        raise ProtocolError("the field `request` is missing", remedy="Give each request a unique id.")
+    if len(message.request) > REQUEST_ID_SIZE_MAX:
+        raise ProtocolError(
+            "the field `request` is too long", seen=len(message.request), limit=REQUEST_ID_SIZE_MAX
+        )
+    if (declared := DECLARATIONS.get(message.op)) is None:
+        raise ProtocolError("no such op", seen=message.op, remedy=f"Valid ops: {', '.join(Op)}.")
+    names = message.header.keys() - ENVELOPE
+    if names - declared.fields.optional != declared.fields.required:
+        check_field_names(f"a {message.op} request", names, declared.fields)
+    return declared

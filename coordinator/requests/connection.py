@@ -1,0 +1,57 @@
+"""Requests that any client may send about its own connection."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.handlers.status import greeting
+from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
+from pubsub_cluster.coordinator.requests.fields import (
+    integer,
+    is_true,
+)
+from pubsub_cluster.protocol.access import Role
+from pubsub_cluster.protocol.messages import MISSED_MAX, Op
+from pubsub_cluster.protocol.replies import Greeting, Identity, Pong, Result
+
+
+@Declaration(Op.HELLO, rules.ANYONE, Effect.REPEATABLE)
+class Hello(Request[Greeting], frozen=True):
+    """Tells a client the cluster's limits and abilities."""
+
+    client: object
+    version: object
+    replies: Annotated[bool, is_true] = False
+
+    def handle(self, call: Call) -> Greeting:
+        parts = call.parts
+        parts.frontend.allow_multipart(call.identity, self.replies)
+        is_compiling = parts.compilation.status() is not None
+        is_working = parts.publishing.has_long_work(call.who.scope.tenant)
+        return greeting(parts.resources, parts.registry.schema, is_compiling, is_working)
+
+
+@Declaration(Op.PING, rules.ANYONE, Effect.REPEATABLE)
+class Ping(Request[Pong], frozen=True):
+    """Counts the losses that a listener reports, and sends the mark that it asks for."""
+
+    mark: Annotated[bool, is_true] = False
+    missed: Annotated[
+        int, integer(0, MISSED_MAX, "`missed` must be a count of notifications", MISSED_MAX)
+    ] = 0
+
+    def handle(self, call: Call) -> Pong:
+        delivery = call.parts.delivery
+        if Role.SUBSCRIBER in call.who.roles:
+            delivery.missed += self.missed
+        return {"position": delivery.multicast.mark()} if self.mark and call.who.may_take_records else {}
+
+
+@Declaration(Op.WHOAMI, rules.ANYONE, Effect.REPEATABLE)
+class WhoAmI(Request[Result[Identity]], frozen=True):
+    """Shows the sender's own rights."""
+
+    def handle(self, call: Call) -> Result[Identity]:
+        who, (tenant, owner) = call.who, call.who.scope
+        return {"result": Identity(account=who.account, tenant=tenant, owner=owner, roles=sorted(who.roles))}

@@ -1,0 +1,149 @@
+"""Requests that change or maintain the whole cluster."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from msgspec import UNSET
+from msgspec.structs import asdict
+
+from pubsub_cluster.base.errors import ProtocolError
+from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.handlers.resize import resize
+from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
+from pubsub_cluster.coordinator.requests.fields import (
+    integer,
+    one_of,
+)
+from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
+from pubsub_cluster.language.schema import extensions
+from pubsub_cluster.protocol import replies
+from pubsub_cluster.protocol.messages import TUNE_ACTIONS, Op
+
+
+@Declaration(
+    Op.TUNE,
+    rules.CLUSTER_CHANGE,
+    Effect.COMMAND,
+    variant_in="action",
+    variants={"show": rules.CLUSTER_VIEW, "import_statistics": rules.NO_ACCOUNT},
+    reading=("show",),
+)
+class Tune(Request[replies.Report], frozen=True):
+    """Carries out ``pubsub-cluster tune ACTION``."""
+
+    action: Annotated[str, one_of(TUNE_ACTIONS, "unknown tune action")]
+    name: object = None
+    value: object = None
+    path: object = None
+
+    def handle(self, call: Call) -> replies.Report:
+        return call.parts.tune_handler.answer(
+            call.message.request, self.action, self.name, self.value, self.path
+        )
+
+
+@Declaration(
+    Op.SCHEMA,
+    rules.CLUSTER_CHANGE,
+    Effect.COMMAND,
+    variant_in="action",
+    variants={"show": rules.ANYONE},
+    reading=("show",),
+)
+class Schema(Request[replies.CurrentSchema], frozen=True):
+    """Shows or extends the schema."""
+
+    action: Annotated[str, one_of(("show", *extensions.RULES), "unknown schema action")]
+    definition: object = UNSET
+
+    def handle(self, call: Call) -> replies.CurrentSchema:
+        is_change = self.action != "show"
+        if is_change is (self.definition is UNSET):
+            needs = "needs a" if is_change else "takes no"
+            raise ProtocolError(f"`{self.action}` {needs} `definition`", seen=sorted(call.message.header))
+        if is_change:
+            call.parts.schema_handler.extend(self.action, self.definition)
+        return {"schema": call.parts.registry.schema.to_json()}
+
+
+@Declaration(Op.RESIZE, rules.CLUSTER_CHANGE, Effect.COMMAND)
+class Resize(Request[replies.Done], frozen=True):
+    """Starts to change the number of workers."""
+
+    shards: Annotated[int, integer(1, None, "`shards` must be a positive integer")]
+    replicas: Annotated[int, integer(1, None, "`replicas` must be a positive integer")]
+
+    def handle(self, call: Call) -> replies.Done:
+        parts = call.parts
+        resize(parts.resources, parts.scheduler, parts.carry_out, self.shards, self.replicas)
+        return {}
+
+
+@Declaration(Op.BACKUP, rules.NO_ACCOUNT, Effect.COMMAND)
+class Backup(Request[replies.JobStarted], frozen=True):
+    """Starts to write a backup."""
+
+    path: object
+    credentials: object = True
+
+    def handle(self, call: Call) -> replies.JobStarted:
+        return _start_job(call, path=self.path, credentials=self.credentials)
+
+
+@Declaration(Op.RESTORE, rules.NO_ACCOUNT, Effect.COMMAND)
+class Restore(Request[replies.JobStarted], frozen=True):
+    """Starts to replace the cluster's state by a backup."""
+
+    path: object
+
+    def handle(self, call: Call) -> replies.JobStarted:
+        # Its subscriptions may be outside another engine's language.
+        needs_layout_engine(call.parts.config, "cannot restore a backup")
+        # A client of an open TCP port may not add accounts.
+        return _start_job(call, path=self.path, credentials=call.who.is_local_owner)
+
+
+@Declaration(Op.VERIFY, rules.NO_ACCOUNT, Effect.COMMAND)
+class Verify(Request[replies.JobStarted], frozen=True):
+    """Starts to check the stored data."""
+
+    sample: object = None
+
+    def handle(self, call: Call) -> replies.JobStarted:
+        return _start_job(call, sample=self.sample)
+
+
+@Declaration(Op.JOB, rules.NO_ACCOUNT._replace(is_logged=False), Effect.REPEATABLE)
+class Job(Request[replies.JobState], frozen=True):
+    """Returns the state of a job."""
+
+    job: object
+
+    def handle(self, call: Call) -> replies.JobState:
+        return call.parts.maintenance.job(self.job)
+
+
+@Declaration(Op.ACCOUNT, rules.LOCAL_ONLY, Effect.COMMAND, variant_in="action", reading=("list",))
+class Account(Request[replies.Result[dict[str, Any]]], frozen=True):
+    """Manages accounts and quotas. `Accounts` checks the values, as it does for a stopped cluster."""
+
+    action: object
+    name: object = None
+    settings: object = {}
+
+    def handle(self, call: Call) -> replies.Result[dict[str, Any]]:
+        return {"result": call.parts.accounts.answer(asdict(self))}
+
+
+@Declaration(Op.STOP, rules.NO_ACCOUNT, Effect.REPEATABLE)
+class Stop(Request[replies.Done], frozen=True):
+    """Stops the cluster once its work is finished."""
+
+    def handle(self, call: Call) -> replies.Done:
+        call.stop()
+        return {}
+
+
+def _start_job(call: Call, **options: object) -> replies.JobStarted:
+    return {"job": call.parts.maintenance.submit(call.message.op, call.message.request, **options).number}

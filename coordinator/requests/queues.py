@@ -1,0 +1,128 @@
+"""Requests about named queues. Only the cluster's owner may give them a `tenant`."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from pubsub_cluster.base.errors import CallerError, ForbiddenError, ProtocolError
+from pubsub_cluster.base.tenants import Scope, check_label
+from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
+from pubsub_cluster.coordinator.requests.fields import (
+    Inline,
+    converted,
+    one_of,
+)
+from pubsub_cluster.protocol import queues, replies
+from pubsub_cluster.protocol.messages import Op
+from pubsub_cluster.protocol.queues import (
+    ACTIONS,
+    READING_ACTIONS,
+    SEARCHES,
+    DeadLetters,
+    QueueAction,
+    Waiting,
+    read_fields,
+)
+
+_known_action = one_of(ACTIONS, "no such action for queues")
+
+
+def _action(header: dict[str, Any]) -> QueueAction:
+    _known_action(header["action"])
+    return QueueAction(**{name: header[name] for name in QueueAction.__struct_fields__ if name in header})
+
+
+def _selection(header: dict[str, Any]) -> Waiting:
+    """Read which notifications an action concerns. A missing or ignored option must never widen that."""
+    action = header["action"]
+    if action not in SEARCHES:
+        if unused := sorted(header.keys() & {"owner", "all_owners", "through"}):
+            raise ProtocolError(f"`{action}` has no field `{unused[0]}`", remedy="Omit it.")
+        page = read_fields(header, DeadLetters, f"options of `{action}`")
+        return Waiting(page.after, page.max, page.sequences)
+    if header.get("owner") == "":
+        raise CallerError("the owner is empty", remedy="Give an owner's name.")
+    options = read_fields(header, Waiting, f"options of `{action}`")
+    if action == "discard":
+        if (options.owner is not None) == options.all_owners or options.sequences is not None:
+            raise CallerError(
+                "`discard` needs either `owner` or `all_owners`",
+                remedy="Give one of them. To remove single notifications, skip them.",
+            )
+        return options
+    if action == "skip" and options.sequences is None:
+        raise CallerError(
+            "`skip` needs `sequences`", remedy="Take them from the list of waiting notifications."
+        )
+    return replace(options, all_owners=False)
+
+
+@Declaration(
+    Op.QUEUE,
+    rules.SUBSCRIBER,  # not logged: its settings may have secrets
+    Effect.COMMAND,
+    variant_in="action",
+    variants={
+        **dict.fromkeys(("get", "list", "dead", "waiting", "replay", "purge", "resume"), rules.READER),
+        **dict.fromkeys(("skip", "discard"), rules.READER._replace(is_logged=True)),
+        **dict.fromkeys(("watch", "suspend"), rules.LOCAL_ONLY._replace(is_logged=False)),
+    },
+    reading=READING_ACTIONS,
+)
+class Queue(Request[replies.QueueReply], frozen=True):
+    """Manages a queue, or its dead letters or waiting notifications."""
+
+    action: Annotated[QueueAction, Inline(_action)]
+    selection: Annotated[Waiting, Inline(_selection)]
+    tenant: object = UNSET
+
+    def handle(self, call: Call) -> replies.QueueReply | None:
+        who = call.who._replace(scope=_scope(self.tenant, call))
+        return call.parts.queue_handler.answer(
+            call.identity, call.message, who, self.action, self.selection, call.now_s
+        )
+
+
+@Declaration(Op.RECEIVE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False)
+class Receive(Request[replies.Leased], frozen=True):
+    """Leases notifications, now or when there are some."""
+
+    name: object
+    options: Annotated[queues.Receive, converted(queues.Receive, "options of `receive`")]
+    tenant: object = UNSET
+
+    def handle(self, call: Call) -> None:
+        handler = call.parts.queue_handler
+        queue = handler.find(self.name, _scope(self.tenant, call))
+        handler.durable.consumers.receive(
+            queue, call.identity, call.message.request, self.options, call.now_s
+        )
+
+
+@Declaration(Op.SETTLE, rules.SUBSCRIBER, Effect.COMMAND, needs_figures=False)
+class Settle(Request[replies.Settled], frozen=True):
+    """Ends or extends leases."""
+
+    name: object
+    fields: Annotated[queues.Settle, converted(queues.Settle, "receipts or options")]
+    tenant: object = UNSET
+
+    def handle(self, call: Call) -> replies.Settled:
+        handler = call.parts.queue_handler
+        queue, consumers = handler.find(self.name, _scope(self.tenant, call)), handler.durable.consumers
+        counts = consumers.settle(queue, self.fields, call.now_s)
+        if consumers.of(queue).take_found_empty():  # these owners may have more
+            handler.feed.touch(queue)
+        return counts
+
+
+def _scope(tenant: object, call: Call) -> Scope:
+    if tenant is UNSET:
+        return call.who.scope
+    if not call.who.is_local_owner:
+        raise ForbiddenError("only the cluster's owner may name a tenant", remedy="Omit `tenant`.")
+    return Scope(check_label(tenant, "tenant"))
