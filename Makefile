@@ -13,7 +13,7 @@
 #   make test-released        the public tests of the previous release, from git history, against today's code
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
-#   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), then the event scanner
+#   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
 #   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server); PEERS_FLAGS=--help
 #   make figures              record the other tables of docs/performance.md on an idle machine; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
@@ -157,6 +157,7 @@ damage: $(VENV)/.installed-dev
 fuzz: $(VENV)/.installed-dev
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
+	HYPOTHESIS_PROFILE=default $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not integration" $(addprefix --hypothesis-seed=,$(SEED))
 
 .PHONY: http-faults
 http-faults: $(VENV)/.installed-dev

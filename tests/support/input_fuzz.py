@@ -135,6 +135,11 @@ def _sns_subscription(rng: random.Random) -> str:
     return f'{{"FilterPolicy": {random_pattern(rng)}, "FilterPolicyScope": "{scope}", "TopicArn": "arn"}}'
 
 
+def _service_bus_filter(rng: random.Random) -> str:
+    own = ("user.a = sys.Label", "a IN (b, [c d], 1)", "a <> NULL", "EXISTS(user.a)", 'n / 2 = "b"')
+    return f"{rng.choice(own)} {rng.choice(('AND', 'OR'))} {random_selector(rng, 1)}"
+
+
 def _read_search(data: bytes) -> None:
     """Only a limit may refuse a text, and its patterns must compile too."""
     for syntax in ("simple", "full"):
@@ -165,6 +170,7 @@ TARGETS = {
     "eventbridge": _dialect_target("eventbridge", random_pattern),
     "sns": _dialect_target("sns", _sns_subscription),
     "sql": _dialect_target("sql", random_selector),
+    "servicebus": _dialect_target("servicebus", _service_bus_filter),
     "search": Target(
         lambda: [random_query(random.Random(seed), 2)[0].encode() for seed in range(100)], _read_search
     ),
