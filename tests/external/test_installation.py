@@ -10,7 +10,22 @@ import pytest
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
-LAST_RELEASE = "c594799f"
+LAST_RELEASE, LAST_VERSION = "89f4a9a0", "0.2.0"
+PROGRAM = """
+import importlib.metadata, sys, pubsub_cluster
+assert pubsub_cluster.__file__.startswith(sys.prefix)
+print(importlib.metadata.version("pubsub-cluster"))
+with pubsub_cluster.Cluster("data", start_timeout_s=300) as cluster, cluster.client(timeout_s=300) as client:
+    if not client.queue_list():
+        client.queue_put("daily", key="id", digest_s=86_400)
+        client.subscribe("price < 10", owner="ann")
+        client.publish([{"id": id, "price": 5} for id in ("kept", "cheaper", "sold")])
+    else:
+        assert client.queue_get("daily")["backlog"] == 3 and not client.queue_receive("daily")
+        client.publish([{"id": "cheaper", "price": 4}, {"id": "sold"}, {"id": "new", "price": 1}])
+        client.queue_put("daily", key="id", digest_s=0.1)
+        print(*sorted("{id}={price}".format(**one.event) for one in client.queue_receive("daily", wait_s=60)))
+"""
 
 
 def run(*command, folder):
@@ -20,7 +35,7 @@ def run(*command, folder):
 
 
 @pytest.mark.parametrize("source", ["wheel", "git"])
-def test_pip_upgrades_the_last_release(source, tmp_path, monkeypatch):
+def test_an_upgrade_with_pip_continues_a_waiting_keyed_digest(source, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH", raising=False)
     run(sys.executable, "-m", "venv", "venv", folder=tmp_path)
     python, url = tmp_path / "venv/bin/python", f"git+{ROOT.as_uri()}"
@@ -30,11 +45,15 @@ def test_pip_upgrades_the_last_release(source, tmp_path, monkeypatch):
         run(*pip, "wheel", "--no-deps", url, folder=tmp_path)
         [newer] = tmp_path.glob("*.whl")
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-    ask = "import importlib.metadata as m, pubsub_cluster as p\n"
-    ask += "print(m.version('pubsub-cluster'), 'search' in dir(p))"
-    for package, expected in ((f"{url}@{LAST_RELEASE}", "0.1.0 False"), (newer, f"{version} True")):
-        run(*pip, "install", "--no-deps", "--upgrade", package, folder=tmp_path)
-        assert run(python, "-c", ask, folder=tmp_path).stdout.strip() == expected
+    run(*pip, "install", "--no-compile", f"{url}@{LAST_RELEASE}", folder=tmp_path)
+    assert run(python, "-c", PROGRAM, folder=tmp_path).stdout.split() == [LAST_VERSION]
+    run(*pip, "install", "--no-compile", "--upgrade", newer, folder=tmp_path)
+    assert run(python, "-c", PROGRAM, folder=tmp_path).stdout.split() == [
+        version,
+        "cheaper=4",
+        "kept=5",
+        "new=1",
+    ]
 
 
 def test_systemd_accepts_the_unit(tmp_path):
