@@ -178,8 +178,8 @@ PEERS_FLAGS ?= --keep
 
 peers: $(VENV)/.installed-peers
 	$(BIN)/pubsub-cluster precompile
-	status=0; $(BIN)/python -m pubsub_cluster.benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
+	status=0; $(BIN)/python -m benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
+	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # The parts `queues` and `service` are not in the default list: each takes about as long as all others, or longer.
 PARTS ?= cluster send shared-index words searches http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues bystander neighbours
@@ -215,7 +215,7 @@ figures: $(VENV)/.installed-dev
 	$(foreach part,$(PARTS),$(if $(FIGURES_$(part)),,$(error There is no part '$(part)'; see PARTS in the Makefile)))
 	$(BIN)/pubsub-cluster precompile
 	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python -m $(FIGURES_$(part)) $(FIGURES_FLAGS) || failed+=" $(part)";) \
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures; \
+	$(BIN)/python -m benchmarks.figures; \
 	test -z "$$failed" || { echo "Not recorded:$$failed"; exit 1; }
 
 lint: $(VENV)/.installed-dev
@@ -232,18 +232,18 @@ types: $(VENV)/.installed-dev
 
 # Documents that are generated from the code; docs-check fails when one of them is stale.
 docs: $(VENV)/.installed-dev
-	$(BIN)/python -m pubsub_cluster.shm.columns
-	$(BIN)/python -m pubsub_cluster.cli.reference
-	$(BIN)/python -m pubsub_cluster.cli.configuration
-	$(BIN)/python -m pubsub_cluster.cli.python_reference
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures
+	$(BIN)/python -m docgen.shared_memory
+	$(BIN)/python -m docgen.commands
+	$(BIN)/python -m docgen.configuration
+	$(BIN)/python -m docgen.python_reference
+	$(BIN)/python -m benchmarks.figures
 
 docs-check: $(VENV)/.installed-dev
-	$(BIN)/python -m pubsub_cluster.shm.columns --check
-	$(BIN)/python -m pubsub_cluster.cli.reference --check
-	$(BIN)/python -m pubsub_cluster.cli.configuration --check
-	$(BIN)/python -m pubsub_cluster.cli.python_reference --check
-	$(BIN)/python -m pubsub_cluster.benchmarks.figures --check
+	$(BIN)/python -m docgen.shared_memory --check
+	$(BIN)/python -m docgen.commands --check
+	$(BIN)/python -m docgen.configuration --check
+	$(BIN)/python -m docgen.python_reference --check
+	$(BIN)/python -m benchmarks.figures --check
 
 # The kernel tests as plain Python under coverage, then with bounds checks; test-all runs them compiled as usual.
 kernels: kernels-interpreted kernels-checked

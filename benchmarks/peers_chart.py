@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from matplotlib.figure import Figure
 
-from pubsub_cluster.benchmarks.peers import report
-from pubsub_cluster.benchmarks.peers.systems import ENGINE, HYPERSCAN, LUCENE, RULER
-from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
+from benchmarks.peers import report
+from benchmarks.peers.systems import ENGINE, HYPERSCAN, LUCENE, RULER
+from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.record import ROOT, read, rounded
 
 PICTURE = ROOT / "docs/images/peers.png"

@@ -16,12 +16,12 @@ from typing import NamedTuple
 
 import orjson
 
+from benchmarks.marketplace import IN_SEARCHES, IN_TEXTS, WORDS
+from benchmarks.peers.fetch import java_command
+from benchmarks.peers.process import DriverProcess
+from benchmarks.peers.systems import LUCENE_BEST
 from pubsub_cluster import Engine, search
 from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.marketplace import IN_SEARCHES, IN_TEXTS, WORDS
-from pubsub_cluster.benchmarks.peers.fetch import java_command
-from pubsub_cluster.benchmarks.peers.process import DriverProcess
-from pubsub_cluster.benchmarks.peers.systems import LUCENE_BEST
 from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark, option, positive
 
 LISTING_WORDS, BATCH_EVENTS, ENDING = 46, 1_000, "rk"

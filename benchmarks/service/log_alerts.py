@@ -7,9 +7,9 @@ import re
 from random import Random
 from typing import Any, NamedTuple
 
+from benchmarks.marketplace import WORDS, Event
 from benchmarks.service.popularity import rank
 from pubsub_cluster import attr
-from pubsub_cluster.benchmarks.marketplace import WORDS, Event
 
 ALERTS_PER_SERVICE, WORD_COUNT = 50, 2_000
 LEVELS = ["info", "warn", "error", "fatal"]

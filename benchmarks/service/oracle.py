@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Container, Iterable
 
+from benchmarks.marketplace import Event
 from benchmarks.service.sites import Form, Site
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.marketplace import Event
 
 
 class Oracle:

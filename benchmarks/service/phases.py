@@ -14,6 +14,7 @@ from itertools import islice
 from random import Random
 
 from benchmarks.disk_probe import bare_syncs_s
+from benchmarks.marketplace import Event
 from benchmarks.service.meter import Figures, Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES, Form
@@ -21,7 +22,6 @@ from benchmarks.service.traffic import QUEUE, RECEIVE_MAX, Traffic, TrafficPlan,
 from pubsub_cluster import Cluster
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.marketplace import Event
 
 PAGE_RULES = 10_000
 BATCH_EVENTS, WARM_UP_EVENTS, TIMED_EVENTS = 500, 2_000, 5_000

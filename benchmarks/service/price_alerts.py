@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Any, NamedTuple
 
+from benchmarks.marketplace import Event
 from benchmarks.service.popularity import rank
 from pubsub_cluster import attr
-from pubsub_cluster.benchmarks.marketplace import Event
 
 ALERTS_PER_PRODUCT, SHOP_COUNT = 10, 50
 

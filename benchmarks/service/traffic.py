@@ -11,9 +11,9 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from benchmarks.marketplace import Event
 from benchmarks.service.sites import SITES, Form
 from pubsub_cluster import Client
-from pubsub_cluster.benchmarks.marketplace import Event
 
 QUEUE = "alerts"
 BATCHES_PER_S = 10

@@ -20,9 +20,6 @@ from confluent_kafka import Consumer, Producer
 
 from pubsub_cluster.benchmarks.clock import Stopwatch
 from pubsub_cluster.benchmarks.cluster_level import index_for_timing
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.rules import expression
-from pubsub_cluster.benchmarks.peers.workloads import nested
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -30,6 +27,9 @@ from pubsub_cluster.benchmarks.runner import (
     benchmark,
     option,
 )
+from pubsub_cluster.benchmarks.workloads.conditions import expression
+from pubsub_cluster.benchmarks.workloads.nested import nested
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.gateway.kafka.bridge import POLL_S, Bridge

@@ -25,9 +25,6 @@ import pyarrow.parquet as pq
 
 from pubsub_cluster.benchmarks import checksums
 from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.rules import expression
-from pubsub_cluster.benchmarks.peers.workloads import nested
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -36,6 +33,9 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
+from pubsub_cluster.benchmarks.workloads.conditions import expression
+from pubsub_cluster.benchmarks.workloads.nested import nested
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.pipeline.build.job import build
 from pubsub_cluster.pipeline.build.subscription_rows import read_subscriptions
 from pubsub_cluster.pipeline.match import match_files

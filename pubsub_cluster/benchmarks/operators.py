@@ -14,7 +14,6 @@ import orjson
 
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks.clock import timed
-from pubsub_cluster.benchmarks.peers.workloads import words_of
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -22,6 +21,7 @@ from pubsub_cluster.benchmarks.runner import (
     benchmark,
     option,
 )
+from pubsub_cluster.benchmarks.workloads.nested import words_of
 from pubsub_cluster.language.expression import Within
 from pubsub_cluster.language.geometry import bounding_box
 from pubsub_cluster.language.reference.naive import NaiveMatcher

@@ -14,18 +14,15 @@ from random import Random
 import orjson
 import pytest
 
-from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks import figures, record
-from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.peers import __main__ as command
-from pubsub_cluster.benchmarks.peers import churn, fetch, nats_server, report, rules, services, workloads
-from pubsub_cluster.benchmarks.peers.comparison import Comparison, Samples, Settings, check
-from pubsub_cluster.benchmarks.peers.contender import Contender
-from pubsub_cluster.benchmarks.peers.driver import batches_of
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.peers.sides import NATS, ClusterSide, Message, OnEvent
-from pubsub_cluster.benchmarks.peers.systems import (
+from benchmarks import figures
+from benchmarks.peers import __main__ as command
+from benchmarks.peers import churn, fetch, nats_server, report, rules, services, workloads
+from benchmarks.peers.comparison import Comparison, Samples, Settings, check
+from benchmarks.peers.contender import Contender
+from benchmarks.peers.driver import batches_of
+from benchmarks.peers.process import DriverError
+from benchmarks.peers.sides import NATS, ClusterSide, Message, OnEvent
+from benchmarks.peers.systems import (
     CLUSTER,
     ENGINE,
     HYPERSCAN,
@@ -37,8 +34,13 @@ from pubsub_cluster.benchmarks.peers.systems import (
     can_run,
     configure,
 )
+from benchmarks.tables import NOT_MEASURED, Table
+from pubsub_cluster import Engine
+from pubsub_cluster.benchmarks import record
+from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.runner import Results
-from pubsub_cluster.benchmarks.tables import NOT_MEASURED, Table
+from pubsub_cluster.benchmarks.workloads.conditions import Rule, expression
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 
 DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 
@@ -48,8 +50,11 @@ def compare(*systems: System) -> Samples:
     return Comparison(workload, 3_000, Settings(rounds=2, loads=1, warm_up_s=0)).run(systems)
 
 
-def test_baseline_system_runs_the_other_checkout(tmp_path):
+@pytest.mark.parametrize("folder", ["benchmarks/peers", "pubsub_cluster/benchmarks/peers"])
+def test_baseline_system_runs_the_other_checkout(tmp_path, folder):
     (tmp_path / "pubsub_cluster").mkdir()
+    (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / folder / "driver.py").write_text("import pubsub_cluster")
     (tmp_path / "pubsub_cluster" / "__init__.py").write_text("raise SystemExit(42)")
     baseline = configure(CLUSTER, "NESTED").of_checkout(tmp_path)
     assert baseline.is_cluster
@@ -63,7 +68,7 @@ def test_baseline_system_runs_the_other_checkout(tmp_path):
 @pytest.mark.parametrize("name", DIGESTS)
 def test_workloads_do_not_change(name: str) -> None:
     draw = workloads.WORKLOADS[name].draw(Random(1), 200)
-    texts = [rules.expression(rule).decode() for rule in draw.rules]
+    texts = [expression(rule).decode() for rule in draw.rules]
     events = [draw.event(number) for number in range(50)]
     assert hashlib.sha256(orjson.dumps([texts, events])).hexdigest()[:12] == DIGESTS[name]
 
@@ -77,7 +82,7 @@ def test_one_webhook_rule_in_a_thousand_matches_its_payload(monkeypatch: pytest.
 
 
 def test_patterns_are_nested_and_unsupported_rules_left_out() -> None:
-    rule: rules.Rule = [("a.b", "not in", ["x"]), ("a.c", "range", (1, 2))]
+    rule: Rule = [("a.b", "not in", ["x"]), ("a.c", "range", (1, 2))]
     expected = {"a": {"b": [{"anything-but": ["x"]}], "c": [{"numeric": [">=", 1, "<=", 2]}]}}
     assert rules.pattern(rules.RULER_OPERATORS, rule) == orjson.dumps(expected)
     assert rules.pattern(rules.QUAMINA_OPERATORS, rule) is None
@@ -109,7 +114,7 @@ def test_engine_and_cluster_are_measured() -> None:
 @pytest.mark.timeout(600)
 def test_a_system_that_drops_a_condition_is_caught() -> None:
     with pytest.raises(WrongAnswer):
-        compare(configure(ENGINE, "NESTED")._replace(spell=lambda rule: rules.expression(rule[:1])))
+        compare(configure(ENGINE, "NESTED")._replace(spell=lambda rule: expression(rule[:1])))
 
 
 @pytest.mark.parametrize(("size", "counts"), [(10, [1_000, 100]), (10_000, [399, 399, 302])])
@@ -148,7 +153,7 @@ def test_oracle_and_engine_agree_on_word_alerts() -> None:
     draw = workloads.WORKLOADS["WORDS"].draw(Random(1), 40)
     oracle, engine = Oracle(draw.rules), Engine()
     for number, rule in enumerate(draw.rules):
-        engine.subscribe(rules.expression(rule).decode(), id=str(number))
+        engine.subscribe(expression(rule).decode(), id=str(number))
     events = [orjson.dumps(draw.event(number)) for number in range(0, 300, 5)]
     found = list(map(oracle.match, events))
     assert found == [sorted(map(int, engine.match(event))) for event in events]
@@ -161,7 +166,7 @@ def test_oracle_and_engine_agree_on_campaigns_and_log_alerts(name: str) -> None:
     draw = workloads.WORKLOADS[name].draw(Random(1), 60)
     oracle, engine = Oracle(draw.rules), Engine()
     for number, rule in enumerate(draw.rules):
-        engine.subscribe(rules.expression(rule).decode(), id=str(number))
+        engine.subscribe(expression(rule).decode(), id=str(number))
     events = [orjson.dumps(draw.event(number)) for number in range(100)]
     found = list(map(oracle.match, events))
     assert found == [sorted(map(int, engine.match(event))) for event in events]
@@ -242,7 +247,7 @@ def test_churn_catches_a_removed_rule_that_still_matches() -> None:
 def quick_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"TOPICS": 2, "LISTENERS_PER_TOPIC": 2}.items():
         monkeypatch.setattr(services, name, value)
-    monkeypatch.setattr("pubsub_cluster.benchmarks.peers.sides.SETTLE_S", 0)
+    monkeypatch.setattr("benchmarks.peers.sides.SETTLE_S", 0)
     monkeypatch.setattr(services, "wait_until_idle", lambda pid: None)
 
 

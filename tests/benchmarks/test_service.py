@@ -9,12 +9,13 @@ from random import Random
 
 import pytest
 
+from benchmarks import figures
 from benchmarks.service.__main__ import main
 from benchmarks.service.meter import Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES
 from pubsub_cluster import Engine
-from pubsub_cluster.benchmarks import figures, record
+from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 
 USERS = 60

@@ -15,8 +15,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from docgen import commands as reference
 from pubsub_cluster.base.errors import CallerError, EventError, LimitError, WindowError
-from pubsub_cluster.cli import reference
 from pubsub_cluster.cli.common import error_text
 from pubsub_cluster.cli.main import cli, run
 from pubsub_cluster.client import Client
@@ -113,7 +113,7 @@ def test_help_imports_nothing_heavy() -> None:
 
 
 def test_reference_page_is_current() -> None:
-    assert reference.main(["--check"]) == 0, "run python -m pubsub_cluster.cli.reference"
+    assert reference.main(["--check"]) == 0, "run python -m docgen.commands"
 
 
 def test_unknown_command_suggests_a_known_one() -> None:

@@ -4,8 +4,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from docgen import commands as reference
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.cli import reference
 from pubsub_cluster.cli.main import COMMANDS, SYNONYMS, cli
 from pubsub_cluster.client import Client
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from docgen import configuration
 from pubsub_cluster.base.limits import Limits
-from pubsub_cluster.cli import configuration
 from pubsub_cluster.cli.config_file import cluster_config, read_settings
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.language.schema import DomainKind, Schema

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from docgen.commands import walk
 from pubsub_cluster.cli.main import cli
-from pubsub_cluster.cli.reference import walk
 
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "docs").rglob("*.md"))

@@ -7,9 +7,9 @@ import re
 import pytest
 
 import pubsub_cluster
+from benchmarks import figures, tables
+from docgen import python_reference
 from pubsub_cluster import client
-from pubsub_cluster.benchmarks import figures, tables
-from pubsub_cluster.cli import python_reference
 
 
 def test_pages_show_the_recorded_figures() -> None:

@@ -10,7 +10,7 @@ import pytest
 pytest.importorskip("networkx", reason="needs the extra `reproduce`")
 pytest.importorskip("matplotlib", reason="needs the extra `reproduce`")
 
-from pubsub_cluster.benchmarks.paper_figures import PAPERS, VERDICTS
+from benchmarks.paper_figures import PAPERS, VERDICTS
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 from pubsub_cluster.benchmarks.reproductions.figures import FIGURES
 from pubsub_cluster.benchmarks.reproductions.mechanisms import check_mechanisms

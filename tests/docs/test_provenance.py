@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from pubsub_cluster.benchmarks.figures import PAGES
+from benchmarks.figures import PAGES
 from pubsub_cluster.benchmarks.record import RESULTS, ROOT, read
 
 NAMES = sorted(path.stem for path in RESULTS.glob("*.csv"))

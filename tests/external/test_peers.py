@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from pubsub_cluster.benchmarks.peers import report, services
-from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
-from pubsub_cluster.benchmarks.peers.sides import NATS
-from pubsub_cluster.benchmarks.peers.systems import ENGINE, LUCENE, configure
-from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
+from benchmarks.peers import report, services
+from benchmarks.peers.comparison import Comparison, Settings
+from benchmarks.peers.sides import NATS
+from benchmarks.peers.systems import ENGINE, LUCENE, configure
+from benchmarks.peers.workloads import WORKLOADS
 
 pytestmark = pytest.mark.integration
 

@@ -38,12 +38,14 @@ CONFINED = {
     ),
     "aiohttp": ("gateway/webhooks/", "benchmarks/"),
     "standardwebhooks": (),
+    "benchmarks": (),  # the top-level folders that the wheel lacks
+    "docgen": (),
     "click": ("cli/",),
     "rich": ("cli/",),
     "matplotlib": ("cli/", "benchmarks/"),
     "duckdb": ("benchmarks/", "algorithms/topss/"),
     "networkx": ("benchmarks/reproductions/",),
-    "re2": ("language/", "benchmarks/peers/"),
+    "re2": ("language/",),
     "sigma": ("sigma_rules/", "benchmarks/"),
     "yaml": ("sigma_rules/", "readers/rules/yaml_text.py"),
     "pickle": ("workers/kernels/_cache.py",),  # Numba's format for machine code, from trusted files only

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from docgen import shared_memory as columns_page
 from pubsub_cluster.base.errors import SegmentError
-from pubsub_cluster.shm import columns as columns_page
 from pubsub_cluster.shm.segments import columns
 from pubsub_cluster.shm.segments.column_plan import ColumnPlan, length_symbols, lengths_span, plan
 from pubsub_cluster.shm.segments.columns import FAMILIES, FRAMES

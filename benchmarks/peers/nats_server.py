@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import orjson
 
-from pubsub_cluster.benchmarks.peers.process import DriverError
+from benchmarks.peers.process import DriverError
 
 PROGRAM = "nats-server"
 SYSTEM_FOLDER = "/usr/sbin"

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 
 import orjson
 
-from pubsub_cluster.benchmarks.marketplace import words_in
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.rules import Rule
+from benchmarks.marketplace import words_in
+from pubsub_cluster.benchmarks.workloads.conditions import Rule
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.language.syntax.python_form import to_expression
 from pubsub_cluster.language.syntax.text_writer import format_text
 

@@ -14,11 +14,11 @@ import uvloop
 from nats.aio.msg import Msg
 from nats.js.api import AckPolicy, ConsumerConfig
 
+from benchmarks.peers import nats_server
+from benchmarks.peers.process import DriverError
+from benchmarks.peers.sides import NATS, SETTLE_S, Item, Message, OnEvent
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.peers import nats_server
-from pubsub_cluster.benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.peers.sides import NATS, SETTLE_S, Item, Message, OnEvent
 
 T = TypeVar("T")
 REQUESTS, STREAM = "match", "stored"

@@ -12,15 +12,15 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from benchmarks.peers import churn, services
+from benchmarks.peers.comparison import Comparison, Settings
+from benchmarks.peers.fetch import MissingData
+from benchmarks.peers.process import DriverError
+from benchmarks.peers.report import CSV, results_of
+from benchmarks.peers.systems import BASELINES, ENGINE, SYSTEMS, VARIANTS, can_run, configure, driver_of
+from benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
-from pubsub_cluster.benchmarks.peers import churn, services
-from pubsub_cluster.benchmarks.peers.comparison import Comparison, Settings
-from pubsub_cluster.benchmarks.peers.fetch import MissingData
-from pubsub_cluster.benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.peers.report import CSV, results_of
-from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, SYSTEMS, VARIANTS, can_run, configure
-from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
 from pubsub_cluster.benchmarks.runner import (
     Options,
     Results,
@@ -52,7 +52,7 @@ def _run_spec(text: str) -> tuple[str, int]:
 
 
 def _checkout(text: str) -> Path:
-    if not Path(text, "pubsub_cluster", "benchmarks", "peers", "driver.py").is_file():
+    if not driver_of(Path(text)).is_file():
         raise argparse.ArgumentTypeError(f"{text!r} is not a checkout that has this benchmark")
     return Path(text)
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from pubsub_cluster.benchmarks.peers.rules import Rule
+from pubsub_cluster.benchmarks.workloads.conditions import Rule
 
 HOLDS: dict[str, Callable[[Any, Any], bool]] = {
     "=": lambda value, constant: value == constant,

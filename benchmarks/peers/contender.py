@@ -5,9 +5,9 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterable
 
-from pubsub_cluster.benchmarks.peers.process import Cost, DriverProcess
-from pubsub_cluster.benchmarks.peers.rules import Rule
-from pubsub_cluster.benchmarks.peers.systems import System
+from benchmarks.peers.process import Cost, DriverProcess
+from benchmarks.peers.systems import System
+from pubsub_cluster.benchmarks.workloads.conditions import Rule
 
 TURN_BUDGET_S, CHANGE_BUDGET_S = 0.4, 1.0
 WARM_UP_TURNS_MIN = 8

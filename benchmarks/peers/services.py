@@ -17,17 +17,17 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from benchmarks.peers.comparison import SEED, check
+from benchmarks.peers.process import DriverError
+from benchmarks.peers.sides import NATS, ClusterSide, Message, Side
+from benchmarks.peers.systems import CLUSTER
+from benchmarks.peers.workloads import service
 from pubsub_cluster.base.extras import install_advice
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
-from pubsub_cluster.benchmarks.peers.comparison import SEED, check
-from pubsub_cluster.benchmarks.peers.oracle import Oracle
-from pubsub_cluster.benchmarks.peers.process import DriverError
-from pubsub_cluster.benchmarks.peers.rules import expression
-from pubsub_cluster.benchmarks.peers.sides import NATS, ClusterSide, Message, Side
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER
-from pubsub_cluster.benchmarks.peers.workloads import Draw, service
 from pubsub_cluster.benchmarks.runner import Results, alternate, note
+from pubsub_cluster.benchmarks.workloads.conditions import Draw, expression
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 
 NAME, RULES = "NATS", 100_000
 REQUEST, LIVE, DURABLE = "request", "live", "durable"
@@ -153,7 +153,7 @@ def add_turns(results: Results, kind: str, turns: dict[str, list[Turn]]) -> None
 def measure(size: int, round_count: int) -> Results:
     """Start both sides and compare them, with `size` SERVICE rules for the requests."""
     try:
-        from pubsub_cluster.benchmarks.peers.nats_side import NatsSide
+        from benchmarks.peers.nats_side import NatsSide
     except ModuleNotFoundError as error:
         raise DriverError(f"{error.name} is missing. {install_advice('peers')}") from None
 

@@ -8,8 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.peers import fetch, regex_driver, rules, searches
+from benchmarks.peers import fetch, regex_driver, rules, searches
+from pubsub_cluster.benchmarks.record import ROOT
+from pubsub_cluster.benchmarks.workloads.conditions import Rule, expression
 
+DRIVER = "benchmarks/peers/driver.py"
 SYSTEMS = ("engine", "cluster", "event-ruler", "quamina", "lucene-monitor", "re2-filter", "hyperscan")
 ENGINE, CLUSTER, RULER, QUAMINA, LUCENE, RE2_FILTER, HYPERSCAN = SYSTEMS
 PEERS = {
@@ -41,7 +44,7 @@ class System(NamedTuple):
 
     name: str
     command: tuple[str, ...]
-    spell: Callable[[rules.Rule], bytes | None] = rules.expression
+    spell: Callable[[Rule], bytes | None] = expression
     renamed_key: str = ""
 
     @property
@@ -61,13 +64,20 @@ class System(NamedTuple):
 
     def of_checkout(self, checkout: Path) -> System:
         """Return `ENGINE` or `CLUSTER` as another checkout of this project has it."""
-        command = ("env", f"PYTHONPATH={checkout.resolve()}", *self.command)
+        driver = (sys.executable, "-P", str(driver_of(checkout)), self.name)
+        command = ("env", f"PYTHONPATH={checkout.resolve()}", *driver)
         return self._replace(name=BASELINES[self.name], command=command)
 
     def adapt(self, document: bytes) -> bytes:
         """Rename the selective key of a pattern or event so that it sorts first."""
         key = self.renamed_key.encode()
         return document.replace(b'"%s":' % key, b'"_%s":' % key) if key else document
+
+
+def driver_of(checkout: Path) -> Path:
+    """Return the script that drives a checkout's `Engine` and cluster. Up to 0.2.0 it is in the package."""
+    packaged = checkout.resolve() / "pubsub_cluster" / DRIVER
+    return packaged if packaged.is_file() else checkout.resolve() / DRIVER
 
 
 def peers_of(workload: str) -> tuple[str, ...]:
@@ -83,10 +93,10 @@ def can_run(name: str, workload: str) -> bool:
 def configure(name: str, workload: str) -> System:
     """Return one of `SYSTEMS` or `VARIANTS` set up for a workload, building its driver if necessary."""
     if name in (ENGINE, CLUSTER):
-        driver = (sys.executable, "-m", "pubsub_cluster.benchmarks.peers.driver", name)
+        driver = (sys.executable, "-P", str(driver_of(ROOT)), name)
         if workload == "EVENTBRIDGE":
             return System(name, driver, functools.partial(rules.pattern, rules.RULER_OPERATORS))
-        return System(name, driver, searches.expression if workload == "MARKETPLACE" else rules.expression)
+        return System(name, driver, searches.expression if workload == "MARKETPLACE" else expression)
     if name in (RE2_FILTER, HYPERSCAN):
         accepts = regex_driver.hyperscan_accepts if name == HYPERSCAN else bool
         # As a script, so that its memory does not include this package.

@@ -16,7 +16,7 @@ from typing import Any
 
 import orjson
 
-from pubsub_cluster.benchmarks.peers.process import DriverError
+from benchmarks.peers.process import DriverError
 from pubsub_cluster.benchmarks.record import ROOT
 
 SOURCES = Path(__file__).resolve().parent

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from benchmarks.peers.driver import TIMEOUT_S, batches_of
+from benchmarks.peers.systems import CLUSTER
 from pubsub_cluster import Cluster
-from pubsub_cluster.benchmarks.peers.driver import TIMEOUT_S, batches_of
-from pubsub_cluster.benchmarks.peers.systems import CLUSTER
 
 NATS = "nats-server"
 SETTLE_S = 0.3

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from benchmarks.tables import Line, markdown_table, provenance
 from pubsub_cluster.algorithms.registry import MATCHERS
 from pubsub_cluster.benchmarks.record import read
 from pubsub_cluster.benchmarks.reproductions.htree.claims import CLAIMS as HTREE
@@ -14,7 +15,6 @@ from pubsub_cluster.benchmarks.reproductions.outcome import Claim
 from pubsub_cluster.benchmarks.reproductions.riabov.claims import CLAIMS as RIABOV
 from pubsub_cluster.benchmarks.reproductions.rr4089.claims import CLAIMS as RR4089
 from pubsub_cluster.benchmarks.reproductions.topss.claims import CLAIMS as TOPSS
-from pubsub_cluster.benchmarks.tables import Line, markdown_table, provenance
 
 PAPERS: dict[str, Mapping[str, Claim]] = {
     "RR-4089": RR4089,

@@ -4,23 +4,20 @@ from __future__ import annotations
 
 import functools
 import itertools
-import json
 import re
-import time
-import uuid
 from collections.abc import Callable
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from pubsub_cluster.benchmarks.marketplace import listing, saved_search
-from pubsub_cluster.benchmarks.peers.fetch import user_agents, webhook_payloads
-from pubsub_cluster.benchmarks.peers.oracle import Oracle, leaves
-from pubsub_cluster.benchmarks.peers.regex_driver import ATTRIBUTE
-from pubsub_cluster.benchmarks.peers.rules import Rule
-from pubsub_cluster.benchmarks.peers.searches import SearchOracle
+from benchmarks.marketplace import listing, saved_search
+from benchmarks.peers.fetch import user_agents, webhook_payloads
+from benchmarks.peers.regex_driver import ATTRIBUTE
+from benchmarks.peers.searches import SearchOracle
+from pubsub_cluster.benchmarks.workloads.conditions import Draw, Event, Rule
+from pubsub_cluster.benchmarks.workloads.nested import nested, words_of
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle, leaves
+from pubsub_cluster.benchmarks.workloads.service import REGIONS
 
-Event = dict[str, Any]
-REGIONS = [f"{area}-{side}-1" for area in ("ap", "eu", "sa", "us") for side in ("east", "west")]
 LEVELS = ["debug", "info", "warn", "error", "fatal"]
 REPOSITORY = "repository.full_name"
 ROUTING_FIELDS = re.compile(
@@ -32,14 +29,6 @@ ROUTING_FIELDS = re.compile(
 ALL_FIELDS = re.compile(r"[\w.]+")
 
 
-class Draw(NamedTuple):
-    """Rules, and functions that draw a further rule or an event given its number."""
-
-    rules: list[Rule]
-    rule: Callable[[int], Rule]
-    event: Callable[[int], Event]
-
-
 class Workload(NamedTuple):
     """A generator with its usual number of rules and the events in a round of batches and of single calls."""
 
@@ -49,15 +38,6 @@ class Workload(NamedTuple):
     singles: int = 2_000
     oracle: type[Oracle] = Oracle
     jvm_warm_up_factor: int = 4  # its compiler is still running when the other systems are warm
-
-
-def words_of(rng: Random, count: int) -> list[str]:
-    """Return distinct words made of 80 syllables."""
-    syllables = [c + v for c in "bcdfghklmnprstvz" for v in "aeiou"]
-    words: dict[str, None] = {}
-    while len(words) < count:
-        words["".join(rng.choices(syllables, k=rng.randint(3, 4))) + rng.choice("nrstx")] = None
-    return list(words)
 
 
 def w0(rng: Random, count: int) -> Draw:
@@ -102,92 +82,6 @@ def service(rng: Random, count: int) -> Draw:
         }
 
     return Draw(rules, rule, event)
-
-
-def nested(rng: Random, count: int, same_element: bool = False) -> Draw:
-    """Audit records of 1 KB; four kinds of rule, each for one of 2,000 accounts."""
-    accounts = [f"acct-{rng.randrange(10**12):012d}" for _ in range(2_000)]
-    sources = [f"{name}.example" for name in ("storage", "compute", "identity", "queue", "keys")]
-    actions = [
-        v + n for v in ("Get", "Put", "Delete", "List") for n in ("Object", "Policy", "Key", "Role", "Tag")
-    ]
-    folders, teams = words_of(rng, 12), words_of(rng, 10)
-    kinds = ["Bucket", "Object", "Role", "Key", "Queue", "Volume", "Image", "Table"]
-
-    def rule(number: int) -> Rule:
-        account = rng.choice(accounts)
-        if number % 4 == 0:
-            rest: Rule = [
-                ("source", "=", rng.choice(sources)),
-                ("detail.eventName", "in", rng.sample(actions, 3)),
-            ]
-        elif number % 4 == 1:
-            rest = [
-                ("detail.request.key", "prefix", f"{account[-6:]}/{rng.choice(folders)}/"),
-                ("region", "in", rng.sample(REGIONS, 4)),
-            ]
-        elif number % 4 == 2:
-            low = rng.randrange(3_600) / 4
-            rest = [("detail.metrics.latencyMs", "range", (low, low + rng.randrange(40, 400) / 4))]
-        elif same_element:
-            tag = {"key": rng.choice(("owner", "project")), "value": rng.choice(teams)}
-            rest = [
-                ("detail.tags", "element", tag),
-                ("detail.identity.session.team", "not in", rng.sample(teams, 2)),
-            ]
-        else:
-            rest = [
-                ("detail.resources.type", "=", rng.choice(kinds)),
-                ("source", "=", rng.choice(sources)),
-                ("detail.identity.session.team", "not in", rng.sample(teams, 2)),
-            ]
-        return [("account", "=", account), *rest]
-
-    def unique() -> str:
-        return str(uuid.UUID(int=rng.getrandbits(128)))
-
-    def event(number: int) -> Event:
-        account = rng.choice(accounts)
-        return {
-            "id": unique(),
-            "source": rng.choice(sources),
-            "account": account,
-            "region": rng.choice(REGIONS),
-            "time": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(1_770_000_000 + number)),
-            "detail": {
-                "eventName": rng.choice(actions),
-                "requestId": unique(),
-                "readOnly": rng.random() < 0.5,
-                "sourceIp": f"192.0.2.{rng.randrange(256)}",
-                "errorCode": None,
-                "userAgent": f'tool/2.{rng.randrange(40)} (C:\\Tools\\sync.exe; "caf\u00e9")',
-                "identity": {
-                    "type": "AssumedRole",
-                    "principal": f"P{rng.getrandbits(64):016X}",
-                    "session": {
-                        "team": rng.choice(teams),
-                        "mfa": rng.random() < 0.3,
-                        "ageS": rng.randrange(3_600),
-                    },
-                },
-                "request": {
-                    "key": f"{account[-6:]}/{rng.choice(folders)}/{rng.getrandbits(64):016x}.json",
-                    "policy": json.dumps({"effect": "allow", "actions": rng.sample(actions, 2)}) + "\n",
-                },
-                "resources": [
-                    {"type": kind, "name": f"res:{account}:{rng.getrandbits(48):012x}"}
-                    for kind in rng.sample(kinds, rng.randint(2, 4))
-                ],
-                "tags": [{"key": key, "value": rng.choice(teams)} for key in ("owner", "project")],
-                "metrics": {
-                    "latencyMs": round(rng.random() * 1_000, 3),
-                    "bytes": rng.randrange(1 << 24),
-                    "cost": round(0.01 + rng.random(), 5),
-                },
-            },
-        }
-
-    return Draw([rule(number) for number in range(count)], rule, event)
 
 
 def text(rng: Random, count: int) -> Draw:

@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import orjson
 
+from benchmarks.peers.contender import Answers, Contender
+from benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
+from benchmarks.peers.workloads import Workload
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
 from pubsub_cluster.benchmarks.clock import Stopwatch
-from pubsub_cluster.benchmarks.peers.contender import Answers, Contender
-from pubsub_cluster.benchmarks.peers.systems import BASELINES, ENGINE, RULER, System
-from pubsub_cluster.benchmarks.peers.workloads import Workload
 from pubsub_cluster.benchmarks.runner import (
     note,
 )

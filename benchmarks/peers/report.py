@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pubsub_cluster.benchmarks.peers import churn, services
-from pubsub_cluster.benchmarks.peers.comparison import ORJSON, SEED, Samples
-from pubsub_cluster.benchmarks.peers.sides import NATS
-from pubsub_cluster.benchmarks.peers.systems import (
+from benchmarks.peers import churn, services
+from benchmarks.peers.comparison import ORJSON, SEED, Samples
+from benchmarks.peers.sides import NATS
+from benchmarks.peers.systems import (
     BASELINES,
     CLUSTER,
     ENGINE,
@@ -16,12 +16,12 @@ from pubsub_cluster.benchmarks.peers.systems import (
     RULER,
     peers_of,
 )
-from pubsub_cluster.benchmarks.peers.workloads import WORKLOADS
+from benchmarks.peers.workloads import WORKLOADS
+from benchmarks.tables import cell, markdown_table
 from pubsub_cluster.benchmarks.record import rounded
 from pubsub_cluster.benchmarks.runner import (
     Results,
 )
-from pubsub_cluster.benchmarks.tables import cell, markdown_table
 
 CSV = "peers"
 UNITS = {

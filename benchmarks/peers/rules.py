@@ -1,4 +1,4 @@
-"""Rules in a neutral form, and their spelling for each system."""
+"""The spelling of a rule for each peer."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ from typing import Any
 
 import orjson
 
-Condition = tuple[str, str, Any]
-"""Attribute path, operator and constant."""
-Rule = list[Condition]
-"""A conjunction."""
+from pubsub_cluster.benchmarks.workloads.conditions import Rule
+
 Operators = Mapping[str, Callable[[Any], Any]]
 
 QUAMINA_OPERATORS: Operators = {
@@ -28,25 +26,6 @@ RULER_OPERATORS: Operators = {
     "suffix": lambda text: [{"suffix": text}],
     "range": lambda ends: [{"numeric": [">=", ends[0], "<=", ends[1]]}],
 }
-
-
-def expression(rule: Rule) -> bytes:
-    """Return a rule in this project's text form."""
-    return " AND ".join([_comparison(*condition) for condition in rule]).encode()
-
-
-def _comparison(path: str, operator: str, constant: Any) -> str:
-    if operator == "element":
-        return f"ANY {path} ({expression([(name, '=', value) for name, value in constant.items()]).decode()})"
-    if operator == "words":
-        return f"{path} CONTAINS WORDS {orjson.dumps(constant).decode()} IGNORE CASE"
-    if operator == "none of":
-        return f"NOT {_comparison(path, 'in', constant)}"
-    if operator == "range":
-        return f"{path} BETWEEN {constant[0]} AND {constant[1]}"
-    if isinstance(constant, list):
-        return f"{path} {operator.upper()} ({b', '.join(map(orjson.dumps, constant)).decode()})"
-    return f"{path} {operator.upper()} {orjson.dumps(constant).decode()}"
 
 
 def phrase(rule: Rule) -> bytes | None:
