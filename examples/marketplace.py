@@ -3,6 +3,7 @@
 from typing import Any
 
 from pubsub_cluster import Client, Cluster, attr, point, search
+from pubsub_cluster.client import QueueItem
 
 
 def save_search(client: Client, user: str, name: str, form: dict[str, Any]) -> None:
@@ -16,14 +17,20 @@ def save_search(client: Client, user: str, name: str, form: dict[str, Any]) -> N
     if form.get("km"):
         centre = {"lat": float(form["lat"]), "lon": float(form["lon"])}
         rule &= point("lat", "lon").within(meters=float(form["km"]) * 1000, **centre)
-    client.subscribe(rule, id=f"{user}/{name}", owner=user, replace=True)
+    client.subscribe(rule, id=f"{user}/{name}", owner=user, metadata={"name": name}, replace=True)
+
+
+def describe(item: QueueItem) -> str:
+    """Return a listing's entry in a mail, with the names of the user's searches that found it."""
+    searches = " and ".join(one["name"] for one in item.metadata or [])
+    return f"{item.event['id']} at {item.event['price']} ({searches})"
 
 
 def send_mails(client: Client) -> None:
-    """Send the digests that are due."""
+    """Send the digests that are due. One that is not acknowledged comes again; any process may run this."""
     while received := client.queue_receive("daily", wait_s=3):
         for user, items in received.by_owner().items():
-            print(f"  to {user}:", ", ".join(f"{one.event['id']} at {one.event['price']}" for one in items))
+            print(f"  to {user}:", ", ".join(map(describe, items)))  # or smtplib
             client.queue_ack("daily", items)
 
 
@@ -38,9 +45,11 @@ def main() -> None:
     """Play two days."""
     with Cluster() as cluster, cluster.client() as client:
         # A real site has digest_at="08:00" and time_zone="Europe/Berlin" in place of digest_s.
-        client.queue_put("daily", key="id", digest_s=2)
+        client.queue_put("daily", key="id", digest_s=2, include=["metadata"])
         form = {"q": 'road bike -kids "carbon frame"', "price_max": "900", "categories": ["bikes", "parts"]}
         save_search(client, "ann", "bike", form | {"km": "25", "lat": "52.5", "lon": "13.4"})
+        save_search(client, "ann", "bargain", {"q": "racing", "price_max": "860"})
+        save_search(client, "max", "child", {"q": "kids bike"})
         save_search(client, "bob", "odd", {"q": 'bike - ... " OR TRUE', "price_max": "1"})  # only text
         save_search(client, "eva", "bike", {"q": "bike"})
 

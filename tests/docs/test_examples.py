@@ -32,17 +32,13 @@ def test_subscribers_and_publisher_example_runs() -> None:
     assert all("'ACME'" in event for event in ann)
 
 
-def test_the_saved_search_site_sends_one_digest_per_user() -> None:
-    program = EXAMPLES / "saved_searches.py"
-    assert len(program.read_text().splitlines()) < 100
-    _, *mails = output_of(sys.executable, str(program)).split("To: ")
-    ann, bob = sorted(mails)
-    assert ann.startswith("ann@example.com") and re.findall(r"^\* (.+?),.*\((.+)\)$", ann, re.MULTILINE) == [
-        ("Studio with balcony", "Cheap in Berlin, With a balcony"),
-        ("Quiet attic", "Cheap in Berlin"),
-        ("Old flat with balcony", "With a balcony"),
+def test_the_marketplace_sends_each_user_one_current_mail() -> None:
+    first, *mails, last = output_of(sys.executable, str(EXAMPLES / "marketplace.py")).splitlines()
+    assert (first, last) == ("Day 1", "Day 2")
+    assert sorted(mails) == [
+        "  to ann: edited at 840 (bike and bargain), reduced at 880 (bike)",
+        "  to max: small at 100 (child)",
     ]
-    assert bob.startswith("bob@example.com") and bob.count("(Family homes)") == 2
 
 
 def test_client_example_in_another_language_runs() -> None:

@@ -230,11 +230,6 @@ def test_the_price_alert_example_makes_one_call(capsys):
     assert re.match(r"The webhook was called for \[100\.\d+\]; 49\d further", capsys.readouterr().out)
 
 
-def test_the_marketplace_example_sends_one_current_mail(capsys):
-    runpy.run_path(str(ROOT / "examples/marketplace.py"), run_name="__main__")
-    assert capsys.readouterr().out == "Day 1\n  to ann: edited at 840, reduced at 880\nDay 2\n"
-
-
 @pytest.mark.parametrize("name", ["cold_rooms", "marketplace", "price_alerts"])
 def test_the_examples_are_short(name):
     assert len((ROOT / f"examples/{name}.py").read_text().splitlines()) < 80
