@@ -15,7 +15,6 @@ from typing import Any
 import orjson
 import psutil
 
-from benchmarks.peers.workloads import service
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks.clock import Stopwatch, timed, wait_until_idle
 from pubsub_cluster.benchmarks.runner import (
@@ -28,6 +27,7 @@ from pubsub_cluster.benchmarks.runner import (
     positive,
 )
 from pubsub_cluster.benchmarks.workloads.conditions import expression
+from pubsub_cluster.benchmarks.workloads.from_arrays import service
 from pubsub_cluster.client import Client
 from pubsub_cluster.cluster import Cluster
 

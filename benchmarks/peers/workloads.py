@@ -14,9 +14,9 @@ from benchmarks.peers.fetch import user_agents, webhook_payloads
 from benchmarks.peers.regex_driver import ATTRIBUTE
 from benchmarks.peers.searches import SearchOracle
 from pubsub_cluster.benchmarks.workloads.conditions import Draw, Event, Rule
+from pubsub_cluster.benchmarks.workloads.from_arrays import service, w0
 from pubsub_cluster.benchmarks.workloads.nested import nested, words_of
 from pubsub_cluster.benchmarks.workloads.oracle import Oracle, leaves
-from pubsub_cluster.benchmarks.workloads.service import REGIONS
 
 LEVELS = ["debug", "info", "warn", "error", "fatal"]
 REPOSITORY = "repository.full_name"
@@ -38,50 +38,6 @@ class Workload(NamedTuple):
     singles: int = 2_000
     oracle: type[Oracle] = Oracle
     jvm_warm_up_factor: int = 4  # its compiler is still running when the other systems are warm
-
-
-def w0(rng: Random, count: int) -> Draw:
-    """32 integers in 1..35; five equalities, two on fixed attributes. Every tenth event fits a rule."""
-    names = [f"a{i:02d}" for i in range(32)]
-
-    def rule(_: int) -> Rule:
-        return [(name, "=", rng.randint(1, 35)) for name in names[:2] + sorted(rng.sample(names[2:], 3))]
-
-    rules = [rule(number) for number in range(count)]
-
-    def event(number: int) -> Event:
-        made = dict(zip(names, rng.choices(range(1, 36), k=32), strict=True))
-        if number % 10 == 0:
-            made.update((name, value) for name, _, value in rng.choice(rules))
-        return made
-
-    return Draw(rules, rule, event)
-
-
-def service(rng: Random, count: int) -> Draw:
-    """service = S, two of five levels, not one region; flat events of 300 bytes; 10 matches at 100,000."""
-    services, words = [f"svc-{i:04d}" for i in range(3_500)], words_of(rng, 200)
-
-    def rule(_: int) -> Rule:
-        return [
-            ("service", "=", rng.choice(services)),
-            ("level", "in", rng.sample(LEVELS, 2)),
-            ("region", "not in", [rng.choice(REGIONS)]),
-        ]
-
-    rules = [rule(number) for number in range(count)]
-
-    def event(_: int) -> Event:
-        return {
-            "service": rng.choice(services),
-            "level": rng.choice(LEVELS),
-            "region": rng.choice(REGIONS),
-            "host": f"node-{rng.randrange(500)}",
-            "trace": f"{rng.getrandbits(128):032x}",
-            "message": " ".join(rng.choices(words, k=18)),
-        }
-
-    return Draw(rules, rule, event)
 
 
 def text(rng: Random, count: int) -> Draw:

@@ -10,7 +10,6 @@ import contextlib
 import os
 import random
 import socket
-from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
@@ -28,7 +27,9 @@ from pubsub_cluster.benchmarks.runner import (
     option,
     positive,
 )
-from pubsub_cluster.benchmarks.workloads.service import LEVELS, REGIONS, SERVICES, WORDS
+from pubsub_cluster.benchmarks.workloads.conditions import Rule, expression
+from pubsub_cluster.benchmarks.workloads.from_arrays import service
+from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 from pubsub_cluster.client.transport.credentials import login_for
 from pubsub_cluster.cluster import Cluster
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
@@ -52,9 +53,10 @@ class Variant:
             cluster.client(endpoint=endpoint, credentials=key, timeout_s=TIMEOUT_S)
         )
         self._tenants, self._turn = tenants, 0
-        draw = random.Random(1)
-        self._events = [_event(draw) for _ in range(max(REQUESTS))]
-        self._expected = {self._next_tenant(): self._subscribe(draw, count // len(tenants)) for _ in tenants}
+        draw = service(random.Random(1), count)
+        self._events = list(map(draw.event, range(max(REQUESTS))))
+        shares = (draw.rules[first :: len(tenants)] for first in range(len(tenants)))
+        self._expected = {self._next_tenant(): self._subscribe(rules) for rules in shares}
         self._pids = [os.getpid(), *(one["pid"] for one in (cluster.started, *cluster.started["workers"]))]
         self.run(max(REQUESTS))  # gives the tuner a sample
         index_for_timing(owner)
@@ -88,35 +90,11 @@ class Variant:
             session._transport._login = login_for(session.endpoint, None, None, tenant)
         return tenant
 
-    def _subscribe(self, draw: random.Random, count: int) -> list[int]:
-        """Subscribe random rules; return how many each event matches."""
-        rules, items = defaultdict(list), []
-        for _ in range(count):
-            service, levels, region = (
-                f"svc-{draw.randrange(SERVICES)}",
-                draw.sample(LEVELS, 2),
-                draw.choice(REGIONS),
-            )
-            rules[service].append((levels, region))
-            level = f'level IN ("{levels[0]}", "{levels[1]}")'
-            items.append({"expr": f'service = "{service}" AND {level} AND region != "{region}"'})
-        self._client.subscribe_many(items)
-        return [
-            sum(
-                one["level"] in levels and one["region"] != region for levels, region in rules[one["service"]]
-            )
-            for one in self._events
-        ]
-
-
-def _event(draw: random.Random) -> dict[str, str]:
-    return {
-        "service": f"svc-{draw.randrange(SERVICES)}",
-        "level": draw.choice(LEVELS),
-        "region": draw.choice(REGIONS),
-        "trace": draw.randbytes(16).hex(),
-        "message": " ".join(draw.choices(WORDS, k=22)),
-    }
+    def _subscribe(self, rules: list[Rule]) -> list[int]:
+        """Subscribe rules; return how many each event matches."""
+        self._client.subscribe_many([{"expr": expression(rule).decode()} for rule in rules])
+        oracle = Oracle(rules)
+        return [len(oracle.match(orjson.dumps(event))) for event in self._events]
 
 
 def _free_endpoint() -> str:

@@ -42,7 +42,7 @@ from pubsub_cluster.benchmarks.runner import Results
 from pubsub_cluster.benchmarks.workloads.conditions import Rule, expression
 from pubsub_cluster.benchmarks.workloads.oracle import Oracle
 
-DIGESTS = {"W0": "95de4884fc6f", "SERVICE": "7ac6a591c880", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
+DIGESTS = {"W0": "46a4843eeadf", "SERVICE": "0761598d1f7f", "NESTED": "edd33fad660b", "TEXT": "9d9f7cce2833"}
 
 
 def compare(*systems: System) -> Samples:
