@@ -15,7 +15,7 @@
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
 #   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server); PEERS_FLAGS=--help
-#   make figures              record the other tables of docs/performance.md on an idle machine; PARTS='cluster queues'
+#   make figures              record the manual's other tables on an idle machine, in hours; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
 #   make matchers             only the tests of the papers' matchers and experiments, the slow ones too
 #   make matcher-kernels      the papers' matchers without the compiler, and with bounds checks (twelve minutes)
@@ -181,11 +181,12 @@ peers: $(VENV)/.installed-peers
 	status=0; $(BIN)/python -m benchmarks.peers $(PEERS_FLAGS) || status=$$?; \
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
-# The parts `queues` and `service` are not in the default list: each takes about as long as all others, or longer.
-PARTS ?= cluster send shared-index words searches http spark spark-costs sigma changes rule-sets loading restart first-use fan-out webhooks webhook-delay quota keyed-queues bystander neighbours
+# By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
+PARTS ?= service cluster shared-index http spark spark-costs sigma changes loading queues keyed-queues webhooks bystander \
+	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
-FIGURES_service = benchmarks.service
+FIGURES_service = benchmarks.service --seconds 20
 FIGURES_bystander = benchmarks.bystander
 FIGURES_neighbours = benchmarks.neighbours
 FIGURES_cluster = pubsub_cluster.benchmarks.suite --only-cluster
@@ -195,7 +196,8 @@ FIGURES_words = benchmarks.words --languages english french
 FIGURES_searches = benchmarks.searches
 FIGURES_http = pubsub_cluster.benchmarks.http_gateway rate
 FIGURES_spark = pubsub_cluster.benchmarks.pipeline --work build/pipeline
-FIGURES_spark-costs = benchmarks.spark_costs
+FIGURES_spark-costs = benchmarks.spark_costs --parts joins
+FIGURES_small-spark = benchmarks.spark_costs --parts build command
 FIGURES_sigma = pubsub_cluster.benchmarks.sigma $(SHARED_DATA)/sigma/sigma-rules.zip $(SHARED_DATA)/windows-events --without naive sqlite growth
 FIGURES_changes = pubsub_cluster.benchmarks.backpressure --seconds 10
 FIGURES_rule-sets = benchmarks.rule_sets
@@ -205,16 +207,26 @@ FIGURES_first-use = pubsub_cluster.benchmarks.first_use --rounds 5
 FIGURES_fan-out = pubsub_cluster.benchmarks.fan_out --processes 2
 FIGURES_webhooks = benchmarks.webhooks
 FIGURES_webhook-delay = benchmarks.webhook_delay
-FIGURES_queues = benchmarks.queues
+FIGURES_queues = benchmarks.queues backlog digests queues --rounds 2
+FIGURES_owners = benchmarks.queues owners
 FIGURES_quota = benchmarks.queues quota
 FIGURES_keyed-queues = benchmarks.keyed_queues
+FIGURES_systems = pubsub_cluster.benchmarks.systems
+FIGURES_delivery = pubsub_cluster.benchmarks.delivery
+FIGURES_live-drift = pubsub_cluster.benchmarks.live_drift --plot docs/images/live-drift.svg
+FIGURES_faults = tests/faults/run.py --faults 1000
+FIGURES_durable-faults = tests/faults/durable.py --kills 50,50
+FIGURES_queue-faults = tests/faults/queue_faults.py --faults 120
+FIGURES_overload = tests/faults/overload.py
+# The fault runs are scripts, and their name for --keep is --record.
+part_arguments = $(if $(filter %.py,$1),$1 $(FIGURES_FLAGS:--keep=--record),-m $1 $(FIGURES_FLAGS))
 
 # A part that fails does not stop the others.
 .PHONY: figures
 figures: $(VENV)/.installed-dev
 	$(foreach part,$(PARTS),$(if $(FIGURES_$(part)),,$(error There is no part '$(part)'; see PARTS in the Makefile)))
 	$(BIN)/pubsub-cluster precompile
-	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python -m $(FIGURES_$(part)) $(FIGURES_FLAGS) || failed+=" $(part)";) \
+	@failed=; $(foreach part,$(PARTS),echo "$$(date +%X) $(part)"; $(BIN)/python $(call part_arguments,$(FIGURES_$(part))) || failed+=" $(part)";) \
 	$(BIN)/python -m benchmarks.figures; \
 	test -z "$$failed" || { echo "Not recorded:$$failed"; exit 1; }
 

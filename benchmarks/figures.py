@@ -7,6 +7,7 @@ A page marks each generated block with a pair of comments. `BLOCKS` defines thei
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import sys
@@ -15,12 +16,15 @@ from pathlib import Path
 
 from benchmarks import paper_figures
 from benchmarks.peers import churn, report, services
+from benchmarks.peers.systems import CLUSTER, ENGINE
+from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import NOT_MEASURED, Table, markdown_table, provenance
-from pubsub_cluster.benchmarks.record import ROOT, read
+from pubsub_cluster.benchmarks.record import ROOT, read, rounded
 from pubsub_cluster.language.lint.unindexed import UNINDEXED
 
 BLOCK = re.compile(r"<!-- figures ([a-z0-9-]+): [^>]*-->\n.*?<!-- /figures -->", re.DOTALL)
 PAGES = (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+CLAIMED_SEARCHES = 1_000_000
 
 
 def _part(name: str) -> str:
@@ -29,6 +33,27 @@ def _part(name: str) -> str:
 
 def _module(command: str) -> str:
     return f"python -m pubsub_cluster.benchmarks.{command}"
+
+
+def _service_claim() -> str:
+    lines = report.lines_of(read("service"), "marketplace", CLAIMED_SEARCHES)
+    if not (value := {line["figure"]: float(line["value"]) for line in lines}):
+        return NOT_MEASURED
+    events, edits, notifications = (
+        rounded(value[f"edited: {what}"] / value["planned time of a phase"])
+        for what in ("events", "edits", "notifications")
+    )
+    return (
+        f"On {lines[0]['cores']} cores and in {value['peak memory'] / 1024:.1f} GiB, a cluster serves "
+        f"**{CLAIMED_SEARCHES:,} saved searches** with stemmed words, categories, prices and distances. "
+        f"Each second, {edits} of them are edited while {events} listings cause {notifications} durable "
+        f"notifications, and 99 % of those arrive within **{math.ceil(value['edited: delay p99'])} ms** "
+        "([a simulated marketplace](/docs/performance.md#a-whole-service))."
+    )
+
+
+def _costs_of(system: str) -> dict[str, str]:
+    return {f"{system}, {one}": report.COLUMNS[one] for one in ("batch", "single", "load", "memory")}
 
 
 def _peers_headline() -> str:
@@ -65,29 +90,20 @@ def _systems() -> str:
 
 
 BLOCKS: dict[str, Callable[[], str]] = {
+    "service-claim": _service_claim,
     "service": Table(
         "service",
         _part("service"),
         {
-            "matches per event": "matches per event",
-            "steady: delay p50": "median delay of a notification, ms",
-            "steady: delay p99": "p99 delay, ms",
-            "edited: delay p99": "p99 delay with edits, ms",
-            "rebuilt: delay max": "longest delay with edits and a rebuild, ms",
-            "rebuilt: bare sync max": "meanwhile, longest disk sync outside the cluster, ms",
-            "rebuilt: longest turn": "meanwhile, longest turn of the coordinator, ms",
-            "edited: edit p99": "p99 time of an edit, ms",
-            "workers' CPU per batched event": "matching in batches, CPU µs per event",
-            "coordinator's CPU per notification": "coordinator, CPU µs per notification",
-            "workers' and tuner's CPU, edited / steady": "CPU of worker and tuner, with edits / without",
-            "workers' CPU, trickle / steady": "CPU of the worker, `trickle` / `steady`",
-            "loading": "loading and indexing, s",
-            "loading, CPU of all processes": "the same in CPU s, with the client",
             "peak memory above empty": "peak memory above an empty cluster, bytes per rule",
-            "worker's private memory / empty": "a worker's private memory / that of an empty one",
-            "restart": "restart to the first answer, s",
-            **{f"{one}: builds": f"builds in `{one}`" for one in ("steady", "trickle", "edited", "rebuilt")},
-            "planned time of a phase": "length of a phase, s",
+            "workers' CPU per batched event": "matching in batches, CPU µs per event",
+            "matches per event": "notifications per event",
+            "coordinator's CPU per notification": "coordinator, CPU µs per notification",
+            "edited: delay p50": "median delay, ms",
+            "edited: delay p99": "p99 delay, ms",
+            "edited: edit p99": "p99 time of an edit, ms",
+            "rebuilt: delay max": "longest delay during a rebuild, ms",
+            "rebuilt: bare sync max": "meanwhile, longest disk sync outside the cluster, ms",
         },
     ),
     "sizing": Table(
@@ -109,115 +125,34 @@ BLOCKS: dict[str, Callable[[], str]] = {
         {
             "longest wait, usual size": "longest wait at the usual size, ms",
             "longest wait, ten times the size": "at ten times the size, ms",
-            "longest wait, ten times the size / usual": "ratio",
             "longest bare sync, ten times the size": "longest disk sync outside the cluster at that size, ms",
             "coordinator's extra memory, ten times the size": "coordinator's extra memory there, MiB",
         },
         run_per_row=True,
     ),
-    "neighbours": Table(
-        "neighbours",
-        _part("neighbours"),
-        _as_named("beside a named tenant / alone", "beside the default tenant / alone"),
-        run_per_row=True,
-    ),
     "peers-claim": lambda: report.claim(read(report.CSV)),
     "peers-headline": _peers_headline,
-    "matching": Table(
+    "peers-losses": lambda: report.losses(read(report.CSV)),
+    "cluster-costs": Table("peers", "make peers", _costs_of(CLUSTER), run_per_row=True),
+    "large-engine": Table(
         "peers",
         "make peers",
-        {
-            "engine, batch": "`Engine`, batched, µs",
-            "engine, single": "`Engine`, single, µs",
-            "cluster, batch": "cluster, batched, µs",
-            "cluster, single": "cluster, single, µs",
-        },
-        run_per_row=True,
-    ),
-    "peers": Table(
-        "peers",
-        "make peers",
-        {
-            "event-ruler / engine, batch": "batched speed-up",
-            "engine / event-ruler, single": "single event, time ratio",
-            "engine / event-ruler, change": "subscribe then match, time ratio",
-            "engine / event-ruler, load": "loading speed-up",
-        },
-        run_per_row=True,
-    ),
-    "single-ratio": Table(
-        "peers", "make peers", {report.SINGLE_RATIO: "single / batched"}, run_per_row=True, is_part=True
-    ),
-    "lucene": Table(
-        "peers",
-        "make peers",
-        {
-            "lucene-monitor / engine, batch": "batched speed-up",
-            "engine / lucene-monitor, single": "single event, time ratio",
-            "engine / lucene-monitor, change": "subscribe then match, time ratio",
-            "engine / lucene-monitor, load": "loading speed-up",
-        },
+        _costs_of(ENGINE),
         run_per_row=True,
         is_part=True,
-    ),
-    "regex": Table(
-        "peers",
-        "make peers PEERS_FLAGS='--keep AGENTS AGENTS-SHORT'",
-        {
-            "re2-filter, batch": "`re2.Filter`, µs per event",
-            "engine / re2-filter, batch": "`Engine` batched / `re2.Filter`",
-            "engine / re2-filter, single": "`Engine` single / `re2.Filter`",
-            "re2-filter, load": "`re2.Filter`, patterns loaded/s",
-            "hyperscan, rules loaded": "patterns that Hyperscan accepts",
-            "hyperscan, batch": "Hyperscan on those, µs per event",
-            "engine / hyperscan, batch": "`Engine` batched, on all patterns / Hyperscan",
-            "hyperscan, load": "Hyperscan, patterns loaded/s",
-        },
-        is_part=True,
+        shows=lambda line: int(line["subscriptions"]) > WORKLOADS[line["workload"]].rules,
     ),
     "nats": _nats,
     "engine-churn": Table(
         "peers",
         "make peers",
         {
-            churn.LONGEST: "longest call, ms",
-            churn.TAIL: "p99.9 of all calls, ms",
-            churn.GENERATIONS: "indexes built meanwhile",
-        },
-        is_part=True,
-    ),
-    "engine-load": Table(
-        "peers",
-        "make peers",
-        {
             churn.SUBSCRIBED: "`subscribe_many` and the first match, s",
             churn.LOADED: "`Engine.load` and the first match, s",
-            churn.READY_RATIO: "time ratio",
-            churn.LOAD_RATIO: "time ratio without the first match",
+            churn.LONGEST: "longest call while rules change, ms",
+            churn.TAIL: "p99.9 of those calls, ms",
         },
         is_part=True,
-    ),
-    "loading": Table(
-        "peers",
-        "make peers",
-        {
-            "engine, load": "`Engine`, rules/s",
-            "engine, memory": "`Engine`, MiB",
-            "cluster, load": "cluster, rules/s",
-            "cluster, memory": "cluster, MiB",
-        },
-        run_per_row=True,
-    ),
-    "loading-kinds": Table(
-        "loading",
-        _part("loading"),
-        {
-            "text, with": "text form, CPU µs per rule",
-            "text, with / without": "relative to a similar plain rule",
-            "JSON, with": "JSON form, CPU µs per rule",
-            "JSON, with / without": "relative to a similar plain rule",
-        },
-        run_per_row=True,
     ),
     "first-apply": Table(
         "loading",
@@ -227,14 +162,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "longest wait of a publisher": "longest wait of a publisher, ms",
             "longest wait of a subscriber": "longest wait of a subscriber, ms",
             "longest wait for the status": "longest wait for `status`, ms",
-        },
-    ),
-    "send": Table(
-        "send",
-        _part("send"),
-        {
-            "send, all processes": "`send`, CPU µs per event",
-            "send, all processes / Engine.match": "relative to `Engine.match`",
         },
     ),
     "cluster": Table(
@@ -256,46 +183,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "SharedIndex.match / Engine.match": "relative to `Engine.match`",
             "private memory when empty": "private memory of an empty reader, MiB",
             "private memory per rule": "further private bytes per rule",
-        },
-    ),
-    "apply": Table(
-        "rule_sets",
-        _part("rule-sets"),
-        {
-            "read": "reading the file, s",
-            "read and apply / read": "reading and applying 100 changes, relative to that",
-            "first apply": "first apply, s",
-            "p99, quiet": "a publisher's p99 alone, µs",
-            "p99 while applying / quiet": "its p99 beside repeated applies, relative to that",
-        },
-    ),
-    "owner-listing": Table(
-        "rule_sets",
-        _part("rule-sets"),
-        {
-            f"an owner's {count} rules": f"listing an owner's {count} rules, ms"
-            for count in ("10", "100", "1,000")
-        },
-    ),
-    "words": Table(
-        "words",
-        _part("words"),
-        {
-            "plain": "plain, CPU µs per event",
-            "stemmed": "stemmed, CPU µs per event",
-            "stemmed / plain": "time ratio",
-            "plain, matches per event": "plain, matches per event",
-            "stemmed, matches per event": "stemmed, matches per event",
-        },
-    ),
-    "searches": Table(
-        "searches",
-        _part("searches"),
-        {
-            **{one: f"{one}, CPU µs per event" for one in ("words", "beginnings", "phrases", "nearness")},
-            **_as_named("beginnings / words", "nearness / phrases"),
-            **{f"{one} / Lucene, {one}": f"{one} / Lucene Monitor" for one in ("beginnings", "nearness")},
-            **_as_named(*(f"{one}, matches per event" for one in ("beginnings", "phrases", "nearness"))),
         },
     ),
     "http": Table(
@@ -326,26 +213,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "write_result": "`match_files` and `write_result`, CPU s",
             "Spark SQL": "Spark SQL, CPU s",
             "DuckDB": "DuckDB, CPU s",
-            "transform / Spark SQL": "`transform(match)` / Spark SQL",
-            "transform / DuckDB": "`transform(match)` / DuckDB",
-            "write_result / plain write": "`match_files`: with `write_result` / with a plain write",
-        },
-        is_part=True,
-    ),
-    "spark-build": Table(
-        "spark_costs",
-        _part("spark-costs"),
-        {"200 partitions": "`build`, 200 shuffle partitions, CPU s", "200 partitions / 2": "relative to 2"},
-        is_part=True,
-    ),
-    "spark-command": Table(
-        "spark_costs",
-        _part("spark-costs"),
-        {
-            "build": "`pipeline build`, CPU s",
-            "build / default JVM": "`build`, relative to Java's default options",
-            "match": "`pipeline match`, CPU s",
-            "match / default JVM": "`match`, relative to Java's default options",
         },
         is_part=True,
     ),
@@ -368,35 +235,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "batch p99, with changes": "batch p99 with changes, ms",
         },
     ),
-    "restart": Table(
-        "restart",
-        _part("restart"),
-        {
-            "load from a file, durable and in a generation": "`load` from a file, and indexing, s",
-            "restart, first answer, killed right after the load": "restart after a crash, just loaded, s",
-            "restart, first answer, killed at rest": "restart after a crash when idle, s",
-            "restart, first answer, stopped at rest": "restart after a clean stop, s",
-        },
-    ),
-    "first-use": Table(
-        "first_use",
-        _part("first-use"),
-        {
-            "cold, wall": "empty cache, s",
-            "warm, wall": "full cache, s",
-            "cold / warm, wall": "empty / full",
-            "cold / warm": "empty / full, in CPU time",
-        },
-    ),
-    "fan-out": Table(
-        "fan_out",
-        _part("fan-out"),
-        {
-            f"2 processes: one event to the last receiver, {route}, {statistic}": f"{route}, {statistic}, ms"
-            for route in ("ring", "unicast")
-            for statistic in ("median", "p99")
-        },
-    ),
     "queues": Table(
         "queues",
         _part("queues"),
@@ -405,6 +243,7 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "memory while draining": "memory, MiB",
             "disk": "disk, MiB",
         },
+        shows=lambda line: line["workload"] != "owners",
         run_per_row=True,
     ),
     "keyed-queues": Table(
@@ -420,16 +259,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
         },
         is_part=True,
     ),
-    "quota": Table(
-        "queues",
-        _part("quota"),
-        {
-            "without a quota": "without a quota, µs",
-            "with quotas": "with quotas, µs",
-            "with quotas / without": "time ratio",
-        },
-        is_part=True,
-    ),
     "webhooks": Table(
         "webhooks",
         _part("webhooks"),
@@ -438,16 +267,6 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "webhook / bare loop": "relative to a bare aiohttp loop, %",
             "beside 100 dead targets / alone": "beside 100 dead targets, relative to alone, %",
         },
-    ),
-    "webhook-delay": Table(
-        "webhook_delay",
-        _part("webhook-delay"),
-        {
-            "delay without bad ones": "mean delay without bad ones, ms",
-            "delay beside 1 % bad ones": "beside 1 % bad ones, ms",
-            "beside / without": "ratio",
-        },
-        run_per_row=True,
     ),
     "live-drift": Table(
         "live_drift",

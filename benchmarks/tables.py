@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from pubsub_cluster.benchmarks.record import read, rounded, run_name
@@ -61,6 +61,8 @@ class Table:
         Put runs in rows and figures in columns, instead of the reverse.
     is_part : bool
         The figures come from a part of the benchmark, so the CSV may have none of them.
+    shows : callable
+        Whether a line with one of these figures is shown; by default, all are.
     """
 
     csv: str
@@ -68,11 +70,12 @@ class Table:
     labels: Mapping[str, str]
     run_per_row: bool = False
     is_part: bool = False
+    shows: Callable[[Line], bool] = bool
 
     def __call__(self) -> str:
         """Return the table and its provenance; a figure that the CSV lacks is an error."""
         recorded = read(self.csv)
-        lines = [line for line in recorded if line["figure"] in self.labels]
+        lines = [line for line in recorded if line["figure"] in self.labels and self.shows(line)]
         if not (lines if self.is_part else recorded):
             return NOT_MEASURED
         if missing := self.labels.keys() - {line["figure"] for line in lines}:

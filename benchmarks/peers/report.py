@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from benchmarks.peers import churn, services
+from benchmarks.peers import services
 from benchmarks.peers.comparison import ORJSON, SEED, Samples
 from benchmarks.peers.sides import NATS
 from benchmarks.peers.systems import (
@@ -14,7 +14,6 @@ from benchmarks.peers.systems import (
     QUAMINA,
     RE2_FILTER,
     RULER,
-    peers_of,
 )
 from benchmarks.peers.workloads import WORKLOADS
 from benchmarks.tables import cell, markdown_table
@@ -53,8 +52,21 @@ RATIOS = [
 ]
 SINGLE_RATIO = f"{ENGINE}, single / batch"
 TARGETS = {SINGLE_RATIO: "<= 4", f"{ENGINE} / {RE2_FILTER}, batch": "<= 1.5"}
-OTHER_PEERS = {LUCENE: "Lucene Monitor", RE2_FILTER: "`re2.Filter`"}
-"""Their names in the headline table, where they take the place of event-ruler."""
+NAMES = {
+    ENGINE: "`Engine`",
+    RULER: "event-ruler",
+    QUAMINA: "quamina",
+    LUCENE: "Lucene Monitor",
+    RE2_FILTER: "`re2.Filter`",
+    HYPERSCAN: "Hyperscan",
+}
+COMPARED = {
+    "batch": "Matching batches",
+    "single": "Matching one event per call",
+    "change": "Subscribe then match",
+    "load": "Loading",
+    "memory": "Memory",
+}
 TITLES = {
     "W0": "Five equalities",
     "SERVICE": "Routing log records",
@@ -97,39 +109,31 @@ def results_of(workload: str, size: int, samples: Samples) -> Results:
 
 
 def headline(lines: list[Line]) -> str:
-    """Return the medians at each workload's usual size, with the better of Engine and its peer in bold."""
-    paired = ("batch", "single", "change", "load", "memory")
-    alone = {
-        f"cluster, {COLUMNS['batch']}": (CLUSTER, "batch"),
-        f"cluster, {COLUMNS['single']}": (CLUSTER, "single"),
-        "quamina, µs/event": (QUAMINA, "batch"),
-    }
-    heads = [
-        "rules for",
-        "workload (Engine / event-ruler)",
-        *(COLUMNS[quantity] for quantity in paired),
-        *alone,
-    ]
-    rows = [
-        [
-            TITLES[workload],
-            f"{workload}, {size:,} rules" + (f" (Engine / {OTHER_PEERS[peer]})" if peer != RULER else ""),
-            *(_pair(run, peer, quantity) for quantity in paired),
-            *(_median(run, system, quantity) for system, quantity in alone.values()),
+    """Return `Engine` and its peers at each workload's usual size, with the best medians in bold."""
+    rows, notes = [], []
+    for workload, size, run in _usual_runs(lines):
+        title = f"{TITLES[workload]}: {workload}, {size:,}"
+        systems = [system for system in NAMES if f"{system}, batch" in run]
+        for system in systems:
+            cells = [_ranked(run, system, systems, quantity) for quantity in COMPARED]
+            rows.append([title if system == systems[0] else "", NAMES[system], *cells])
+        notes += [f"{workload}: {NAMES[one]} {note}." for one in NAMES if (note := _note(run, one, size))]
+    table = markdown_table(["workload", "system", *(COLUMNS[quantity] for quantity in COMPARED)], rows)
+    return f"{table}\n\n{' '.join(notes)}".strip()
+
+
+def losses(lines: list[Line]) -> str:
+    """Return a list of every place in `headline` where a peer has a better median than `Engine`."""
+    runs, items = _usual_runs(lines), []
+    for quantity, label in COMPARED.items():
+        winners = [
+            f"{name} on {', '.join(won)}"
+            for peer, name in NAMES.items()
+            if (won := [workload for workload, _, run in runs if _beats(run, peer, ENGINE, quantity)])
         ]
-        for workload, size, run in _runs(lines)
-        if size == WORKLOADS[workload].rules
-        for peer in peers_of(workload)[:1] or (RULER,)
-    ]
-    notes = [
-        f"{workload}: {system} {note}."
-        for workload, size, run in _runs(lines)
-        for system in (RULER, QUAMINA, LUCENE)
-        if size == WORKLOADS[workload].rules and (note := _note(run, system, size))
-    ]
-    table = markdown_table(heads, rows)
-    legend = " ".join(["Medians of CPU time; the better of each pair is bold.", *notes])
-    return "\n\n".join(filter(None, (table, legend, _services_summary(lines), _churn_summary(lines))))
+        if winners:
+            items.append(f"- **{label}:** {'; '.join(winners)}.")
+    return "\n".join(items)
 
 
 def claim(lines: list[Line]) -> str:
@@ -141,23 +145,23 @@ def claim(lines: list[Line]) -> str:
     )
     return (
         f"On {len(runs)} workloads of {int(runs[0][f'{ENGINE}, batch']['subscriptions']):,} rules, an event "
-        f"in a batch takes **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids of the "
-        f"rules it matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as AWS event-ruler "
-        "([method](/docs/performance.md#beside-other-systems))."
+        f"in a batch takes the library **{times_us[0]:.0f} to {times_us[-1]:.0f} µs** from JSON to the ids "
+        f"of the rules it matches. That is {ratios[0]:.0f} to {ratios[-1]:.0f} times as fast as "
+        "AWS event-ruler ([method](/docs/performance.md#how-do-we-compare))."
     )
 
 
 def services_table(lines: list[Line]) -> str:
     """Return the cluster's and nats-server's times with their ranges, from the lines of one run."""
     run = {line["figure"]: line for line in lines}
-    heads = ["", "cluster, µs", "nats-server, µs", "time ratio", "without the client, µs", "lost"]
+    heads = ["", "cluster, µs", "nats-server, µs", "without the client, µs", "lost"]
     rows = []
     for label, (ours, kind) in SERVICE_ROWS.items():
         sides = (ours, NATS)
         rows.append(
             [
                 label,
-                *(cell(run[f"{system}, {kind}"]) for system in (*sides, " / ".join(sides))),
+                *(cell(run[f"{system}, {kind}"]) for system in sides),
                 *(
                     " / ".join(_median(run, side, f"{kind}, {part}") for side in sides)
                     for part in ("without the client", "lost")
@@ -172,25 +176,8 @@ def lines_of(lines: list[Line], name: str, size: int) -> list[Line]:
     return [line for line in lines if (line["workload"], line["subscriptions"]) == (name, str(size))]
 
 
-def _services_summary(lines: list[Line]) -> str:
-    if not (run := {line["figure"]: line for line in lines_of(lines, services.NAME, services.RULES)}):
-        return ""
-    rows = [[label, _pair(run, NATS, kind, ours)] for label, (ours, kind) in SERVICE_ROWS.items()]
-    labels, pairs = zip(*rows, strict=True)
-    return markdown_table(["CPU µs", *labels], [["cluster / nats-server", *pairs]])
-
-
-def _churn_summary(lines: list[Line]) -> str:
-    value = {
-        line["figure"]: rounded(float(line["value"])) for line in lines_of(lines, churn.NAME, churn.RULES)
-    }
-    if not value:
-        return ""
-    return (
-        f"With {churn.RULES:,} rules that keep changing, the longest call of an `Engine` takes "
-        f"{value[churn.LONGEST]} ms. Loaded from a file, it gives its first answer after "
-        f"{value[churn.LOADED]} s, against {value[churn.SUBSCRIBED]} s by subscribing."
-    )
+def _usual_runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
+    return [(name, size, run) for name, size, run in _runs(lines) if size == WORKLOADS[name].rules]
 
 
 def _runs(lines: list[Line]) -> list[tuple[str, int, Run]]:
@@ -206,13 +193,18 @@ def _median(run: Run, system: str, quantity: str) -> str:
     return rounded(float(line["value"])) if line else "-"
 
 
-def _pair(run: Run, peer: str, quantity: str, ours: str = ENGINE) -> str:
-    cells = {system: _median(run, system, quantity) for system in (ours, peer)}
-    if "-" not in cells.values() and cells[ours] != cells[peer]:
-        lower, higher = sorted(cells, key=lambda system: float(run[f"{system}, {quantity}"]["value"]))
-        better = higher if quantity == "load" else lower
-        cells[better] = f"**{cells[better]}**"
-    return " / ".join(cells.values())
+def _beats(run: Run, system: str, other: str, quantity: str) -> bool:
+    one, two = run.get(f"{system}, {quantity}"), run.get(f"{other}, {quantity}")
+    if not one or not two:
+        return False
+    excess = float(one["value"]) - float(two["value"])
+    return excess > 0 if quantity == "load" else excess < 0
+
+
+def _ranked(run: Run, system: str, systems: list[str], quantity: str) -> str:
+    text = cell(run[f"{system}, batch"]) if quantity == "batch" else _median(run, system, quantity)
+    rivals = [one for one in systems if one != system and f"{one}, {quantity}" in run]
+    return f"**{text}**" if rivals and all(_beats(run, system, one, quantity) for one in rivals) else text
 
 
 def _note(run: Run, system: str, size: int) -> str:

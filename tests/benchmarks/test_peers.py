@@ -131,8 +131,6 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
     samples: Samples = {
         (ENGINE, "batch"): [1, 9, 2],
         (RULER, "batch"): [10, 18, 40],
-        (CLUSTER, "batch"): [7],
-        (CLUSTER, "single"): [1_100],
         (ENGINE, "load"): [5_000],
         (RULER, "load"): [8_000],
         (QUAMINA, "rules loaded"): [1_234],
@@ -141,10 +139,13 @@ def test_tables_show_medians_losses_and_failed_loads(tmp_path: Path, monkeypatch
     monkeypatch.setattr(record, "RESULTS", tmp_path)
     record.write(report.CSV, report.results_of("W0", 100_000, samples).figures())
     lines = record.read(report.CSV)
-    for text in ("| **2** / 18 |", "| 5,000 / **8,000** |", "quamina loaded only 1,234 rules in 30 s"):
+    for text in (
+        "W0, 100,000 | `Engine` | **2 (1 to 9)** | - | - | 5,000 | - |",
+        "|  | event-ruler | 18 (10 to 40) | - | - | **8,000** | - |",
+        "quamina loaded only 1,234 rules in 30 s",
+    ):
         assert text in report.headline(lines)
-    assert "| cluster, one event per call, µs |" in report.headline(lines)
-    assert "| 7 | 1,100 |" in report.headline(lines)
+    assert report.losses(lines) == "- **Loading:** event-ruler on W0."
     columns = {"engine, batch": "time", "event-ruler / engine, batch": "speed-up"}
     assert "| 2 (1 to 9) | 10 (2 to 20) |" in Table(report.CSV, "make peers", columns, run_per_row=True)()
 
@@ -188,8 +189,8 @@ def test_regex_libraries_are_measured_on_the_patterns_they_accept(
     samples = Comparison(workload, 3, Settings(rounds=1, warm_up_s=0)).run(systems)
     assert [samples[one.name, "matches"] for one in systems] == [[2], [2], [1]]
     record.write(report.CSV, report.results_of("AGENTS", workload.rules, samples).figures())
-    assert "| patterns that Hyperscan accepts | 2 |" in figures.BLOCKS["regex"]()
-    assert "| AGENTS, 1,257 rules (Engine / `re2.Filter`) |" in figures.BLOCKS["peers-headline"]()
+    text = figures.BLOCKS["peers-headline"]()
+    assert "AGENTS: Hyperscan ran the 2 rules it can express." in text and "|  | `re2.Filter` |" in text
 
 
 def test_user_agents_are_skipped_without_their_data(tmp_path, monkeypatch, capsys) -> None:
@@ -314,12 +315,12 @@ def test_a_missing_or_failing_nats_server_is_explained(
 
 def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record, "RESULTS", tmp_path)
-    names = ("single-ratio", "lucene", "nats", "engine-churn", "engine-load")
+    names = ("large-engine", "nats", "engine-churn", "service-claim")
     earlier = {(ENGINE, "batch"): [1.0], (ENGINE, "load and first match"): [3.0]}
     record.write(report.CSV, report.results_of("W0", 100_000, earlier).figures())
     assert [figures.BLOCKS[name]() for name in names] == [NOT_MEASURED] * len(names)
 
-    quantities = ("batch", "single", "change", "load")
+    quantities = ("batch", "single", "change", "load", "memory")
     samples: Samples = {(LUCENE, quantity): [24] for quantity in quantities}
     samples |= {(ENGINE, quantity): [2 if quantity == "batch" else 6] for quantity in quantities}
     beside_nats = Results(services.NAME, services.RULES)
@@ -331,20 +332,19 @@ def test_pages_show_each_run_once_it_is_recorded(tmp_path: Path, monkeypatch: py
         changing.add(figure, "", number)
     for figure in (churn.LOADED, churn.READY_RATIO, churn.LOAD_RATIO):
         changing.add(figure, "", 0.5)
-    for results in (report.results_of("WORDS", 50_000, samples), beside_nats, changing):
+    usual, large = (report.results_of("WORDS", size, samples) for size in (50_000, 500_000))
+    for results in (usual, large, beside_nats, changing):
         record.write(report.CSV, results.figures(), keep_others=True)
     text = "".join(figures.BLOCKS[name]() for name in (*names, "peers-headline"))
     for shown in (
-        "| WORDS, 50,000 | 3 |",
-        "| WORDS, 50,000 | 12 | 0.25 | 0.25 | 0.25 |",
-        "| live delivery, single events | 30 | 10 | 3 | 20 / 2 | 1 / 0 |",
-        "| longest call, ms | 1 |",
+        "| WORDS, 500,000 | 2 | 6 | 6 | 6 |",
+        "| live delivery, single events | 30 | 10 | 20 / 2 | 1 / 0 |",
+        "| longest call while rules change, ms | 1 |",
         "| `Engine.load` and the first match, s | 0.5 |\n",
-        "| WORDS, 50,000 rules (Engine / Lucene Monitor) | **2** / 24 |",
-        "| cluster / nats-server | 30 / **10** | 30 / **10** | **5** / 10 |",
-        "after 0.5 s, against 4 s",
+        "WORDS, 50,000 | `Engine` | **2** | **6** | **6** | 6 | **6** |\n|  | Lucene Monitor | 24 |",
     ):
         assert shown in text
+    assert text.count("WORDS, 50,000") == text.count("WORDS, 500,000") == 1
 
 
 def test_oracle_and_engine_agree_on_saved_searches() -> None:

@@ -7,7 +7,7 @@ import re
 import pytest
 
 import pubsub_cluster
-from benchmarks import figures, tables
+from benchmarks import figures, paper_figures, tables
 from docgen import python_reference
 from pubsub_cluster import client
 
@@ -19,6 +19,39 @@ def test_pages_show_the_recorded_figures() -> None:
 def test_each_table_appears_once() -> None:
     shown = [name for page in figures.PAGES for name in figures.BLOCK.findall(page.read_text())]
     assert sorted(shown) == sorted(figures.BLOCKS)
+
+
+def test_no_two_tables_show_the_same_figure() -> None:
+    shown = [
+        (table.csv, figure)
+        for table in figures.BLOCKS.values()
+        if isinstance(table, tables.Table)
+        for figure in table.labels
+    ]
+    assert len(shown) == len(set(shown))
+
+
+def test_make_figures_records_exactly_the_published_tables() -> None:
+    makefile = (figures.ROOT / "Makefile").read_text().replace("\\\n", "")
+    parts = re.findall(r"^PARTS \?= (.*)", makefile, re.MULTILINE)[0].split()
+    part_of = {f"make figures PARTS={part}": part for part in parts}
+    for part, command in re.findall(r"^FIGURES_([a-z-]+) = (.*)", makefile, re.MULTILINE):
+        part_of[command] = part
+    text = "".join(page.read_text() for page in figures.PAGES)
+    cited = set(re.findall(r"\.csv\), from `(.*?)`", text)) - {"make peers", paper_figures.COMMAND}
+    commands = {re.sub(r"^python (-m )?| --keep| --record", "", command) for command in cited}
+    assert {part_of.get(command, command) for command in commands} == set(parts)
+
+
+def test_the_claim_gives_rates_and_never_rounds_the_delay_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    edited = {"events": 3_000, "edits": 50, "notifications": 12_000, "delay p99": 7.1}
+    values = {f"edited: {name}": value for name, value in edited.items()}
+    values |= {"planned time of a phase": 10, "peak memory": 2_048}
+    run = dict(workload="marketplace", subscriptions="1000000", cores="4")
+    lines = [dict(run, figure=name, value=str(value)) for name, value in values.items()]
+    monkeypatch.setattr(figures, "read", lambda _: lines)
+    numbers = re.findall(r"\d[\d.,]*", figures.BLOCKS["service-claim"]())
+    assert numbers == ["4", "2.0", "1,000,000", "5", "300", "1,200", "99", "8"]
 
 
 def test_a_table_keeps_ranges_and_cites_only_its_own_commits(monkeypatch: pytest.MonkeyPatch) -> None:
