@@ -180,6 +180,12 @@ class PublishQuotas:
         if "event_rate" in self._accounts.quotas.get(tenant, ()):
             self._spent[tenant] = self._spent[tenant][0] + event_count, now_s
 
+    def refund(self, tenant: str, event_count: int) -> None:
+        """Give back the share of ``event_rate`` that `charge` has taken."""
+        if tenant in self._spent:
+            spent, at_s = self._spent[tenant]
+            self._spent[tenant] = max(0.0, spent - event_count), at_s
+
     def usage(self, tenant: str) -> dict[str, int]:
         """Return the tenant's backlog, and its accepted events since the start."""
         others, personal = self._queues.backlog_of(tenant), self._queues.backlog_of(tenant, True)

@@ -18,7 +18,9 @@ from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.tenant_lines import ENTRY_SIZE_BYTES, check_waiting_size
-from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply
+from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Key, Reply
+
+KEPT_ID_LENGTH_MAX = 1_024  # a longer one is not recognised, which only causes another resend
 
 
 @dataclass(slots=True, eq=False)
@@ -40,6 +42,7 @@ class PublisherOrder:
         self._undelivered: dict[str, OrderedDict[_Turn, None]] = {}  # by publisher
         self._due: deque[_Turn] = deque()
         self._held_bytes: Counter[str] = Counter()  # by tenant
+        self._behind: OrderedDict[Key, Key] = OrderedDict()  # repeated batches, and what they came after
 
     def __bool__(self) -> bool:
         return bool(self._turns)
@@ -55,10 +58,28 @@ class PublisherOrder:
             earlier = self._turns.get(key := (kind, publisher, after))
             if earlier is None and not self._has_succeeded(key):
                 raise _out_of_order(after)
+            if self._awaited_by(key) not in (None, publication.key):
+                raise _out_of_order(after)
         if publisher in self._undelivered:
             check_waiting_size(self._held_bytes[publication.tenant])
+        self._behind.pop(publication.key, None)
         turn = self._turns[publication.key] = _Turn(publication.tenant, batch_id, earlier)
         self._undelivered.setdefault(publisher, OrderedDict())[turn] = None
+
+    def repeated(self, key: Key, after: str | None) -> None:
+        """Note a batch that gets no new turn. The next must still wait for the one that this comes after."""
+        self._behind.pop(key, None)
+        turn = self._turns.get(key)
+        if after is None or (turn is not None and turn.after is not None and turn.after.batch_id == after):
+            return
+        earlier = (*key[:2], after[:KEPT_ID_LENGTH_MAX])
+        self._behind[key] = self._awaited_by(earlier) or earlier
+        if len(self._behind) > REPLIES_MAX:
+            self._behind.popitem(last=False)
+
+    def _awaited_by(self, key: Key) -> Key | None:
+        earlier = self._behind.get(key)
+        return None if earlier is None or self._has_succeeded(earlier) else earlier
 
     def is_behind(self, publication: Publication) -> bool:
         """Return whether an earlier publication of its publisher is still to be delivered."""

@@ -114,10 +114,12 @@ class PublishHandler:
         asked = publication.fingerprint, publication.answer, publication.ids, publication.owner
         known = reply_cache.begin(key, identity, request.request, asked)
         if known is not None:
+            self._order.repeated(key, request.header.after)
             return None if known is Waiting.IN_PROGRESS else known
         try:
             if reply_cache.was_answered(key):  # its events were delivered and retained then
                 publication.is_repeat, publication.valid_until = True, None
+                self._order.repeated(key, request.header.after)
             self.lines.check_room(tenant)
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
@@ -321,6 +323,8 @@ class PublishHandler:
                 ledger.refused += 1
                 ledger.refusals.add("batches", reply.error.code, reply.error.condition)
                 keep = not isinstance(reply.error, BusyError | StoreError)
+                if "after" in reply.error.fields:  # refused for another's fault, and soon sent again
+                    self.quotas.refund(publication.tenant, publication.form.event_count)
             ledger.latencies_s.append(now_s - publication.received_s)
             identity, request = self.reply_cache.finish(publication.key, reply, keep)
             answers.append((identity, request, reply))

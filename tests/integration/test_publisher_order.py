@@ -189,3 +189,52 @@ def test_a_caller_that_only_sends_gets_past_a_rejected_batch(cluster, client):
         wait_until(has_arrived, "a later batch is delivered")
         with pytest.raises(LimitError):
             rejected.result()
+
+
+@pytest.fixture
+def blocked(client):
+    """A batch that a full queue refuses."""
+    client.queue_put("full", owners=["bob"], backlog_max=1)
+    client.publish(TOO_MANY[:1])
+    yield [reading(0) | {"noise": 1}]
+    client.queue_delete("full")
+
+
+def unblock(client, refusal_count=3):
+    wait_until(lambda: client.queue_get("full")["refused"] >= refusal_count, "the batch is retried")
+    client.queue_discard("full", all_owners=True)
+
+
+@pytest.mark.parametrize("repeat_count", [1, 2])
+def test_a_repeated_batch_does_not_let_the_next_overtake(client, blocked, repeat_count):
+    names = [f"old {at}" for at in range(repeat_count)]
+    for name in names:
+        client.publish([FILLER], batch_id=name)
+    pending = [client.publish_soon(blocked)]
+    pending += [client.publish_soon([FILLER], batch_id=name) for name in names]
+    pending.append(client.publish_soon([reading(1)]))
+    unblock(client)
+    assert all(len(one.result()) == 1 for one in pending)
+    assert told(client) == [0]
+
+
+def test_a_batch_that_waits_for_another_spends_its_quota_once(client, blocked):
+    client.quota("default", event_rate=1_000)
+    try:
+        pending = [client.publish_soon(blocked), client.publish_soon([FILLER] * 900)]
+        unblock(client)
+        assert [len(one.result()) for one in pending] == [1, 900]
+    finally:
+        client.quota("default", event_rate=None)
+
+
+def test_a_batch_outlasts_the_one_before_it_although_the_caller_was_away(cluster, client, blocked):
+    with cluster.client(timeout_s=2) as sender:
+        sender.status()
+        first, second = sender.publish_soon(blocked), sender.publish_soon([reading(1)])
+        sender.receive(0.1)
+        time.sleep(2.1)
+        second.result()
+        with pytest.raises((BusyError, ReplyTimeoutError)):
+            first.result()
+    assert told(client) == [1]

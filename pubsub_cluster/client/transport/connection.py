@@ -487,7 +487,7 @@ class Connection:
 
     def _renew(self, now_s: float) -> bool:
         """Give overdue requests more time if they may have it; return whether there were any."""
-        overdue = [one for one in self._pending.values() if one.may_renew and now_s >= one.deadline_s]
+        overdue = [one for one in self._pending.values() if now_s >= one.deadline_s and _may_renew(one)]
         for request in overdue:
             request.deadline_s = now_s + request.timeout_s
             request.may_renew, request.is_renewed = False, True
@@ -512,6 +512,12 @@ class Connection:
             reconnect_count=self.reconnect_count,
             cluster_answered_before=self.hello is not None,
         )
+
+
+def _may_renew(request: Request) -> bool:
+    """A batch that has spent its time behind another gets, once, a time of its own."""
+    was_held_back = request.refusal is not None and is_out_of_order(request.refusal)
+    return request.may_renew or (was_held_back and not request.is_renewed)
 
 
 def _pushed(message: Message) -> Instructions:
