@@ -85,7 +85,7 @@ _decode = msgspec.json.Decoder(_Subscribe | _Update | _Unsubscribe).decode
 def parse_change(frames: list[Buffer]) -> Message | None:
     """Parse a subscription change, with items as `ChangeItem`.
 
-    Returns None for other, unusual or malformed messages; use `parse_message` and `check_request` for those.
+    Returns None for other, unusual or malformed messages; use `parse_message` for those.
     """
     if not 2 <= len(frames) <= FRAME_COUNT_MAX or frames[0] != MAGIC:
         return None

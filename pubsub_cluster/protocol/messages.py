@@ -285,7 +285,7 @@ def parse_publish(frames: list[Buffer]) -> PublishRequest | None:
     """Parse a publish request, leaving ``batch`` and ``sizes`` undecoded.
 
     These fields usually repeat, so the caller can cache them by their bytes. Returns None for other or
-    malformed messages; use `parse_message` and `check_request` for those.
+    malformed messages; use `parse_message` for those.
     """
     if not 2 <= len(frames) <= FRAME_COUNT_MAX or frames[0] != MAGIC:
         return None
