@@ -22,6 +22,7 @@ from pubsub_cluster.shm.buffers.counters import CounterWriter
 from pubsub_cluster.shm.buffers.result_slots import ResultSlots
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.index.layout import LayoutView, attach_layout
+from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import forget_pages, keep_memory, release_memory
 from pubsub_cluster.system.process import run_at_low_priority
@@ -85,7 +86,7 @@ class WorkerLoop:
         self._socket.connect(endpoint)
         self._parked: dict[int, SlowTask] = {}
         self._finished: dict[int, SlowTask] = {}
-        self._storm_lock = os.memfd_create("storm-lock")
+        self._storm_lock = anonymous_file("storm-lock")
         self._swap = SwapWork()
         self._ahead: wire.IndexAhead | None = None
         self._costs = CostReports()
@@ -116,7 +117,7 @@ class WorkerLoop:
                 self._index_ahead(self._ahead)
         for slow in (self._parked | self._finished).values():
             slow.kill()
-        os.close(self._storm_lock)
+        self._storm_lock.close()
         self._context.destroy(linger=0)
         return 0
 
@@ -310,7 +311,7 @@ class WorkerLoop:
                 raise ClusterError("a coalesced batch is slow") from None
             work = partial(self._match_in_fork, task, catalogue, isinstance(step, Storm))
             if isinstance(step, Storm):
-                work = partial(as_storm, work, self._storm_lock, SLICE_S)
+                work = partial(as_storm, work, self._storm_lock.fileno(), SLICE_S)
             deadline_s = self._setup.batch_deadline_s
             cause = (
                 SlowCondition(deadline_s)

@@ -9,17 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import random
 import subprocess
-import tempfile
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import msgspec
 import orjson
@@ -56,6 +54,7 @@ from pubsub_cluster.registry.index_cache import (
 )
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import Snapshot, newest_snapshot, remove_foreign
+from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
 from pubsub_cluster.system.entry_points import MAINTENANCE_MODULE, VERIFIER_MODULE
@@ -529,16 +528,9 @@ def report_restore(jobs: dict[int, Job], summary: dict[str, Any]) -> None:
             job.state, job.answer = "done", job.answer | summary
 
 
-def _anonymous_file() -> IO[bytes]:
-    """Return a file in memory, which works on a full disk; conda-forge's Python lacks `memfd_create`."""
-    if hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("task"), "w+b")
-    return tempfile.TemporaryFile(dir=SHM_DIRECTORY)
-
-
 def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a maintenance process; raises `OSError` on failure."""
-    with _anonymous_file() as file, contextlib.ExitStack() as opened:  # a pipe could block
+    with anonymous_file("task") as file, contextlib.ExitStack() as opened:  # a pipe could block
         descriptors = {}
         if kind in ("snapshot", "verify"):
             # Opened here, because compactions can replace them faster than a process starts.

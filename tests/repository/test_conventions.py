@@ -151,6 +151,8 @@ def test_restricted_calls_occur_only_where_allowed() -> None:
             place = f"{name_of(path)}:{node.lineno}"
             if called == "SharedMemory" and name_of(path) != "shm/segments/segment.py":
                 wrong.append(f"{place}: SharedMemory( outside shm/segments/segment.py")
+            if called == "memfd_create" and name_of(path) != "shm/segments/anonymous_file.py":
+                wrong.append(f"{place}: conda-forge's Python lacks it; use anonymous_file")
             if called == "print" and not name_of(path).startswith("cli/") and not _is_script(path):
                 wrong.append(f"{place}: print outside cli/")
             if called in ("eval", "exec") and isinstance(node.func, ast.Name):
