@@ -233,7 +233,8 @@ def test_a_batch_outlasts_the_one_before_it_although_the_caller_was_away(cluster
         sender.status()
         first, second = sender.publish_soon(blocked), sender.publish_soon([reading(1)])
         sender.receive(0.1)
-        time.sleep(2.1)
+        deadline_s = time.monotonic() + 2
+        wait_until(lambda: time.monotonic() > deadline_s, "both are overdue")
         second.result()
         with pytest.raises((BusyError, ReplyTimeoutError)):
             first.result()
