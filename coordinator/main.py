@@ -14,13 +14,11 @@ import os
 import sys
 from typing import Any
 
-import numpy.ma  # noqa: F401 - or the first `np.unique` imports it, while a client waits for its answer
 import orjson
 
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.coordinator.config import ClusterConfig
-from pubsub_cluster.coordinator.lifecycle import run_coordinator
 from pubsub_cluster.system.log_setup import configure_logging
+from pubsub_cluster.system.process import lasting_imports
 
 CANNOT_START = 3
 
@@ -31,6 +29,11 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--ready-fd", type=int, required=True)
     parser.add_argument("--parent", type=int, default=None, help="stop when this process ends")
     options = parser.parse_args(argv)
+    with lasting_imports():
+        import numpy.ma  # noqa: F401 - or the first `np.unique` imports it, while a client waits
+
+        from pubsub_cluster.coordinator.config import ClusterConfig
+        from pubsub_cluster.coordinator.lifecycle import run_coordinator
     configure_logging("coordinator")
 
     reported = False

@@ -13,6 +13,7 @@ import logging
 from pubsub_cluster.system.log_setup import configure_logging
 from pubsub_cluster.system.process import (
     SHORT_SLICE_US,
+    lasting_imports,
     leave,
     pin_to,
     run_at_low_priority,
@@ -39,9 +40,10 @@ def main(argv: list[str] | None = None) -> int:
     if options.cpu is not None and pinned is None:
         log.warning("cannot pin to CPU %d here; running unpinned", options.cpu)
 
-    if options.gently:
-        run_at_low_priority(lambda: importlib.import_module("pubsub_cluster.workers.loop"))
-    from pubsub_cluster.workers.loop import WorkerLoop
+    with lasting_imports():
+        if options.gently:
+            run_at_low_priority(lambda: importlib.import_module("pubsub_cluster.workers.loop"))
+        from pubsub_cluster.workers.loop import WorkerLoop
 
     return WorkerLoop(options.endpoint, options.worker, pinned, options.gently).run()
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import gc
 import logging
 import os
 import platform
@@ -14,7 +15,7 @@ import signal
 import struct
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from types import FrameType
 from typing import NoReturn, TypeVar
@@ -138,6 +139,20 @@ def run_at_low_priority(work: Callable[[], T]) -> T:
 
     with ThreadPoolExecutor(1, "gently") as thread:
         return thread.submit(at_low_priority).result()
+
+
+@contextlib.contextmanager
+def lasting_imports() -> Iterator[None]:
+    """Hide all objects up to the end of a block from the garbage collector, also at exit.
+
+    It would scan the modules again and again while they are imported, and find little to free.
+    """
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def leave(exit_code: int) -> NoReturn:
