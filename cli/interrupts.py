@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -65,4 +66,5 @@ def run_interruptibly(load: Callable[[], Callable[[], int]]) -> None:
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGINT, _leave)
+    gc.freeze()  # or the interpreter scans and frees every module, which takes long with Numba
     sys.exit(exit_code)
