@@ -30,6 +30,7 @@ import pytest
 from hypothesis import settings
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.system.process import lasting_imports
 from tests.support.no_processes import children
 
 RUN_VARIABLE = "PUBSUB_CLUSTER_TEST_RUN"
@@ -41,6 +42,7 @@ LONG_FOLDERS = [ROOT / "tests" / name for name in ("algorithms", "benchmarks", "
 LEAVE_S_MAX = 30.0
 CLIENT_TIMEOUT_S = 120.0
 CLUSTER_TEST_S_MAX = 400  # several process starts, and maintenance at the lowest priority
+GC_THRESHOLD = 20_000  # with the usual 700, collections take a fifteenth of the time of this process
 Item = TypeVar("Item")
 _left_behind: list[str] = []  # by the whole run
 SEGMENT_DIR = Path("/dev/shm")
@@ -49,6 +51,7 @@ HARMLESS_COMMANDS = (b"multiprocessing.resource_tracker", b"multiprocessing.fork
 
 os.environ.setdefault("PUBSUB_CLUSTER_PROGRESS", "0")  # standard error must not depend on the kernel cache
 os.environ.setdefault("PUBSUB_CLUSTER_WAIT_FOR_KERNELS", "1")  # nor whether a cluster uses its kernels
+gc.set_threshold(GC_THRESHOLD)
 settings.register_profile("default", deadline=None, print_blob=True)
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=2_000)
 settings.register_profile("same", settings.get_profile("default"), derandomize=True)
@@ -72,6 +75,13 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(functools.partial(shutil.rmtree, folder, ignore_errors=True))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector from scanning modules and test items again and again."""
+    with lasting_imports():
+        return (yield)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark Spark tests and long suites, and give tests with clusters a longer timeout.
 
@@ -89,11 +99,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Compile the kernels in advance where many tests need them, and freeze the heap.
+    """Compile the kernels in advance where many tests need them.
 
     The xdist workers share the compilation instead of repeating it, and it does not count against a cluster
-    test's first timeout. Without the freeze, each garbage collection spends half a second on modules and test
-    items.
+    test's first timeout.
     """
     is_one_of_several = hasattr(session.config, "workerinput")
     with_clusters = any(item.get_closest_marker("cluster") for item in session.items)
@@ -102,8 +111,6 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         from pubsub_cluster.workers.matching.engine import MatchEngine
 
         MatchEngine(CatalogueReader.of(CatalogueWriter.in_memory(1))).warm_up()
-    gc.collect()
-    gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -198,41 +205,35 @@ def _children() -> list[int]:
 
 def _our_processes() -> list[int]:
     """Return every process of this run except this one, also those whose parent has died."""
-    mark = f"{RUN_VARIABLE}={os.environ[RUN_VARIABLE]}".encode()
-    found = set(_children())
-    for entry in Path("/proc").iterdir():
-        if not entry.name.isdigit() or int(entry.name) == os.getpid():
-            continue
-        try:
-            if mark in (entry / "environ").read_bytes().split(b"\0"):
-                found.add(int(entry.name))
-        except OSError:
-            continue  # another user's, or gone
+    others = {int(name) for name in os.listdir("/proc") if name.isdigit()} - {os.getpid()}
+    found = {*_children(), *filter(_is_marked, others)}
     return sorted(pid for pid in found if not _harmless(pid))
 
 
 def _our_segments(start_ticks: float = math.inf, with_dead: bool = True) -> list[str]:
     """Return segments of this process, of dead ones, and of processes started after `start_ticks`."""
     found = []
-    for entry in SEGMENT_DIR.glob("pubsub-*"):
-        parts = entry.name.split("-")
-        if len(parts) < 4 or not (parts[2].isdigit() and parts[3].isdigit()):
+    counts_dead = with_dead and os.environ.get(ALONE_VARIABLE) == "1"
+    is_marked = functools.cache(_is_marked)  # a process has many segments
+    for name in os.listdir(SEGMENT_DIR) if SEGMENT_DIR.is_dir() else ():
+        parts = name.split("-")
+        if len(parts) < 4 or parts[0] != "pubsub" or not (parts[2].isdigit() and parts[3].isdigit()):
             continue
         pid = int(parts[2])
         shared = pid != os.getpid() and int(parts[3]) < start_ticks < math.inf
-        ours = pid == os.getpid() or (_is_marked(pid) and not shared)
-        dead = not Path(f"/proc/{pid}").exists()
-        if ours or (with_dead and dead and os.environ.get(ALONE_VARIABLE) == "1"):
-            found.append(entry.name)
+        ours = pid == os.getpid() or (not shared and is_marked(pid))
+        if ours or (counts_dead and not os.path.exists(f"/proc/{pid}")):
+            found.append(name)
     return found
 
 
 def _is_marked(pid: int) -> bool:
     mark = f"{RUN_VARIABLE}={os.environ[RUN_VARIABLE]}".encode()
     try:
-        return mark in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+        with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
+            return mark in file.read().split(b"\0")
     except OSError:
-        return False
+        return False  # another user's, or gone
 
 
 def _ancestry(pid: int) -> Iterator[int]:
