@@ -9,7 +9,7 @@ from pubsub_cluster import Cluster, Engine, SharedIndex
 from pubsub_cluster.embedded.index import Index
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.shm.files.watermarks import Watermarks
-from tests.support.clusters import wait_until
+from tests.support.clusters import wait_until, wait_until_indexed
 
 COUNT, DAY_US = 1_000, 86_400_000_000
 NOW = time.time_ns() // 1_000
@@ -96,5 +96,5 @@ def test_cluster_that_was_stopped_for_days_matches_at_once_and_builds(tmp_data_d
         assert answers(client.publish) == expected(later, count)
         with SharedIndex(tmp_data_dir) as index:
             assert index.match(EVENTS[2]) == expected(later, count)[2]
-        wait_until(lambda: client.verify()["in_layout"] == 3 * count // 10, "a build with the new rules")
+        wait_until_indexed(client, 3 * count // 10, "a build with the new rules")
         assert [one["reason"] for one in client.tune_show()["history"]][:2] == ["restart", "rows starting"]

@@ -6,7 +6,7 @@ import pytest
 
 from pubsub_cluster import Cluster, Engine, SharedIndex
 from pubsub_cluster.protocol.batch import payload_from_dicts
-from tests.support.clusters import wait_until
+from tests.support.clusters import wait_until, wait_until_indexed
 
 COUNT, END = 2_000, 1_000
 EVENTS = [{"a": a, "b": 5, "c": 3, "t": f"item {a}"} for a in range(8)]
@@ -90,14 +90,10 @@ def test_engine_drops_expired_subscriptions_by_itself_and_saves_them(tmp_path):
 def test_cluster_drops_expired_subscriptions_by_itself():
     items = offers(0)
     with Cluster(injected_clock=True, durability="normal") as cluster, cluster.client() as client:
-
-        def has_indexed(count):
-            return client.verify()["in_layout"] == count
-
         client.subscribe_many(items)
-        wait_until(lambda: has_indexed(COUNT), "the first build")
+        first = wait_until_indexed(client, COUNT, "the first build")
         assert answers(client.publish, END) == expected(items, END)
-        wait_until(lambda: has_indexed(COUNT // 10), "a build without the expired subscriptions")
+        wait_until_indexed(client, COUNT // 10, "a build without the expired subscriptions", after=first)
         items[1]["valid_until"] = 2 * END
         client.update("1", valid_until=2 * END)
         assert answers(client.publish, END) == expected(items, END)

@@ -13,14 +13,20 @@ from pubsub_cluster import Client, Cluster, Engine
 from pubsub_cluster.base.errors import PubSubError
 
 WAIT_S_MAX = 120.0
+PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 0.1
+PAUSE_SHARE = 0.2  # of the time waited so far
 
 
 def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = WAIT_S_MAX) -> None:
-    """Wait for a condition; fail with `what` on timeout."""
-    deadline_s = time.monotonic() + timeout_s
+    """Wait for a condition; fail with `what` on timeout.
+
+    The pauses grow, because most conditions ask for the status, at a higher priority than the awaited work.
+    """
+    started_s = time.monotonic()
     while not condition():
-        assert time.monotonic() < deadline_s, f"not in time: {what}"
-        time.sleep(0.01)
+        waited_s = time.monotonic() - started_s
+        assert waited_s < timeout_s, f"not in time: {what}"
+        time.sleep(min(max(PAUSE_SHARE * waited_s, PAUSE_S_MIN), PAUSE_S_MAX))
 
 
 def next_generation(client: Client) -> int:
@@ -29,6 +35,21 @@ def next_generation(client: Client) -> int:
     client.tune_now()
     wait_until(lambda: client.status()["generation"] > before, "a new generation")
     return int(client.status()["generation"])
+
+
+def wait_until_indexed(client: Client, count: int, what: str, after: int = 0) -> int:
+    """Wait for a generation later than `after` in which `verify` finds `count` rows; return its number.
+
+    Each generation is verified only once, because that starts a process which loads the kernels.
+    """
+
+    def is_indexed() -> bool:
+        nonlocal after
+        previous, after = after, client.status()["generation"]
+        return after > previous and client.verify()["in_layout"] == count
+
+    wait_until(is_indexed, what)
+    return after
 
 
 @contextmanager
