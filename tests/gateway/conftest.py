@@ -1,4 +1,4 @@
-"""One cluster with a gateway for the HTTP tests."""
+"""Clusters with a gateway for the HTTP tests."""
 
 from __future__ import annotations
 
@@ -11,10 +11,24 @@ from pubsub_cluster import Cluster
 from tests.support.gateways import ORIGIN, tenant_client
 
 
-@pytest.fixture(scope="module")
-def served() -> Iterator[Cluster]:
-    with Cluster(http="127.0.0.1:0", pin=False, cors_allow=[ORIGIN], webhook_allow=["127.0.0.1"]) as cluster:
+def _cluster() -> Cluster:
+    return Cluster(http="127.0.0.1:0", pin=False, cors_allow=[ORIGIN], webhook_allow=["127.0.0.1"])
+
+
+@pytest.fixture(scope="package")
+def shared_gateway() -> Iterator[Cluster]:
+    with _cluster() as cluster:
         yield cluster
+
+
+@pytest.fixture(scope="module")
+def served(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """The module's cluster. Modules of the xdist group "gateway" share one, and keep to new tenants."""
+    if any(mark.args == ("gateway",) for mark in request.node.iter_markers("xdist_group")):
+        yield request.getfixturevalue("shared_gateway")
+    else:
+        with _cluster() as cluster:
+            yield cluster
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ from tests.support.gateways import (
     tenant_client,
 )
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway_api")]
 GUIDE = Path(__file__).parents[2] / "docs/guides/http.md"
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from pubsub_cluster.gateway.app import STATIC_DIR
 
+pytestmark = pytest.mark.xdist_group("gateway")
 BIG = 2**53 + 1
 
 

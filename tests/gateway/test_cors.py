@@ -14,6 +14,8 @@ from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.gateway.http.cors import CorsPolicy
 from tests.support.gateways import ORIGIN, http_client
 
+pytestmark = pytest.mark.xdist_group("gateway")
+
 
 def names(header: str) -> set[str]:
     return set(header.lower().split(", "))

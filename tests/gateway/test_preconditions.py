@@ -17,7 +17,7 @@ from pubsub_cluster.gateway.http.conditional import ConditionalClient
 from pubsub_cluster.gateway.http.preconditions import Preconditions
 from tests.support.gateways import tenant_client
 
-pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("gateway")]
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("preconditions")]
 BODIES: dict[str, Callable[[int], dict[str, Any]]] = {
     "/v1/subscriptions/x": lambda n: {"expr": f"n = {n}"},
     "/v1/queues/x": lambda n: {"attempts_max": n},

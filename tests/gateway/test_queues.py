@@ -25,12 +25,6 @@ QUEUE = "/v1/queues/q"
 HOOK = "http://127.0.0.1:9/hook"  # never called: these queues get no notification
 
 
-@pytest.fixture(scope="module")
-def served():
-    with Cluster(http="127.0.0.1:0", pin=False, webhook_allow=["127.0.0.1"]) as cluster:
-        yield cluster
-
-
 def prepare(http: httpx.Client, *owners: str, **settings: Any) -> None:
     """Create the queue, and for each owner a subscription that matches every event with `n`."""
     assert http.put(QUEUE, json=settings).status_code == 201

@@ -15,7 +15,11 @@ from tests.cli.rules.test_check import run
 from tests.support.gateways import tenant_client
 from tests.support.subscription_items import EVENT, INVALID, MATCHING, STORED, VALID, stored_fields
 
-pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.xdist_group("gateway"),
+    pytest.mark.filterwarnings("ignore::pubsub_cluster.SubscriptionWarning"),
+]
 
 ITEMS = VALID | INVALID
 KEYWORDS = {"id", "dialect", "owner", "valid_from", "valid_until", "metadata", "enabled", "clear_when"}
