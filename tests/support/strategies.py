@@ -8,6 +8,7 @@ nothing that they give is refused by it, unless `events` is asked for `refusable
 
 from __future__ import annotations
 
+from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
 from hypothesis import strategies as st
@@ -94,6 +95,8 @@ _PLAIN_DOMAINS = {
     DomainKind.STRING: "s",
     DomainKind.BOOLEAN: "b",
 }
+_NAMES = st.sampled_from(NAMES)
+_NAME_LISTS = st.lists(_NAMES, unique=True)
 
 
 class Case(NamedTuple):
@@ -108,7 +111,7 @@ class Case(NamedTuple):
 def schemas(draw: st.DrawFn) -> Schema:
     """Schemas that declare some of `NAMES`, in any domain, unique or not; never closed."""
     attributes = []
-    for name in draw(st.lists(st.sampled_from(NAMES), unique=True)):
+    for name in draw(_NAME_LISTS):
         domain = draw(st.sampled_from(DomainKind))
         values = _DECLARED_VALUES.get(domain, ())
         ordered = domain is DomainKind.ENUMERATED and draw(st.booleans())
@@ -116,11 +119,13 @@ def schemas(draw: st.DrawFn) -> Schema:
     return Schema(tuple(attributes))
 
 
+@cache
 def values(attribute: Attribute | None = None) -> st.SearchStrategy[Any]:
     """Single values of events: of the declared domain, or of any kind."""
     return st.sampled_from(_ANY_POOL if attribute is None else _POOLS[attribute.domain])
 
 
+@cache
 def constants(attribute: Attribute | None = None) -> st.SearchStrategy[Any]:
     """Constants of subscriptions: as `values`, and any number for a declared integer."""
     if attribute is not None and attribute.domain is DomainKind.INTEGER:
@@ -132,7 +137,7 @@ def constants(attribute: Attribute | None = None) -> st.SearchStrategy[Any]:
 def atoms(draw: st.DrawFn, schema: Schema | None = None) -> Atom:
     """Well-formed predicates that `schema` accepts."""
     schema = schema or EMPTY_SCHEMA
-    name = draw(st.sampled_from(NAMES))
+    name = draw(_NAMES)
     attribute = schema.get(name)
     operator = draw(st.sampled_from(_operators(attribute)))
     if operator in COMPARISONS and draw(st.integers(0, 5)) == 0:
@@ -166,6 +171,7 @@ def atoms(draw: st.DrawFn, schema: Schema | None = None) -> Atom:
     return Atom(name, operator, draw(members), **modifiers)
 
 
+@lru_cache  # Hypothesis validates each new strategy, which takes longer than drawing from it
 def expressions(schema: Schema | None = None, max_leaves: int = 12) -> st.SearchStrategy[Expression]:
     """Well-formed trees that `schema` accepts; connectives of no and of one operand among them."""
     return st.recursive(
@@ -187,13 +193,9 @@ def events(draw: st.DrawFn, schema: Schema | None = None, refusable: bool = Fals
     """
     schema = schema or EMPTY_SCHEMA
     event: dict[str, Any] = {}
-    for name in draw(st.lists(st.sampled_from(NAMES), unique=True)):
+    for name in draw(_NAME_LISTS):
         attribute = schema.get(name)
-        single = values(None if refusable and draw(st.integers(0, 5)) == 0 else attribute)
-        many = st.lists(st.one_of(single, st.none()), max_size=3 if refusable else 4)
-        if attribute is not None and attribute.unique and not refusable:
-            many = st.lists(single, max_size=1)
-        value = draw(st.one_of(single, single, many, st.none()))
+        value = draw(_entries(None if refusable and draw(st.integers(0, 5)) == 0 else attribute, refusable))
         if "." in name and draw(st.booleans()):
             outer, inner = name.split(".")
             event[outer] = {inner: value}
@@ -217,6 +219,16 @@ def cases(
         draw(st.lists(expressions(schema, max_leaves), min_size=1, max_size=max_expressions)),
         draw(st.lists(events(schema), min_size=1, max_size=max_events)),
     )
+
+
+@cache
+def _entries(attribute: Attribute | None, refusable: bool) -> st.SearchStrategy[Any]:
+    """What an event has under a name: a value, a list or null."""
+    single = values(attribute)
+    many = st.lists(st.one_of(single, st.none()), max_size=3 if refusable else 4)
+    if attribute is not None and attribute.unique and not refusable:
+        many = st.lists(single, max_size=1)
+    return st.one_of(single, single, many, st.none())
 
 
 def _operators(attribute: Attribute | None) -> list[Operator]:
