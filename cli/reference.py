@@ -1,6 +1,10 @@
 """The released name of ``python -m docgen.commands``."""
 
-from pubsub_cluster.base.checkout import run_from_checkout
+import sys
+
+from pubsub_cluster.base.checkout import main_in_checkout
+
+main = main_in_checkout("docgen.commands")
 
 if __name__ == "__main__":
-    run_from_checkout("docgen.commands")
+    raise SystemExit(main(sys.argv[1:]))

@@ -1,6 +1,10 @@
 """The released name of ``python -m docgen.shared_memory``."""
 
-from pubsub_cluster.base.checkout import run_from_checkout
+import sys
+
+from pubsub_cluster.base.checkout import main_in_checkout
+
+main = main_in_checkout("docgen.shared_memory")
 
 if __name__ == "__main__":
-    run_from_checkout("docgen.shared_memory")
+    raise SystemExit(main(sys.argv[1:]))

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-import runpy
+import importlib
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 
-def run_from_checkout(module: str) -> None:
-    """Run a module that lies beside the package as ``__main__``, or exit with what it needs."""
-    root = Path(__file__).resolve().parents[2]
-    # In site-packages, a folder of that name would belong to another project.
-    if not all((root / name).exists() for name in ("pyproject.toml", module.partition(".")[0])):
-        raise SystemExit(f"This program needs a checkout of pubsub-cluster: run `python -m {module}` in one.")
-    sys.path.insert(0, str(root))
-    runpy.run_module(module, run_name="__main__", alter_sys=True)
+def main_in_checkout(module: str) -> Callable[..., int]:
+    """Return a function that calls `main` of a module beside the package, or exits with what it needs."""
+
+    def main(*arguments: object, **options: object) -> int:
+        root = Path(__file__).resolve().parents[2]
+        # In site-packages, a folder of that name would belong to another project.
+        if not all((root / name).exists() for name in ("pyproject.toml", module.partition(".")[0])):
+            command = f"python -m {module.removesuffix('.__main__')}"
+            raise SystemExit(f"This program needs a checkout of pubsub-cluster: run `{command}` in one.")
+        sys.path.insert(0, str(root))
+        return int(importlib.import_module(module).main(*arguments, **options))
+
+    return main

@@ -1,0 +1,1 @@
+"""The comparison with other matchers is in ``benchmarks/peers`` of the repository."""
