@@ -51,6 +51,7 @@ HARMLESS_COMMANDS = (b"multiprocessing.resource_tracker", b"multiprocessing.fork
 
 os.environ.setdefault("PUBSUB_CLUSTER_PROGRESS", "0")  # standard error must not depend on the kernel cache
 os.environ.setdefault("PUBSUB_CLUSTER_WAIT_FOR_KERNELS", "1")  # nor whether a cluster uses its kernels
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # further threads spin in each process that imports NumPy
 gc.set_threshold(GC_THRESHOLD)
 settings.register_profile("default", deadline=None, print_blob=True)
 settings.register_profile("thorough", settings.get_profile("default"), max_examples=2_000)

@@ -18,7 +18,7 @@ from prometheus_client import disable_created_metrics
 
 from pubsub_cluster.base.user_warnings import PubSubWarning
 from pubsub_cluster.system.log_setup import configure_logging
-from pubsub_cluster.system.process import tie_to_parent
+from pubsub_cluster.system.process import lasting_imports, tie_to_parent
 
 HEARTBEAT_S = 1
 SWITCH_INTERVAL_S = 0.0005  # how long a preview's thread may keep the event loop waiting
@@ -29,13 +29,14 @@ def serve(
 ) -> None:
     """Serve until SIGTERM."""
     # Imported late: until the process is tied to its parent, it could outlive it and keep the port.
-    import uvicorn
+    with lasting_imports():
+        import uvicorn
 
-    from pubsub_cluster.gateway.app import create_app
-    from pubsub_cluster.gateway.http.certificate import reload_certificate
-    from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
-    from pubsub_cluster.gateway.http.draining import SHUTDOWN_S_MAX
-    from pubsub_cluster.system.memory import keep_memory
+        from pubsub_cluster.gateway.app import create_app
+        from pubsub_cluster.gateway.http.certificate import reload_certificate
+        from pubsub_cluster.gateway.http.connections import IDLE_S_MAX, LimitedProtocol
+        from pubsub_cluster.gateway.http.draining import SHUTDOWN_S_MAX
+        from pubsub_cluster.system.memory import keep_memory
 
     keep_memory()
     app = create_app(data_dir, cors_allow)
