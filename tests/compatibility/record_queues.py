@@ -19,6 +19,8 @@ RULES = [
     {"id": "paused", "expr": "price < 20", "owner": "bob", "enabled": False},
 ]
 EVENTS = [{"id": number, "price": number} for number in (1, 2, 3)]
+ALARM_TENANT = "plant"
+FREEZER = {"site": "north", "room": 1}
 TEN_YEARS_S = 3_650 * 86_400
 WAIT_S_MAX = 600.0
 
@@ -26,6 +28,13 @@ WAIT_S_MAX = 600.0
 def start(data_dir: Path) -> Cluster:
     """Return a cluster whose webhooks may post to loopback."""
     return Cluster(data_dir, pin=False, start_timeout_s=WAIT_S_MAX, webhook_allow=["127.0.0.1"])
+
+
+def _raise_alarm(cluster: Cluster) -> None:
+    with cluster.client(tenant=ALARM_TENANT, timeout_s=WAIT_S_MAX) as client:
+        client.subscribe("celsius > 8", clear_when="celsius < 6", id="warm", owner="ann")
+        client.queue_put("alarms", key=list(FREEZER), key_ttl_s=TEN_YEARS_S, notify_cleared=True)
+        client.publish([FREEZER | {"celsius": 9}])
 
 
 def record_queues() -> None:
@@ -53,6 +62,8 @@ def record_queues() -> None:
             while not client.queue_get("hook")["suspended"] and time.monotonic() < deadline_s:
                 time.sleep(0.1)
             described = {one["name"]: one for one in client.queue_list()}
+        if "notify_cleared" in inspect.signature(Client.queue_put).parameters:
+            _raise_alarm(cluster)
         with cluster.client(timeout_s=WAIT_S_MAX) as owner:
             owner.backup(here / "queues.backup")
     Path("queues.json").write_text(json.dumps({"queues": described, "secret": secret}))

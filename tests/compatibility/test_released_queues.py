@@ -6,13 +6,14 @@ import json
 from pathlib import Path
 
 import pytest
-from record_queues import EVENTS, RULES, TENANT, start
+from record_queues import ALARM_TENANT, EVENTS, FREEZER, RULES, TENANT, start
 from record_release import unpack
 from standardwebhooks import Webhook
 
 from tests.support.webhook_server import WebhookServer
 
-pytestmark = pytest.mark.parametrize("version", ["c594799", "0.2.0"])
+WITH_ALARMS = ["0.3.0"]
+pytestmark = pytest.mark.parametrize("version", ["c594799", "0.2.0", *WITH_ALARMS])
 SETTINGS = ("owners", "include", "attempts_max", "on_full", "digest_s", "key", "key_ttl_s")
 
 
@@ -43,8 +44,14 @@ def drain(client, name):
     return received
 
 
+def alarms_after(cluster, *readings):
+    with cluster.client(tenant=ALARM_TENANT) as client:
+        client.publish([FREEZER | {"celsius": one} for one in readings])
+        return [(item.state, item.event["celsius"]) for item in drain(client, "alarms")]
+
+
 @pytest.mark.cluster
-def test_released_queues_deliver_what_was_waiting(stored):
+def test_released_queues_deliver_what_was_waiting(stored, version):
     recorded = json.loads((stored / "queues.json").read_text())
     with (
         WebhookServer() as target,
@@ -68,6 +75,8 @@ def test_released_queues_deliver_what_was_waiting(stored):
             new = {"id": 4, "price": 4}
             client.publish([*EVENTS, new])
             assert [item.event for item in drain(client, "keyed")] == [new]
+        if version in WITH_ALARMS:
+            assert alarms_after(cluster, 7, 10, 5) == [("matched", 9), ("cleared", 5)]
 
 
 @pytest.mark.cluster
@@ -78,3 +87,5 @@ def test_released_backup_restores_sets_and_queues(stored, version):
             owner.restore(stored / "queues.backup")
         with cluster.client(tenant=TENANT) as client:
             assert_defined(client, {} if version == "c594799" else recorded, SETTINGS)  # it saved no queues
+        if version in WITH_ALARMS:
+            assert alarms_after(cluster, 10, 7, 5) == [("matched", 10), ("cleared", 5)]

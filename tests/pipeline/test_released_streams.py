@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 RELEASES = Path(__file__).parents[1] / "compatibility" / "releases"
 
 
-@pytest.mark.parametrize("version", ["c594799", "0.2.0"])
+@pytest.mark.parametrize("version", ["c594799", "0.2.0", "0.3.0"])
 def test_released_stream_replays_with_its_rules_and_continues(version, tmp_path, spark: SparkSession):
     with tarfile.open(RELEASES / f"{version}.tar.gz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
