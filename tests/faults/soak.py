@@ -39,6 +39,11 @@ def limits_mib() -> dict[str, int]:
     return {name: int(re.search(one, MANIFEST.read_text())[1]) << 10 for name, one in patterns.items()}
 
 
+def anonymous_mib(pid: int) -> float:
+    """Return a process's share of its anonymous memory. A worker shares most of it with its forks."""
+    return int(re.search(r"Pss_Anon: *(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())[1]) / 1_024
+
+
 def sizes_mib(pid: int, cluster_id: str, data_dir: Path) -> Counter[str]:
     """Return a cluster's space. As in a container, its memory includes ``/dev/shm``."""
     sizes = Counter()
@@ -50,9 +55,10 @@ def sizes_mib(pid: int, cluster_id: str, data_dir: Path) -> Counter[str]:
             with contextlib.suppress(FileNotFoundError):
                 sizes[name] += path.stat().st_blocks * 512 / MIB
     coordinator = psutil.Process(pid)
-    private = [one.memory_info() for one in (coordinator, *coordinator.children(recursive=True))]
-    sizes["coordinator"] = (private[0].rss - private[0].shared) / MIB
-    sizes["memory"] = sizes["/dev/shm"] + sum(one.rss - one.shared for one in private) / MIB
+    # Between vfork and exec, a child reports the coordinator's memory as its own.
+    others = [one for one in coordinator.children(recursive=True) if one.cmdline() != coordinator.cmdline()]
+    sizes["coordinator"] = anonymous_mib(pid)
+    sizes["memory"] = sizes["/dev/shm"] + sizes["coordinator"] + sum(anonymous_mib(one.pid) for one in others)
     return sizes
 
 

@@ -1,5 +1,7 @@
 """A short run of `soak`, and its checks."""
 
+import subprocess
+import sys
 from collections import Counter
 
 import pytest
@@ -23,3 +25,14 @@ def test_steady_growth_is_found():
 
 def test_a_restart_excuses_only_its_own_time():
     assert soak.longest_wait_s([(0, 1), (10, 40)], [(5, 25), (50, 60)]) == 15
+
+
+def test_memory_that_a_fork_shares_counts_once(tmp_path):
+    worker = (
+        "import os, sys; held = b'x' * (100 << 20); pid = os.fork(); print(flush=True); sys.stdin.read(); "
+        "pid and os.wait()"
+    )
+    command = ["sh", "-c", '"$@"; true', "sh", sys.executable, "-c", worker]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        assert parent.stdout.read(2) == b"\n\n"
+        assert 100 < soak.sizes_mib(parent.pid, "no such cluster", tmp_path)["memory"] < 150
