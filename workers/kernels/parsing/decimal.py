@@ -18,7 +18,6 @@ _ALL = uint64(0xFFFFFFFFFFFFFFFF)
 _HALF = uint64(32)
 _ONE = uint64(1)
 _UNSETTLED = uint64(0x1FF)  # bits below the 53 of a double, the rounding bit and one more
-_HIDDEN = uint64(1 << 52)
 _BIAS = 1023
 
 
