@@ -292,7 +292,7 @@ def _not_stored(publication: Publication, error: Exception) -> Reply:
     if isinstance(error, PubSubError):
         if publication.owner is not None:
             hide_other_owners(error, publication.owner)
-        return Reply({}, error=error.detached())  # a cached traceback would keep the storm's arrays
+        return Reply({}, error=error)
     _, publisher, batch_id = publication.key
     log.error("could not store notifications for batch %s from %s", batch_id, publisher, exc_info=error)
     return defect("notifications could not be stored", error)

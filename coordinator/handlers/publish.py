@@ -272,7 +272,7 @@ class PublishHandler:
                 else:
                     self.lines.add(publication.tenant, deliver(at), size_bytes)
             except BusyError as error:
-                answered[at] = publication, Reply({}, error=error.detached())
+                answered[at] = publication, Reply({}, error=error)
             else:
                 left.add(at)
         now_s = self._answer([one for at, one in enumerate(answered) if at not in left])

@@ -340,7 +340,7 @@ class ChangeLog:
                 self.passed_bytes += size_bytes
                 self.marks.committed(self._last_version)
             except StoreError as error:
-                self._failure = error
+                self._failure = error.detached()
         elif self._file.is_probe_due():
             with contextlib.suppress(sqlite3.Error), write_lock(self.path):
                 self._file.probe(self._connection)

@@ -160,10 +160,10 @@ class SqliteFile:
             with self.explained("written"):
                 self.check()
                 yield
-        except Exception as cause:  # even a defect must not end the commit thread
-            error = cause
+        except Exception as error:  # even a defect must not end the commit thread
             if not isinstance(error, StoreError):
-                error = StoreError(f"the {self._what} could not be written", seen=repr(cause))
+                # The same name: Python unbinds it after the block, so this frame and the error form no cycle.
+                error = StoreError(f"the {self._what} could not be written", seen=repr(error))
             if added_bytes is not None:
                 self._probe_size_bytes = min(added_bytes, PROBE_SIZE_BYTES_MAX)
             self._probe_at_s = time.monotonic() + RETRY_S

@@ -57,6 +57,10 @@ class Reply(msgspec.Struct, frozen=True):
     members: bytes = b""
     sizes: tuple[int, ...] = ()
 
+    def __post_init__(self) -> None:
+        if self.error is not None:
+            self.error.detached()  # its frames hold the request, and often this reply: a reference cycle
+
     def header(self, request: str) -> Buffer:
         """Return the header frame that answers `request`."""
         if not self.members:
@@ -167,8 +171,6 @@ class ReplyCache:
     def finish(self, key: Key, reply: Reply, keep: bool = True) -> tuple[bytes, str]:
         """Store the reply (unless it says "try again"); return the connection and request that wait."""
         identity, request, fingerprint = self._waiting.pop(key)
-        if reply.error is not None:
-            reply.error.detached()
         if keep and self._replies.get(key) is None:
             if reply.encoded is not None:
                 reply = reply.packed()

@@ -351,14 +351,14 @@ class OutboxStore:
                     self._file.admit(self._own_connection(), size_bytes)
                     self._commit([*additions, *deletions])
             except StoreError as error:
-                add_error = error
+                add_error = error.detached()
                 self._failure = error if records else self._failure
         if deletions and (add_error is not None or not additions):
             try:
                 with self._file.writing(None):
                     self._delete(deletions)
             except StoreError as error:
-                delete_error = error
+                delete_error = error.detached()
         is_shrinking, is_probing = any(isinstance(job, Shrink) for job in jobs), self._file.is_probe_due()
         if deletions or is_shrinking or is_probing:
             self._release_pages(is_shrinking)
