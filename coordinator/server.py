@@ -8,7 +8,6 @@ Reading order: `run`, `_serve_once`, `_on_page`, `carry_out`; then `coordinator.
 
 from __future__ import annotations
 
-import gc
 import logging
 import math
 import os
@@ -21,6 +20,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.config import ClusterConfig
+from pubsub_cluster.coordinator.garbage import Collector
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.maintenance.layout_import import prebuilt_layout
@@ -43,9 +43,6 @@ YIELD_MS = 1
 at once takes the GIL back before the thread wakes, and restarts the interval after which it could insist.
 """
 DRAIN_S_MAX = 5.0  # time allowed to finish accepted requests on stop
-# Most objects are long-lived, and a full collection takes 70 ms at a million rows, so scan each at most
-# twice. Keep young collections small: 2,000 objects take 0.7 ms.
-GC_THRESHOLDS = (250, 0, 1 << 30)
 AGAIN = -1  # returned instead of an exit status to restart in this process
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -87,11 +84,11 @@ class Coordinator:
         self._has_background = True  # there may be work to do between requests
         self.parts = Components(config, {} if jobs is None else jobs, gateway, self.carry_out, self.restart)
         self._router = RequestRouter(self.parts, self.stop)
+        self._collector = Collector(time.monotonic())
 
     def run(self) -> int:
         """Serve until stopped by a signal or a client; return the exit status, or `AGAIN`."""
         parts = self.parts
-        gc.set_threshold(*GC_THRESHOLDS)
         keep_memory()
         self._log_start()
         try:
@@ -212,8 +209,7 @@ class Coordinator:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
         if is_timer_due or registry.is_holding:
-            # The threshold counts new objects less freed ones, so replacing rules would never reach it.
-            gc.collect(1)
+            self._collector.collect(now_s)
             turn.did("timers")
         parts.publishing.place_waiting(now_s)
         turn.did("publish")
