@@ -4,6 +4,7 @@ import gc
 import threading
 from unittest import mock
 
+from pubsub_cluster.coordinator.garbage import Collector
 from pubsub_cluster.coordinator.server import YIELD_MS, Coordinator
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 
@@ -44,7 +45,8 @@ def test_the_poll_waits_only_while_the_commit_thread_has_work():
 
 def test_young_objects_are_collected_even_below_the_threshold():
     coordinator = busy_coordinator()
-    with mock.patch.object(gc, "collect") as collect:
+    with mock.patch.object(gc, "collect") as collect, mock.patch.object(gc, "set_threshold"):
+        coordinator._collector = Collector(0.0)
         for is_timer_due, is_holding, count in ((False, False, 0), (True, False, 1), (False, True, 2)):
             coordinator.parts.registry.is_holding = is_holding
             Coordinator._work_in_background(coordinator, (), is_timer_due, 0.0)
