@@ -10,7 +10,7 @@ import pytest
 
 from pubsub_cluster.benchmarks import quiet, record
 from pubsub_cluster.benchmarks.child import child_process
-from pubsub_cluster.benchmarks.clock import Stopwatch, Usage, spent_s, timed
+from pubsub_cluster.benchmarks.clock import Usage, spent_s
 from pubsub_cluster.benchmarks.runner import Results, UsageError, alternate, benchmark
 
 BURN = "import time\nwhile time.process_time() < 0.2: pass"
@@ -182,9 +182,15 @@ def test_zombie_outside_the_tree_is_not_another_process(monkeypatch):
 
 @pytest.mark.cluster
 def test_only_the_tree_clock_counts_a_child_that_has_exited():
-    alone = Stopwatch(os.getpid())
-    tree_s = timed(lambda: subprocess.run([sys.executable, "-c", BURN], check=True), tree=True).cpu_s
-    assert tree_s - alone.cpu_s() > 0.1
+    # In a new process, whose tree has no children of earlier tests.
+    program = f"""
+import os, subprocess, sys
+from pubsub_cluster.benchmarks.clock import Stopwatch, timed
+alone = Stopwatch(os.getpid())
+tree_s = timed(lambda: subprocess.run([sys.executable, "-c", {BURN!r}], check=True), tree=True).cpu_s
+print(tree_s - alone.cpu_s())
+"""
+    assert float(subprocess.check_output([sys.executable, "-c", program])) > 0.1
 
 
 @pytest.mark.parametrize(
