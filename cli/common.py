@@ -281,7 +281,7 @@ def emit_lines(values: list[dict[str, Any]]) -> None:
     """Print one JSON document per line, in a single write."""
     import orjson
 
-    click.echo(b"".join(orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE) for value in values), nl=False)
+    click.echo(b"".join(orjson.dumps(value) + b"\n" for value in values), nl=False)
 
 
 def note(text: str) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.protocol.batch.validation import INTEGER_BYTES, check_buffers, check_header
@@ -64,7 +65,7 @@ class BatchShape:
 
     def __init__(self, batch: dict[str, Any], sizes: list[Any] | None = None) -> None:
         try:
-            self.batch_json = orjson.dumps(batch)
+            self.batch_json = trimmed(orjson.dumps(batch))
         except orjson.JSONEncodeError as error:
             raise ProtocolError("a value in the batch header is too large", seen=str(error)) from None
         self.batch_crc = zlib.crc32(self.batch_json)

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, REPLIES_SIZE_BYTES_MAX
@@ -110,5 +111,5 @@ class CommandReplies:
 
     def _keep(self, command: _Command, frames: Sequence[Buffer]) -> None:
         if (size_bytes := sum(map(len, frames))) <= REPLIES_SIZE_BYTES_MAX // 4:
-            command.frames = [bytes(frame) for frame in frames]
+            command.frames = list(map(trimmed, frames))
             self._answered[command.op].add(command.key[0], command.key, command, size_bytes)

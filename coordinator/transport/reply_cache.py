@@ -14,6 +14,7 @@ from typing import Any, TypeAlias
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ClusterError, ProtocolError, PubSubError
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import tenant_of
@@ -112,7 +113,7 @@ def defect(condition: str, error: Exception) -> Reply:
 
 def change_reply(results: list[dict[str, Any]], version: int) -> Reply:
     """Return the answer to a request that changes the catalogue."""
-    return Reply({"version": version}, encoded={"results": orjson.dumps(results)})
+    return Reply({"version": version}, encoded={"results": trimmed(orjson.dumps(results))})
 
 
 _TOO_LARGE = Reply({})  # stands in for a reply that was sent but not kept

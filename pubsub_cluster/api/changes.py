@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, TypeAlias, cast
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import (
     CallerError,
     DuplicateIdError,
@@ -128,7 +129,7 @@ def expression_json(expression: Any) -> bytes:
         It cannot be encoded. Full validation is left to the cluster.
     """
     if isinstance(expression, orjson.Fragment):
-        return orjson.dumps(expression)
+        return trimmed(orjson.dumps(expression))
     # A `Condition` with a search has its JSON form.
     written = expression if isinstance(expression, str | dict) else getattr(expression, "written", None)
     if isinstance(written, str | dict):
@@ -138,7 +139,7 @@ def expression_json(expression: Any) -> bytes:
             pass
         else:
             if isinstance(expression, str) or b"null" not in data or not _NULL_VALUE.search(data):
-                return data
+                return trimmed(data)
     if any(filters_in(expression)):  # null is a value in a pattern, but NaN must not become one
         try:
             return _encode_filters(expression)
@@ -217,7 +218,7 @@ def encode_item(item: Mapping[str, Any], fields: Fields, size_bytes_max: int) ->
             remedy="Split it into several subscriptions.",
             limit_name="batch_size_bytes_max",
         )
-    return data
+    return trimmed(data)
 
 
 def encode_items(items: Sequence[Mapping[str, Any]], fields: Fields, size_bytes_max: int) -> bytes | None:

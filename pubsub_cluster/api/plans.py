@@ -99,10 +99,10 @@ class Definition:
         if owner is not None:
             usable = [rule if rule.get("owner") is not None else {**rule, "owner": owner} for rule in usable]
         try:
-            encoded = [orjson.dumps(rule, option=_CANONICAL) for rule in usable]
+            hashed = [blake2s(orjson.dumps(rule, option=_CANONICAL)).digest() for rule in usable]
         except orjson.JSONEncodeError:
-            encoded = list(map(self._encoded, usable))
-        hashes = np.frombuffer(b"".join([blake2s(data).digest() for data in encoded]), "<u8")
+            hashed = [blake2s(self._encoded(rule)).digest() for rule in usable]
+        hashes = np.frombuffer(b"".join(hashed), "<u8")
         ids = [rule["id"] for rule in usable]
         self.rules = dict(zip(ids, usable, strict=True))
         self.digests: dict[str, int] = dict(

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.language.expression import (
     And,
     Atom,
@@ -169,8 +170,8 @@ class Projection:
             self._classes.clear()
             self._values = [set() for _ in gate_values]
         for seen, value in zip(self._values, gate_values, strict=True):
-            seen.add(text_of([value]))
-        found = self._classes[key] = self._made(gate_values)
+            seen.add(trimmed(text_of([value])))
+        found = self._classes[trimmed(key)] = self._made(gate_values)
         return found
 
     def _made(self, gate_values: Sequence[Any]) -> SourceClass:

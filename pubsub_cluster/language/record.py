@@ -22,6 +22,7 @@ from uuid import UUID
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import CallerError, ExpressionError, WindowError
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN, Limits, check_limit
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, MARK, qualified
@@ -208,7 +209,7 @@ def _encoded_condition(value: Any) -> bytes:
     if not data.lstrip().startswith((b'"', b"{")):  # in a table's cell, `false` would pass for the text form
         seen, remedy = data.decode(errors="replace"), "Give null for none."
         raise about_clear_when(ExpressionError("expected text or a JSON object", seen=seen, remedy=remedy))
-    return data
+    return trimmed(data)
 
 
 def about_clear_when(error: CallerError) -> CallerError:
@@ -270,7 +271,7 @@ def _encoded_metadata(value: Any, limits: Limits) -> bytes | None:
         "UTF-8 bytes in a subscription's metadata",
         "Store large values elsewhere, keyed by the subscription's id.",
     )
-    return data
+    return trimmed(data)
 
 
 def check_finite(metadata: Any) -> None:

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeAlias
 import msgspec
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import ProtocolError, PubSubError
 from pubsub_cluster.base.tenants import MARK
 from pubsub_cluster.language.record import CHANGEABLE_KEYS, OPTIONAL_KEYS
@@ -159,7 +160,7 @@ def request_frames(
 def as_json(value: Any) -> bytes:
     """Encode a value as JSON, or raise `ProtocolError`."""
     try:
-        return orjson.dumps(value)
+        return trimmed(orjson.dumps(value))
     except orjson.JSONEncodeError as error:
         raise ProtocolError(
             "a request has a field that cannot be encoded as JSON",

@@ -25,6 +25,7 @@ import numpy.typing as npt
 import orjson
 
 from pubsub_cluster.base.arrays import I8
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, tenant_of, unqualified
 from pubsub_cluster.language.checks.storage import check_of
@@ -110,7 +111,7 @@ def matches_as_json(matches: Sequence[RetainedMatch]) -> list[bytes]:
                 "valid_until": batch.valid_until,
                 "event": orjson.Fragment(event),
             }
-            texts.append(orjson.dumps(fields))
+            texts.append(trimmed(orjson.dumps(fields)))
     return texts
 
 

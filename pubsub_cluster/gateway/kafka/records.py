@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import orjson
 
+from pubsub_cluster.base.buffers import trimmed
 from pubsub_cluster.base.errors import PubSubError
 
 if TYPE_CHECKING:
@@ -52,14 +53,14 @@ def results(
     body["matches"] = ids
     if event is not None:  # the cluster has validated it, so line breaks occur only between tokens
         body["event"] = orjson.Fragment(event.replace(b"\n", b"").replace(b"\r", b""))
-    value, key, headers = orjson.dumps(body), record.key(), _forwarded_headers(record, dropped)
+    value, key, headers = trimmed(orjson.dumps(body)), record.key(), _forwarded_headers(record, dropped)
     if len(value) <= _room(key, headers, size_bytes_max):
         return [(value, key, headers)]
     key = _short_key(key, size_bytes_max)
     body = _position(record, place) | {"part": len(ids), "parts": len(ids), "matches": []}
     parts = _split(ids, _room(key, [], size_bytes_max) - len(orjson.dumps(body)))
     return [
-        (orjson.dumps(body | {"part": number, "parts": len(parts), "matches": part}), key, [])
+        (trimmed(orjson.dumps(body | {"part": number, "parts": len(parts), "matches": part})), key, [])
         for number, part in enumerate(parts, 1)
     ]
 

@@ -1,6 +1,7 @@
 """A resent command has the effect of one, and gets the first reply."""
 
 import itertools
+import tracemalloc
 
 import orjson
 import pytest
@@ -149,3 +150,16 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
     assert {action for action in ACTIONS if (Op.QUEUE, action) not in tried} == {
         "check", "get", "list", "dead", "waiting", "watch",
     }  # fmt: skip
+
+
+def test_a_kept_reply_does_not_hold_the_buffer_of_the_encoder():
+    harness, count = Harness(), 500
+    tracemalloc.start()
+    try:
+        for request in map(str, range(count)):
+            harness.begin(request)
+            harness.answer(request)
+        held_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert held_bytes < 1_000 * count
