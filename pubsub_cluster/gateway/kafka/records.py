@@ -73,14 +73,18 @@ def dead_letter(
         record.key(),
         headers_of(record) if place is None else _forwarded_headers(record, VALUE_HEADERS),
     )
-    source = ("pubsub.source", orjson.dumps(_position(record, place)))
+    source = ("pubsub.source", trimmed(orjson.dumps(_position(record, place))))
     reason = {name: one for name, one in error.to_dict().items() if name != "event_index"}
-    headers = [*own, source, ("pubsub.error", orjson.dumps(reason))]
+    headers = [*own, source, ("pubsub.error", trimmed(orjson.dumps(reason)))]
     if len(value) <= _room(key, headers, size_bytes_max):
         return value, key, headers
     key = _short_key(key, size_bytes_max)
     reason = {"code": error.code, "condition": error.condition[:200]}
-    headers = [source, ("pubsub.error", orjson.dumps(reason)), ("pubsub.truncated", b"%d" % len(value))]
+    headers = [
+        source,
+        ("pubsub.error", trimmed(orjson.dumps(reason))),
+        ("pubsub.truncated", b"%d" % len(value)),
+    ]
     return value[: max(0, _room(key, headers, size_bytes_max))], key, headers
 
 
