@@ -22,6 +22,7 @@ import numpy.typing as npt
 from pubsub_cluster.system.platforms import IS_LINUX
 
 _MAPS = Path("/proc/self/maps")
+_LIBC = ctypes.CDLL(None)  # once: each such object is a reference cycle of several kilobytes
 
 MAP_NORESERVE: int = getattr(mmap, "MAP_NORESERVE", 0x4000) if IS_LINUX else 0
 """Python names it only from 3.13 on. On macOS this bit is another flag, which is for files alone."""
@@ -36,7 +37,7 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 
 def keep_memory() -> None:
     """Have malloc keep up to `KEPT_SIZE_BYTES_MAX` of freed memory; a no-op if unsupported."""
-    option = getattr(ctypes.CDLL(None), "mallopt", None)
+    option = getattr(_LIBC, "mallopt", None)
     if option is not None:
         option(_M_MMAP_THRESHOLD, KEPT_SIZE_BYTES_MAX)
         option(_M_TRIM_THRESHOLD, KEPT_SIZE_BYTES_MAX)
@@ -48,7 +49,7 @@ def use_one_heap() -> None:
     `release_memory` cannot trim the top of a per-thread arena, which can hold tens of megabytes after a
     build. Call this before starting threads, and only if they do not allocate concurrently.
     """
-    option = getattr(ctypes.CDLL(None), "mallopt", None)
+    option = getattr(_LIBC, "mallopt", None)
     if option is not None:
         option(_M_ARENA_MAX, 1)
 
@@ -58,14 +59,13 @@ def release_memory() -> None:
 
     NumPy's huge-page advice outlives its arrays. If it stayed, a few live bytes could pin a 2 MB page.
     """
-    library = ctypes.CDLL(None)
-    trim = getattr(library, "malloc_trim", None)
+    trim = getattr(_LIBC, "malloc_trim", None)
     if trim is not None:
         trim(0)
         if (start := _heap_start()) is not None:
-            library.sbrk.restype = ctypes.c_void_p
-            size_bytes = library.sbrk(ctypes.c_ssize_t(0)) - start
-            library.madvise(ctypes.c_void_p(start), ctypes.c_size_t(size_bytes), mmap.MADV_NOHUGEPAGE)
+            _LIBC.sbrk.restype = ctypes.c_void_p
+            size_bytes = _LIBC.sbrk(ctypes.c_ssize_t(0)) - start
+            _LIBC.madvise(ctypes.c_void_p(start), ctypes.c_size_t(size_bytes), mmap.MADV_NOHUGEPAGE)
 
 
 def release_thread_memory() -> None:
@@ -161,7 +161,7 @@ def release_code_pages(library: str) -> None:
     library : str
         Prefix of the library's file name.
     """
-    advise = getattr(ctypes.CDLL(None), "madvise", None)
+    advise = getattr(_LIBC, "madvise", None)
     if advise is None:
         return
     for start, stop, mode, name in _mapped():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
 import uuid
@@ -46,6 +47,17 @@ def test_released_code_pages_are_reloaded_on_use() -> None:
     assert llvmlite.binding.parse_assembly(text).get_function("f").name == "f"
     release_code_pages("no such library")
     release_memory()
+
+
+def test_releasing_memory_leaves_no_reference_cycles(request):
+    """The coordinator calls it after every build, and seldom runs a full collection."""
+    release_memory()
+    gc.collect()
+    gc.disable()
+    request.addfinalizer(gc.enable)
+    for _ in range(100):
+        release_memory()
+    assert gc.collect() < 100
 
 
 THREAD_WORKS = """
