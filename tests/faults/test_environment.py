@@ -7,6 +7,7 @@ file systems need the right to mount; where that is missing these tests are skip
 from __future__ import annotations
 
 import ast
+import shutil
 import subprocess
 import sys
 import time
@@ -127,6 +128,8 @@ def test_a_volume_that_the_outbox_filled_can_be_freed(small_disk: Path, way: str
         else:
             with client.listen("ann", durable="a", timeout_s=60.0) as inbox:
                 assert not any(next(inbox).dropped for _ in range(status["waiting"]))
+        # The errors can clear sooner: after a start, room for the smallest write is enough for that.
+        wait_until(lambda: shutil.disk_usage(small_disk).free > DISK_SIZE_BYTES // 4, "the space is returned")
         for part in ("durable_receivers", "durable"):
             wait_until(lambda part=part: client.status()[part]["write_error"] is None, "the error clears")
         client.subscribe("x = 1", owner="ann")
