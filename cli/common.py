@@ -201,14 +201,14 @@ def resolve_data_dir(data_dir: Path | None) -> Path:
 def check_running(data_dir: Path | None) -> None:
     """Raise `ClusterError` when no cluster listens on the directory's socket."""
     from pubsub_cluster.base.errors import ClusterError
+    from pubsub_cluster.system import platforms
 
     place = resolve_data_dir(data_dir)
     if not is_running(place):
-        raise ClusterError(
-            "no cluster is running on this data directory",
-            seen=str(place),
-            remedy=f"Start one: pubsub-cluster start --data {place}",
-        )
+        remedy = f"Start one: pubsub-cluster start --data {place}"
+        if not platforms.IS_LINUX:
+            remedy = f"A cluster needs Linux. {platforms.CONTAINER_REMEDY} Then reach it with --endpoint."
+        raise ClusterError("no cluster is running on this data directory", seen=str(place), remedy=remedy)
 
 
 def is_running(data_dir: Path) -> bool:

@@ -118,6 +118,13 @@ def test_all_that_needs_linux_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path:
     assert "the demo needs Linux" in CliRunner().invoke(cli, ["demo", "flights"]).output
 
 
+@pytest.mark.parametrize("command", ["status", "list", "stop"])
+def test_a_command_on_macos_without_an_endpoint_is_not_sent_to_start(command, monkeypatch, tmp_path):
+    monkeypatch.setattr(platforms, "IS_LINUX", False)
+    output = CliRunner().invoke(cli, [command, "--data", str(tmp_path)]).output
+    assert "in a container" in output and "--endpoint" in output and "pubsub-cluster start" not in output
+
+
 @pytest.mark.heavy
 def test_windows_is_sent_to_wsl() -> None:
     [line] = run(WINDOWS + COMMAND, "--help", exit_code=1).splitlines()
