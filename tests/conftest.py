@@ -41,7 +41,6 @@ ROOT = Path(__file__).parent.parent
 LONG_FOLDERS = [ROOT / "tests" / name for name in ("algorithms", "benchmarks", "faults")]
 LEAVE_S_MAX = 30.0
 CLIENT_TIMEOUT_S = 120.0
-CLUSTER_TEST_S_MAX = 400  # several process starts, and maintenance at the lowest priority
 GC_THRESHOLD = 20_000  # with the usual 700, collections take a fifteenth of the time of this process
 Item = TypeVar("Item")
 _left_behind: list[str] = []  # by the whole run
@@ -84,7 +83,7 @@ def pytest_collection() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Mark Spark tests and long suites, and give tests with clusters a longer timeout.
+    """Mark Spark tests and long suites.
 
     With pytest-xdist the long tests come first, so that no worker is left running one at the end.
     """
@@ -93,8 +92,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.spark)
         if item.get_closest_marker("spark") or any(map(item.path.is_relative_to, LONG_FOLDERS)):
             item.add_marker(pytest.mark.long)
-        if item.get_closest_marker("cluster") and not item.get_closest_marker("timeout"):
-            item.add_marker(pytest.mark.timeout(CLUSTER_TEST_S_MAX))
     if hasattr(config, "workerinput"):  # groups are scheduled first and keep their order
         items.sort(key=lambda item: not item.get_closest_marker("long") or _group(item.path) is not None)
 

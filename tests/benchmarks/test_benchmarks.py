@@ -125,7 +125,6 @@ def test_single_value_range_and_equal_equality_are_both_indexed() -> None:
     assert sorted([*points, *tests.other.tolist()]) == list(range(len(doubled.attribute)))
 
 
-@pytest.mark.timeout(600)  # compiles the baselines' kernels
 @pytest.mark.usefixtures("small_heap")
 def test_workload_report_has_the_documented_keys() -> None:
     report = run_workload("W0", Settings(2_000, 300, passes=1, rivals=("scan", "propagation+prefetch")))

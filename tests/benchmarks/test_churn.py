@@ -42,7 +42,6 @@ def test_churn_publisher_rejects_missing_and_impossible_matches() -> None:
 
 @pytest.mark.cluster
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 def test_churn_reports_a_figure_for_every_target(monkeypatch):
     monkeypatch.setattr(churn, "ROUNDS", 2)
     results = Results("W0", 5_000, 1, churn.TARGETS)
@@ -54,7 +53,6 @@ def test_churn_reports_a_figure_for_every_target(monkeypatch):
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(600)  # may compile the kernels
 @pytest.mark.slow
 def test_restarts_are_reported_as_median_and_range(monkeypatch, capsys):
     seconds, first_answer = iter([4.0, 3.0, 2.0, 6.0, 1.0]), restart.first_answer

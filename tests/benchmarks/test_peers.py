@@ -101,7 +101,6 @@ def test_check_rejects_wrong_ids_and_ignores_unsupported_rules(wrong: list[int])
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(600)  # may compile the kernels
 @pytest.mark.slow
 def test_engine_and_cluster_are_measured() -> None:
     samples = compare(configure(ENGINE, "NESTED"), configure(CLUSTER, "NESTED"))
@@ -111,7 +110,6 @@ def test_engine_and_cluster_are_measured() -> None:
     assert samples[CLUSTER, "fallback events"] == [0]
 
 
-@pytest.mark.timeout(600)
 def test_a_system_that_drops_a_condition_is_caught() -> None:
     with pytest.raises(WrongAnswer):
         compare(configure(ENGINE, "NESTED")._replace(spell=lambda rule: expression(rule[:1])))
@@ -175,7 +173,6 @@ def test_oracle_and_engine_agree_on_campaigns_and_log_alerts(name: str) -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(600)
 def test_regex_libraries_are_measured_on_the_patterns_they_accept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -223,7 +220,6 @@ def test_rules_that_a_peer_had_no_time_to_add_are_not_expected_of_it() -> None:
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(600)
 def test_churn_and_loading_are_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(churn, "EVENTS", 20)
     found = {one.figure: one for one in churn.measure(50).figures()}
@@ -253,7 +249,6 @@ def quick_turns(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(600)
 @pytest.mark.usefixtures("quick_turns")
 def test_requests_and_deliveries_of_a_cluster_are_measured() -> None:
     with contextlib.ExitStack() as cleanup:

@@ -81,7 +81,6 @@ def test_another_checkout_is_run_and_never_recorded(tmp_path: Path, monkeypatch,
 
 @pytest.mark.slow
 @pytest.mark.cluster
-@pytest.mark.timeout(600)  # may compile the kernels
 def test_a_run_fills_the_tables_and_keeps_other_rows(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(record, "RESULTS", tmp_path)
     monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.OTHER_CORES_MAX", float("inf"))

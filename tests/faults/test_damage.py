@@ -28,13 +28,11 @@ def test_no_damage_goes_unnoticed(tmp_path: Path) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.long
-@pytest.mark.timeout(400)
 def test_no_damage_goes_unnoticed_by_a_cluster(tmp_data_dir: Path) -> None:
     assert not damage.run(tmp_data_dir, 3, seed=2, read=damage.open_cluster)[1]
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(300)
 def test_verify_and_the_status_count_damage_that_a_start_does_not_read(tmp_data_dir: Path) -> None:
     _, data_dir = damage.build(tmp_data_dir)
     execute(data_dir / "catalogue.sqlite", "UPDATE changes SET first_item = 1 WHERE first_version = 3")

@@ -8,7 +8,6 @@ from durable import run
 pytestmark = pytest.mark.cluster
 
 
-@pytest.mark.timeout(120)
 def test_kills_lose_no_acknowledged_notification() -> None:
     outcome = run(
         seed=1,

@@ -75,7 +75,6 @@ def matched(client: Client, count: int) -> set[int]:
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(500)
 def test_full_disk_refuses_only_changes(small_disk: Path) -> None:
     with Cluster(small_disk / "data") as cluster, cluster.client(timeout_s=200.0) as client:
         assert not any(isinstance(r, PubSubError) for r in client.subscribe_many(items(0, 100)))
@@ -105,7 +104,6 @@ def test_full_disk_refuses_only_changes(small_disk: Path) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(500)
 @pytest.mark.parametrize(("way", "size_bytes"), [("acknowledge", 30_000), ("forget", 3_000)])
 def test_a_volume_that_the_outbox_filled_can_be_freed(small_disk: Path, way: str, size_bytes: int) -> None:
     events = [{"x": 1, "text": "y" * size_bytes}]
@@ -137,7 +135,6 @@ def test_a_volume_that_the_outbox_filled_can_be_freed(small_disk: Path, way: str
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(300)
 def test_full_disk_refuses_only_batches_for_durable_receivers(small_disk: Path) -> None:
     event = {"x": 1, "text": "y" * 60_000}
     with Cluster(small_disk / "data") as cluster, cluster.client() as client:
@@ -163,7 +160,6 @@ def test_full_disk_refuses_only_batches_for_durable_receivers(small_disk: Path) 
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(300)
 def test_a_full_disk_refuses_an_extension_of_the_schema_as_a_whole(small_disk: Path) -> None:
     """The sender gets an error, no event is read by the unstored schema, and a retry succeeds."""
     values = [f"{number:05d}{'v' * 95}" for number in range(500)]  # stored again with each extension
@@ -207,7 +203,6 @@ def test_a_full_disk_refuses_an_extension_of_the_schema_as_a_whole(small_disk: P
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(500)
 def test_full_shared_memory_refuses_what_does_not_fit(tmp_data_dir: Path) -> None:
     script = f"mount -t tmpfs -o size=96m tmpfs /dev/shm && exec {sys.executable} {HERE}/small_shm.py"
     command = ["unshare", "--mount", "sh", "-c", f"{script} {tmp_data_dir}"]

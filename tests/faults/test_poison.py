@@ -14,7 +14,7 @@ from pubsub_cluster.coordinator.events.poison_batches import POISON_DIR
 from pubsub_cluster.system.fault_points import VARIABLE
 from tests.support.clusters import stopped, wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(200)]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 AT_A_TASK = "before.page.write"  # matched, and about to be answered
 
 

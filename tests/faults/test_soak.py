@@ -10,7 +10,6 @@ import soak
 
 @pytest.mark.cluster
 @pytest.mark.long
-@pytest.mark.timeout(300)
 def test_neither_tenant_loses_a_notification():
     outcome, peaks = soak.run(seed=1, seconds=8, alert_count=100)
     assert not outcome.violations

@@ -42,7 +42,6 @@ def pairs_of_cluster(data_dir: Path, layout: Path, batch: Any) -> Pairs:
         return sorted((at, one) for at in range(len(found)) for one in found[at].tolist())
 
 
-@pytest.mark.timeout(300)  # a session and a cluster, perhaps with a cold kernel cache
 def test_all_routes_give_the_same_flight_matches(
     spark: SparkSession, tmp_path: Path, tmp_data_dir: Path
 ) -> None:

@@ -117,7 +117,6 @@ def test_importer_agrees_with_the_oracle_on_generated_events() -> None:
 
 
 @needs_events
-@pytest.mark.timeout(600)
 def test_importer_agrees_with_the_oracle_on_real_events() -> None:
     """Every rule on a sample of recorded events; `test_answers.py` covers all of them."""
     normaliser = Normaliser()

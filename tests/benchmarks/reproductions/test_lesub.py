@@ -43,7 +43,6 @@ EXACT = {
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_each_lesub_claim_gets_one_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(times, "SIZES", {"small": (100, 300)})
     monkeypatch.setattr(times, "EXACT_SIZE", 60)

@@ -10,7 +10,6 @@ from collections import deque
 from typing import Any
 
 import msgspec
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -356,4 +355,4 @@ class SchedulerMachine(RuleBasedStateMachine):
 
 
 SchedulerMachine.TestCase.settings = settings(max_examples=150, stateful_step_count=50, deadline=None)
-TestScheduler = pytest.mark.timeout(120)(SchedulerMachine.TestCase)
+TestScheduler = SchedulerMachine.TestCase

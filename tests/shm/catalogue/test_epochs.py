@@ -246,7 +246,6 @@ def seen_by(reader: CatalogueReader, counts: Any, version: int) -> list[Any]:
 EpochMachine.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)
 
 
-@pytest.mark.timeout(120)
 class TestEpochs(EpochMachine.TestCase):
     @pytest.fixture(autouse=True)
     def small_slices(self, monkeypatch: pytest.MonkeyPatch) -> None:

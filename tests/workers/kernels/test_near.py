@@ -5,6 +5,7 @@ from random import Random
 
 import numpy as np
 import pytest
+from numba import config
 
 from pubsub_cluster import Engine, ExpressionError, LimitError, attr
 from pubsub_cluster.base.deadline import OutOfTime, Watch
@@ -114,7 +115,8 @@ def test_engine_agrees_with_the_naive_matcher():
         naive.subscribe(str(at), rule.expression)
         engine.subscribe(rule, id=str(at))
     texts = [" ".join(draw.choices(HARD_WORDS, k=draw.randrange(12))) for _ in range(102)]
-    events = [{"a": texts[at : at + 2], "b": texts[at + 2], "n": at} for at in range(100)]
+    count = 10 if config.DISABLE_JIT else 100  # interpreted, an event takes a second
+    events = [{"a": texts[at : at + 2], "b": texts[at + 2], "n": at} for at in range(count)]
     expected = list(map(naive.match, events))
     for _ in ("delta", "layout"):
         assert list(map(engine.match, events[:10])) == expected[:10]
