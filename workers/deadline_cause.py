@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import logging
 import mmap
+import signal
 import struct
 import time
 from collections import defaultdict
+from functools import cached_property
 from typing import NamedTuple
 
 import numpy as np
@@ -23,13 +25,17 @@ from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.checks import deferred
 from pubsub_cluster.workers.checks.checker import owner_of
+from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.reached import first_reached
 from pubsub_cluster.workers.strings import comparisons, word_table
 from pubsub_cluster.workers.tasks import TaskMatcher
 
 NAME_LENGTH_MAX = 1_000
-RANKINGS = 8
-"""How often before the deadline the fork looks for its costliest row."""
+FIRST_RANKING, RANKING_INTERVAL = 0.5, 0.25
+"""When the fork looks for its costliest row, in shares of the deadline.
+
+That takes about a second per million rows, and most forks end long before their deadline.
+"""
 DOMINANT_SHARE = 0.5
 _NO_ROW = -1
 _COMPARE = PredicateKind.COMPARE
@@ -77,27 +83,30 @@ class DeadlineCause(Watch):
     def __init__(self, matcher: TaskMatcher, task: wire.Task, first_step: str, deadline_s: float) -> None:
         self._matcher, self._task, self._deadline_s = matcher, task, deadline_s
         self._spent_s: dict[str, float] = defaultdict(float)
-        self._name, self._started_s, self._most_s, self._rank_at_s = first_step, 0.0, 0.0, 0.0
-        self._ns_before: F8 | None = None
+        self._name, self._started_s, self._most_s = first_step, 0.0, 0.0
+        self._rank_at_s, self._ranking_s = FIRST_RANKING * deadline_s, 0.0
         self._running = _SharedRecord()  # its number is the CPU time that was not spent on this name
         self._costliest_step, self._costliest_row = _SharedRecord(), _SharedRecord()
         self._running.write(0.0, first_step)
 
     def __enter__(self) -> None:
         super().__enter__()
-        self.step(self._name, 0.0)  # rows are ranked from here on, however late the first step comes
+        scan = self._matcher.cost_scan(self._task)
+        self._costs_before = scan and scan.snapshot()
 
     def step(self, name: str, worst_s: float) -> None:
         """Charge the time since the last call to the step that it announced."""
-        now_s = time.process_time()  # a fork's clock starts at zero
+        now_s = time.process_time() - self._ranking_s  # a fork's clock starts at zero
         self._spent_s[self._name] += now_s - self._started_s
         if self._spent_s[self._name] > self._most_s:
             self._most_s = self._spent_s[self._name]
             self._costliest_step.write(self._most_s, self._name)
         if now_s >= self._rank_at_s:
-            self._rank_at_s = now_s + self._deadline_s / RANKINGS
+            self._rank_at_s = now_s + RANKING_INTERVAL * self._deadline_s
+            left_s, _ = signal.setitimer(signal.ITIMER_PROF, 0)  # the deadline is for the batch's own work
             self._rank_rows()
-            now_s = time.process_time()
+            signal.setitimer(signal.ITIMER_PROF, left_s)
+            self._ranking_s = time.process_time() - now_s
         self._name, self._started_s = name, now_s
         self._running.write(now_s - self._spent_s[name], name)
 
@@ -135,7 +144,8 @@ class DeadlineCause(Watch):
         share, _, ranked = self._costliest_row.read()
         period = ""
         if ranked == _NO_ROW:  # the fork finished no test, but the worker ran some before it gave up
-            (share, ranked), period = self._costliest_own(self._row_ns()), " since the index was last built"
+            share, ranked = self._costliest_own(self._row_ns(matcher.cost_scan(task)))
+            period = " since the index was last built"
         of_ranked = () if ranked == _NO_ROW else reader.normal_form(ranked).predicates
         # Comparisons that run before the index have one name, and their time is divided among their rows.
         compared = [each for each in of_ranked if each.kind is _COMPARE and name == comparisons.STEP_NAME]
@@ -154,17 +164,19 @@ class DeadlineCause(Watch):
         return _Culprit(row, _costliest(share, period))
 
     def _rank_rows(self) -> None:
-        """Record the tenant's row that has cost most since the first call, and its share of the time."""
-        ns = self._row_ns()
-        if self._ns_before is None:
-            self._ns_before = ns
-        else:
-            share, row = self._costliest_own((ns - self._ns_before).clip(0))
-            self._costliest_row.write(share, row=row)
+        """Record the tenant's row that has cost most in this fork, and its share of the time."""
+        ns = self._row_ns(self._matcher.cost_scan(self._task)) - self._ns_before
+        share, row = self._costliest_own(ns.clip(0))
+        self._costliest_row.write(share, row=row)
 
-    def _row_ns(self) -> F8:
-        costs, ns = self._matcher.costs(self._task), np.zeros(CatalogueCounts(*self._task.counts).rows)
-        ns[costs.rows] = costs.ns
+    @cached_property
+    def _ns_before(self) -> F8:
+        return self._row_ns(self._costs_before)
+
+    def _row_ns(self, scan: CostScan | None) -> F8:
+        ns = np.zeros(CatalogueCounts(*self._task.counts).rows)
+        for rows, block_ns in scan.blocks() if scan else ():
+            ns[rows] = block_ns
         return ns
 
     def _costliest_own(self, ns: F8) -> tuple[float, int]:

@@ -27,7 +27,7 @@ from pubsub_cluster.workers import messages as wire
 from pubsub_cluster.workers.catalogues import Catalogue, Catalogues
 from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.events.batch import EventBatch
-from pubsub_cluster.workers.matching.costs import CostScan, MeasuredCosts
+from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.matching.engine import EMPTY_GENERATION, MatchEngine
 from pubsub_cluster.workers.matching.single_event import SingleEventMatcher
 from pubsub_cluster.workers.matching.visible import BatchRun, kernel_limits
@@ -122,13 +122,8 @@ class TaskMatcher:
         check_match_count(len(matched.rows), self._matches_max)
         return matched
 
-    def costs(self, task: wire.Task) -> MeasuredCosts:
-        """Return what each row has cost so far in the task's generation; other matchers measure nothing."""
-        scan = self.cost_scan(task)
-        return MeasuredCosts(0, 0, np.zeros(0, np.int32), np.zeros(0)) if scan is None else scan.total()
-
     def cost_scan(self, task: wire.Task) -> CostScan | None:
-        """Return the means to compute `costs` in steps, if anything is measured."""
+        """Return what each row has cost so far in the task's generation; other matchers measure nothing."""
         if not self._has_layouts:
             return None
         counts = CatalogueCounts(*task.counts)

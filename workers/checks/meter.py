@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from functools import cached_property
 
 import numpy as np
@@ -39,6 +40,15 @@ class RowMeter:
     def test_count(self) -> int:
         """The tests run so far."""
         return int(self.arrays[0][op.TEST_COUNT]) if self.is_used else 0
+
+    def snapshot(self, row_count: int) -> RowMeter:
+        """Return a copy of what the first `row_count` rows have cost until now."""
+        copied = copy.copy(self)
+        if self.is_used:
+            copied.arrays = op.Meter(self.arrays.totals.copy(), self.arrays.row_steps[:row_count].copy())
+        if "python_ns" in vars(self):
+            copied.python_ns = np.array(self.python_ns[:row_count]).data
+        return copied
 
     def add_ns(self, rows: slice, ns: F8) -> None:
         """Add the time of some rows to `ns`."""

@@ -167,12 +167,12 @@ class DirectRows:
         self._numbered, self._attribute_count = numbered, len(self._rules.name_of)
 
     def _answer(self, question_count: int, data: U1) -> None:
-        answers, unused = [], skipped.get()
+        answers, is_unused = [], skipped.get()
         questions = self._scratch.question[:question_count].tolist()
         rewritten: dict[Reading, dict[tuple[int, int], bytes]] = {}
         span, text = (0, 0), b""
         for predicate, start, stop in questions:
-            if unused and self._catalogue.predicate(predicate) in unused:
+            if is_unused and is_unused(self._catalogue.predicate(predicate)):
                 answers.append(False)
                 continue
             (test, reading), started_ns = self._text_test(predicate), perf_counter_ns()

@@ -58,6 +58,11 @@ class CostScan:
         self._columns, self._counts, self._version = columns, counts, version
         self._by_predicate, self._meters = by_predicate, meters
 
+    def snapshot(self) -> CostScan:
+        """Return a scan that later tests do not change. That takes far less time than the scan itself."""
+        meters = [meter.snapshot(self._counts.rows) for meter in self._meters]
+        return CostScan(self._columns, self._counts, self._version, self._by_predicate, meters)
+
     def total(self) -> MeasuredCosts:
         """Return the costs of all rows at once."""
         rows, ns = map(np.concatenate, zip(_NO_COSTS, *self.blocks(), strict=True))

@@ -7,24 +7,31 @@ Skipping them leaves wrong entries in the string caches, so only a fork that end
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections import defaultdict
+from collections.abc import Callable
 from contextvars import ContextVar
+from functools import cached_property
+from time import thread_time
 
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.deadline import extend_slice
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 
-skipped: ContextVar[frozenset[Predicate] | None] = ContextVar("skipped", default=None)
-_OPERATORS = [TEXT_OPERATOR_NAMES.index(name) for name in ("matches", "like")]
+skipped: ContextVar[Callable[[Predicate], bool] | None] = ContextVar("skipped", default=None)
+_OPERATORS = ("matches", "like")
+_OPERATOR_NUMBERS = list(map(TEXT_OPERATOR_NAMES.index, _OPERATORS))
 
 
 class PatternUse:
     """Which MATCHES and LIKE predicates occur in the rows selected by the mask `rows`.
 
     Those of the rows from ``counts.rows`` to `row_stop`, which are indexed but not visible, are known too.
+    The catalogue is read only when an answer needs it, since most slow batches test no pattern in Python.
     """
 
     def __init__(
@@ -34,30 +41,73 @@ class PatternUse:
         rows: npt.NDArray[np.bool_],
         row_stop: int = 0,
     ) -> None:
-        self._catalogue, columns = catalogue, catalogue.columns
-        starts = columns.literal_start[columns.clause_start[: counts.rows + 1] >> 1]
-        later = columns.literal[starts[-1] : columns.literal_start[columns.clause_start[row_stop] >> 1]]
-        counts = counts._replace(predicates=max(counts.predicates, (int(later.max(initial=-1)) >> 1) + 1))
-        self._literals = literals = columns.literal[starts[0] : starts[-1]][rows.repeat(np.diff(starts))]
-        self._rows, self._sizes = np.flatnonzero(rows), np.diff(starts)[rows]
-        self._is_used = np.zeros(counts.predicates, np.bool_)
-        self._is_used[literals[literals >= 0] >> 1] = True
-        self._is_pattern = np.isin(columns.predicate_operator[: counts.predicates], _OPERATORS)
-        self._is_pattern &= columns.predicate_kind[: counts.predicates] == PredicateKind.TEXT
-        self._is_comparison = columns.predicate_kind[: counts.predicates] == PredicateKind.COMPARE
+        self._catalogue, self._rows, columns = catalogue, rows, catalogue.columns
+        self._row_count = counts.rows
+        first, stop = columns.literal_start[columns.clause_start[[counts.rows, row_stop]] >> 1]
+        later = columns.literal[first:stop]
+        self._predicate_count = max(counts.predicates, (int(later.max(initial=-1)) >> 1) + 1)
 
-    def unused(self) -> frozenset[Predicate]:
-        """Return the predicates that none of the rows needs."""
-        found = frozenset(self._predicates(~self._is_used))
-        return found and found.difference(self._predicates(self._is_used))  # one may be stored twice
+    def is_unused(self, predicate: Predicate) -> bool:
+        """Return whether this is a pattern that none of the rows needs. One may be stored twice."""
+        return (
+            predicate.text_operator in _OPERATORS
+            and self._is_among(predicate, self._unused_by_text)
+            and not self._is_among(predicate, self._used_by_text)
+        )
 
     def rows_with(self, is_wanted: Callable[[Predicate], bool]) -> list[int]:
         """Return those of the rows that have a wanted pattern or comparison of two attributes."""
-        numbers = np.flatnonzero(self._is_used & (self._is_pattern | self._is_comparison)).tolist()
-        wanted = [number for number in numbers if is_wanted(self._catalogue.predicate(number))]
+        kinds = self._catalogue.columns.predicate_kind[: self._predicate_count]
+        numbers = np.flatnonzero(self._is_used & (self._is_pattern | (kinds == PredicateKind.COMPARE)))
+        wanted = [number for number in numbers.tolist() if is_wanted(self._catalogue.predicate(number))]
         at = np.flatnonzero(np.isin(self._literals >> 1, wanted))
-        rows: list[int] = np.unique(self._rows[self._sizes.cumsum().searchsorted(at, "right")]).tolist()
+        ends = np.diff(self._starts)[self._rows].cumsum()
+        rows: list[int] = np.unique(np.flatnonzero(self._rows)[ends.searchsorted(at, "right")]).tolist()
         return rows
 
-    def _predicates(self, chosen: npt.NDArray[np.bool_]) -> Iterable[Predicate]:
-        return map(self._catalogue.predicate, np.flatnonzero(chosen & self._is_pattern).tolist())
+    @cached_property
+    def _starts(self) -> I4:
+        columns = self._catalogue.columns
+        return columns.literal_start[columns.clause_start[: self._row_count + 1] >> 1]
+
+    @cached_property
+    def _literals(self) -> I4:
+        starts = self._starts
+        literals: I4 = self._catalogue.columns.literal[starts[0] : starts[-1]]
+        return literals[self._rows.repeat(np.diff(starts))]
+
+    @cached_property
+    def _is_used(self) -> npt.NDArray[np.bool_]:
+        is_used = np.zeros(self._predicate_count, np.bool_)
+        is_used[self._literals[self._literals >= 0] >> 1] = True
+        return is_used
+
+    @cached_property
+    def _is_pattern(self) -> npt.NDArray[np.bool_]:
+        columns, count = self._catalogue.columns, self._predicate_count
+        is_text: npt.NDArray[np.bool_] = columns.predicate_kind[:count] == PredicateKind.TEXT
+        return is_text & np.isin(columns.predicate_operator[:count], _OPERATOR_NUMBERS)
+
+    @cached_property
+    def _unused_by_text(self) -> dict[object, list[int]]:
+        return self._by_text(is_used=False)
+
+    @cached_property
+    def _used_by_text(self) -> dict[object, list[int]]:
+        return self._by_text(is_used=True)
+
+    def _by_text(self, is_used: bool) -> dict[object, list[int]]:
+        """Return the numbers of patterns by their first constant, which is quicker than decoding them."""
+        started_s, columns = thread_time(), self._catalogue.columns
+        numbers = np.flatnonzero((self._is_used == is_used) & self._is_pattern)
+        first, heap = columns.predicate_constant_start[numbers], columns.heap.data
+        spans = columns.constant_whole[first].tolist(), columns.constant_size[first].tolist()
+        found: dict[object, list[int]] = defaultdict(list)
+        for number, start, size in zip(numbers.tolist(), *spans, strict=True):
+            found[heap[start : start + size].tobytes()].append(number)
+        extend_slice(thread_time() - started_s)  # or a storm's patterns would seem slow
+        return found
+
+    def _is_among(self, pattern: Predicate, by_text: dict[object, list[int]]) -> bool:
+        _, text = pattern.constants[0]
+        return pattern in map(self._catalogue.predicate, by_text.get(text, ()))

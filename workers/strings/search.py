@@ -236,8 +236,8 @@ class TextSearch:
                 for bit in self._networks.bits_of(group, texts[number]) if has_networks(group) else ():
                     found += number, bit
         waiting = _in_testing_order(numbers[:test_count], bits[:test_count])
-        if unused := skipped.get():
-            is_needed = cache(lambda bit: self._predicate_of(bit) not in unused)
+        if is_unused := skipped.get():
+            is_needed = cache(lambda bit: not is_unused(self._predicate_of(bit)))
             waiting = (test for test in waiting if is_needed(test[1]))
         tests, tests_ns, last_ns = self._tests, self._tests_ns, perf_counter_ns()
         try:

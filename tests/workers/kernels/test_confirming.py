@@ -108,7 +108,7 @@ def test_a_slow_batch_runs_no_pattern_for_a_shared_part(monkeypatch):
     matchers = Matchers([f"kind = {kind} AND ANY a (@ MATCHES 'x.y')" for kind in range(3)])
     compiled, compile_encoded = [], answers.compile_encoded
     monkeypatch.setattr(answers, "compile_encoded", lambda one: compiled.append(one) or compile_encoded(one))
-    token = skipped.set(frozenset())
+    token = skipped.set(lambda _: False)
     try:
         assert matchers.compare([{"kind": 7, "a": ["x-y"]}]) == 0 and not compiled
         assert matchers.compare([{"kind": 1, "a": ["x-y"]}, {"kind": 1, "a": ["xy"]}]) == 1
@@ -121,7 +121,7 @@ def test_a_slow_batch_stops_evaluating_shared_parts_but_not_terms(monkeypatch):
     monkeypatch.setattr(computing, "SLOW_BATCH_S", -1)
     texts = [f"kind = {kind} AND {test}" for kind in range(3) for test in ("ALL a (@ > 0)", "b * 2 > 3")]
     matchers = Matchers(texts)
-    token = skipped.set(frozenset())
+    token = skipped.set(lambda _: False)
     try:
         assert matchers.compare([{"kind": 7, "a": [1], "b": 2}] * 10) == 0
         assert matchers.engine.costs(1, matchers.counts, 0).test_count == 10
