@@ -134,7 +134,7 @@ class TaskMatcher:
         """Return the patterns of the visible subscriptions of the task's tenant."""
         reader = self.catalogues.of(task.generation).reader
         indexed_rows = self.engine.indexed_rows(task.generation) if self._has_layouts else 0
-        return PatternUse(reader, CatalogueCounts(*task.counts), self.own_rows(task), indexed_rows)
+        return PatternUse(reader, CatalogueCounts(*task.counts), lambda: self.own_rows(task), indexed_rows)
 
     def events(self, task: wire.Task) -> RawBatch:
         """Return the values of the task's events that subscriptions read; valid until the next task."""

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextvars import ContextVar
+from typing import Any, TypeVar
 
 RISK_S_MIN = 0.1
 """A worst case is rarely reached, so a step that cannot take longer than this always runs."""
@@ -18,6 +20,7 @@ DEADLINE_REMEDY = (
     "Simplify the subscription, publish fewer events or shorter texts and arrays, or raise batch_deadline_s."
 )
 
+T = TypeVar("T")
 _active: ContextVar[Watch | None] = ContextVar("watch", default=None)
 
 
@@ -45,6 +48,16 @@ def extend_slice(more_s: float) -> None:
     """Make up for other work between the steps of a `TimeSlice`."""
     if isinstance(watch := _active.get(), TimeSlice):
         watch.extend(more_s)
+
+
+def outside_slice(work: Callable[..., T], *arguments: Any) -> T:
+    """Call `work`, which has no steps, without using up a `TimeSlice`."""
+    if _active.get() is None:
+        return work(*arguments)
+    started_s = time.thread_time()
+    result = work(*arguments)
+    extend_slice(time.thread_time() - started_s)
+    return result
 
 
 class OutOfTime(Exception):

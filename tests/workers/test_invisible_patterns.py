@@ -47,7 +47,7 @@ def test_a_pattern_is_unused_if_no_selected_row_has_it(seed):
     catalogue, chosen = rules.engine._catalogue, np.array([draw.random() < 0.3 for _ in texts])
     of_rows = [set(catalogue.normal_form(row).predicates) for row in range(len(texts))]
     used = set().union(*(of_rows[row] for row in np.flatnonzero(chosen)))
-    stored, use = set().union(*of_rows), PatternUse(catalogue, rules.counts, chosen)
+    stored, use = set().union(*of_rows), PatternUse(catalogue, rules.counts, lambda: chosen)
     patterns = {one for one in stored if one.text_operator in ("matches", "like")}
     assert set(filter(use.is_unused, stored)) == patterns - used != set()
     for pattern in patterns:
@@ -58,12 +58,13 @@ def test_a_pattern_that_is_stored_twice_is_used_if_one_copy_is(monkeypatch):
     rules = Rules([("default", f"{name} MATCHES 'a.*b?c'") for name in "st"], 0)
     pattern = rules.engine._catalogue.predicate(0)
     monkeypatch.setattr(CatalogueReader, "predicate", lambda *_: pattern)
-    assert not PatternUse(rules.engine._catalogue, rules.counts, np.array([False, True])).is_unused(pattern)
+    use = PatternUse(rules.engine._catalogue, rules.counts, lambda: np.array([False, True]))
+    assert not use.is_unused(pattern)
 
 
-def test_a_batch_without_patterns_does_not_read_all_rows(monkeypatch):
+def test_a_batch_without_patterns_does_not_read_all_rows():
     rules = Rules([("default", "t CONTAINS 'a'"), ("default", "t MATCHES 'a.*b?c'")], 0)
     (predicate,) = rules.engine._catalogue.normal_form(0).predicates
-    monkeypatch.setattr(PatternUse, "_literals", property(lambda _: pytest.fail("all rows are read")))
+    use = PatternUse(rules.engine._catalogue, rules.counts, lambda: pytest.fail("all rows are read"))
     assert predicate.kind is PredicateKind.TEXT
-    assert not PatternUse(rules.engine._catalogue, rules.counts, np.zeros(2, np.bool_)).is_unused(predicate)
+    assert not use.is_unused(predicate)

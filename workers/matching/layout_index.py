@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U1
-from pubsub_cluster.base.deadline import check_matches, matches_in_slice
+from pubsub_cluster.base.deadline import check_matches, matches_in_slice, outside_slice
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX
 from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
@@ -236,7 +236,9 @@ class LayoutIndex:
         event = 0
         while True:
             stamp, self._stamp = self._stamp, self._stamp + encoded.event_count
-            status, event = _match_events(
+            # Parking a batch for this time would only spend it again, in the fork.
+            status, event = outside_slice(
+                _match_events,
                 self._tables,
                 events,
                 self._scratch,

@@ -11,13 +11,12 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import cached_property
-from time import thread_time
 
 import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4
-from pubsub_cluster.base.deadline import extend_slice
+from pubsub_cluster.base.deadline import outside_slice
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
@@ -28,7 +27,7 @@ _OPERATOR_NUMBERS = list(map(TEXT_OPERATOR_NAMES.index, _OPERATORS))
 
 
 class PatternUse:
-    """Which MATCHES and LIKE predicates occur in the rows selected by the mask `rows`.
+    """Which MATCHES and LIKE predicates occur in the rows whose mask `select_rows` returns.
 
     Those of the rows from ``counts.rows`` to `row_stop`, which are indexed but not visible, are known too.
     The catalogue is read only when an answer needs it, since most slow batches test no pattern in Python.
@@ -38,11 +37,10 @@ class PatternUse:
         self,
         catalogue: CatalogueReader,
         counts: CatalogueCounts,
-        rows: npt.NDArray[np.bool_],
+        select_rows: Callable[[], npt.NDArray[np.bool_]],
         row_stop: int = 0,
     ) -> None:
-        self._catalogue, self._rows, columns = catalogue, rows, catalogue.columns
-        self._row_count = counts.rows
+        self._catalogue, self._select_rows, columns = catalogue, select_rows, catalogue.columns
         first, stop = columns.literal_start[columns.clause_start[[counts.rows, row_stop]] >> 1]
         later = columns.literal[first:stop]
         self._predicate_count = max(counts.predicates, (int(later.max(initial=-1)) >> 1) + 1)
@@ -66,9 +64,13 @@ class PatternUse:
         return rows
 
     @cached_property
+    def _rows(self) -> npt.NDArray[np.bool_]:
+        return self._select_rows()
+
+    @cached_property
     def _starts(self) -> I4:
         columns = self._catalogue.columns
-        return columns.literal_start[columns.clause_start[: self._row_count + 1] >> 1]
+        return columns.literal_start[columns.clause_start[: len(self._rows) + 1] >> 1]
 
     @cached_property
     def _literals(self) -> I4:
@@ -90,22 +92,21 @@ class PatternUse:
 
     @cached_property
     def _unused_by_text(self) -> dict[object, list[int]]:
-        return self._by_text(is_used=False)
+        return outside_slice(self._by_text, False)  # or a storm's patterns would seem slow
 
     @cached_property
     def _used_by_text(self) -> dict[object, list[int]]:
-        return self._by_text(is_used=True)
+        return outside_slice(self._by_text, True)
 
     def _by_text(self, is_used: bool) -> dict[object, list[int]]:
         """Return the numbers of patterns by their first constant, which is quicker than decoding them."""
-        started_s, columns = thread_time(), self._catalogue.columns
+        columns = self._catalogue.columns
         numbers = np.flatnonzero((self._is_used == is_used) & self._is_pattern)
         first, heap = columns.predicate_constant_start[numbers], columns.heap.data
         spans = columns.constant_whole[first].tolist(), columns.constant_size[first].tolist()
         found: dict[object, list[int]] = defaultdict(list)
         for number, start, size in zip(numbers.tolist(), *spans, strict=True):
             found[heap[start : start + size].tobytes()].append(number)
-        extend_slice(thread_time() - started_s)  # or a storm's patterns would seem slow
         return found
 
     def _is_among(self, pattern: Predicate, by_text: dict[object, list[int]]) -> bool:
