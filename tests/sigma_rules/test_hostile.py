@@ -26,6 +26,7 @@ from pubsub_cluster.sigma_rules.documents import FILE_SIZE_BYTES_MAX
 from pubsub_cluster.sigma_rules.rules import load_rules
 from tests.support.sigma_cases import RULE_ID, importer_matches, load_text, loaded, refusal, rule_text
 
+pytestmark = pytest.mark.timeout(120)
 PLAIN = "sel:\n  Image: x\ncondition: sel"
 MEGABYTE = DEFAULT_LIMITS.string_size_bytes_max
 
