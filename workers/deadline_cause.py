@@ -11,6 +11,8 @@ import signal
 import struct
 import time
 from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cached_property
 from typing import NamedTuple
 
@@ -31,11 +33,10 @@ from pubsub_cluster.workers.strings import comparisons, word_table
 from pubsub_cluster.workers.tasks import TaskMatcher
 
 NAME_LENGTH_MAX = 1_000
-FIRST_RANKING, RANKING_INTERVAL = 0.5, 0.25
-"""When the fork looks for its costliest row, in shares of the deadline.
-
-That takes about a second per million rows, and most forks end long before their deadline.
-"""
+RANKINGS_MIN, RANKINGS_MAX = 2.5, 8
+"""How often per deadline the fork looks for its costliest row."""
+RANKING_INTERVAL_S_PER_ROW = 4e-6
+"""A few times what a ranking takes. Most forks of a large catalogue thus end before their first."""
 DOMINANT_SHARE = 0.5
 _NO_ROW = -1
 _COMPARE = PredicateKind.COMPARE
@@ -84,7 +85,9 @@ class DeadlineCause(Watch):
         self._matcher, self._task, self._deadline_s = matcher, task, deadline_s
         self._spent_s: dict[str, float] = defaultdict(float)
         self._name, self._started_s, self._most_s = first_step, 0.0, 0.0
-        self._rank_at_s, self._ranking_s = FIRST_RANKING * deadline_s, 0.0
+        interval_s = RANKING_INTERVAL_S_PER_ROW * CatalogueCounts(*task.counts).rows
+        self._interval_s = min(max(interval_s, deadline_s / RANKINGS_MAX), deadline_s / RANKINGS_MIN)
+        self._rank_at_s, self._ranking_s = self._interval_s, 0.0
         self._running = _SharedRecord()  # its number is the CPU time that was not spent on this name
         self._costliest_step, self._costliest_row = _SharedRecord(), _SharedRecord()
         self._running.write(0.0, first_step)
@@ -102,10 +105,9 @@ class DeadlineCause(Watch):
             self._most_s = self._spent_s[self._name]
             self._costliest_step.write(self._most_s, self._name)
         if now_s >= self._rank_at_s:
-            self._rank_at_s = now_s + RANKING_INTERVAL * self._deadline_s
-            left_s, _ = signal.setitimer(signal.ITIMER_PROF, 0)  # the deadline is for the batch's own work
-            self._rank_rows()
-            signal.setitimer(signal.ITIMER_PROF, left_s)
+            self._rank_at_s = now_s + self._interval_s
+            with _timer_stopped():  # the deadline is for the batch's own work
+                self._rank_rows()
             self._ranking_s = time.process_time() - now_s
         self._name, self._started_s = name, now_s
         self._running.write(now_s - self._spent_s[name], name)
@@ -143,7 +145,7 @@ class DeadlineCause(Watch):
         reader = matcher.catalogues.of(task.generation).reader
         share, _, ranked = self._costliest_row.read()
         period = ""
-        if ranked == _NO_ROW:  # the fork finished no test, but the worker ran some before it gave up
+        if ranked == _NO_ROW:  # the fork never came to a ranking, but the worker ran some tests
             share, ranked = self._costliest_own(self._row_ns(matcher.cost_scan(task)))
             period = " since the index was last built"
         of_ranked = () if ranked == _NO_ROW else reader.normal_form(ranked).predicates
@@ -182,6 +184,16 @@ class DeadlineCause(Watch):
     def _costliest_own(self, ns: F8) -> tuple[float, int]:
         own = ns * self._matcher.own_rows(self._task)
         return (own.max() / ns.sum(), int(own.argmax())) if own.any() else (0.0, _NO_ROW)
+
+
+@contextmanager
+def _timer_stopped() -> Iterator[None]:
+    left_s, _ = signal.getitimer(signal.ITIMER_PROF)
+    if left_s:  # one that is about to expire reads as zero, and could not be started again
+        signal.setitimer(signal.ITIMER_PROF, 0)
+    yield
+    if left_s:
+        signal.setitimer(signal.ITIMER_PROF, left_s)
 
 
 def _has_text(predicate: Predicate, name: str) -> bool:

@@ -7,7 +7,7 @@ import logging
 import os
 import time
 from collections.abc import Callable, Iterator
-from functools import cache, partial
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -327,7 +327,7 @@ class WorkerLoop:
     def _match_in_fork(self, task: wire.Task, catalogue: Catalogue, is_storm: bool) -> Output:
         """Match without using the socket or the counters; `_collect` reads the output."""
         if task.matches_events:
-            skipped.set(cache(self._matcher.patterns(task).is_unused))
+            skipped.set(self._matcher.patterns(task).is_unused)
         try:
             found = self._matcher.match(task, catalogue, may_send=False, is_storm=is_storm)
         except PubSubError as error:

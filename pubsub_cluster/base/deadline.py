@@ -50,6 +50,12 @@ def extend_slice(more_s: float) -> None:
         watch.extend(more_s)
 
 
+def stop_extending_slice() -> None:
+    """Let all further work use up a `TimeSlice`."""
+    if isinstance(watch := _active.get(), TimeSlice):
+        watch.may_extend = False
+
+
 def outside_slice(work: Callable[..., T], *arguments: Any) -> T:
     """Call `work`, which has no steps, without using up a `TimeSlice`."""
     if _active.get() is None:
@@ -87,6 +93,8 @@ class Watch(ABC):
 class TimeSlice(Watch):
     """Raises `OutOfTime` after `slice_s` of CPU time from the first step, or before a longer step."""
 
+    may_extend = True
+
     def __init__(self, slice_s: float, matches_max: int | None = None) -> None:
         self._slice_s, self.matches_max = slice_s, matches_max
         self._risk_s = max(slice_s, RISK_S_MIN)
@@ -94,7 +102,7 @@ class TimeSlice(Watch):
 
     def extend(self, more_s: float) -> None:
         """End later, if the first step has begun."""
-        if self._end_s:
+        if self._end_s and self.may_extend:
             self._end_s += more_s
 
     def step(self, name: str, worst_s: float) -> None:

@@ -13,6 +13,7 @@ from pubsub_cluster import LimitError
 from pubsub_cluster.base.deadline import CHECK_STEP, check_deadline
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
+from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.workers import deadline_cause
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
 from pubsub_cluster.workers.matching.costs import CostScan
@@ -26,7 +27,9 @@ def blamed(monkeypatch: pytest.MonkeyPatch, steps: list[tuple[str, float]], has_
     monkeypatch.setattr(deadline_cause, "time", clock)
     monkeypatch.setattr(DeadlineCause, "_rank_rows", lambda self: None)
     monkeypatch.setattr(DeadlineCause, "_culprit", lambda *_: None)
-    matcher: Any = SimpleNamespace(has_tenants=lambda _: has_tenants)
+    matcher: Any = SimpleNamespace(
+        has_tenants=lambda _: has_tenants, counts=[0] * len(CatalogueCounts._fields)
+    )
     cause = DeadlineCause(matcher, matcher, "first", 10.0)
     for name, started_s in steps:
         clock.process_time = lambda started_s=started_s: started_s
@@ -90,15 +93,16 @@ def test_the_costs_of_earlier_batches_are_not_blamed(monkeypatch) -> None:
     cause = DeadlineCause(matcher, matcher, CHECK_STEP, 10.0)
     with cause:
         matchers.compare([{"now": [1, 2]}], generation=0)
-        clock.process_time = lambda: 9.0
+        clock.process_time = lambda: 2.0  # and this step runs until the deadline
         cause.step(CHECK_STEP, 0.0)
     assert cause.error().fields["subscription_id"].startswith("ANY now")
     assert "with 100% of" in str(cause.error())
 
 
-def test_a_batch_far_from_its_deadline_does_not_scan_the_catalogue(monkeypatch) -> None:
+def test_a_batch_far_from_its_deadline_does_not_scan_a_large_catalogue(monkeypatch) -> None:
     matchers = Matchers(["ANY i (@ > 0 AND @ * @ > 1000)"])
-    matcher, clock = worker_of(matchers), SimpleNamespace(process_time=lambda: 4.0)
+    matcher, clock = worker_of(matchers), SimpleNamespace(process_time=lambda: 3.0)
+    matcher.counts = matchers.counts._replace(rows=1_000_000)
     monkeypatch.setattr(deadline_cause, "time", clock)
     monkeypatch.setattr(CostScan, "blocks", lambda _: pytest.fail("the catalogue is scanned"))
     with DeadlineCause(matcher, matcher, CHECK_STEP, 10.0):

@@ -1,5 +1,6 @@
 """A slow batch is spared exactly the patterns that no visible row of its tenant has."""
 
+from collections import Counter
 from random import Random
 from types import SimpleNamespace
 
@@ -68,3 +69,19 @@ def test_a_batch_without_patterns_does_not_read_all_rows():
     use = PatternUse(rules.engine._catalogue, rules.counts, lambda: pytest.fail("all rows are read"))
     assert predicate.kind is PredicateKind.TEXT
     assert not use.is_unused(predicate)
+
+
+@pytest.mark.parametrize("built_count", [0, 40])
+def test_a_fork_decodes_a_predicate_only_a_few_times(monkeypatch, built_count):
+    names = [f"field{number}" for number in range(40)]
+    rules = Rules([("default", f"{name} MATCHES 'a.*b?c'") for name in names], built_count)
+    use = PatternUse(rules.engine._catalogue, rules.counts, lambda: np.arange(40) == 0)
+    decoded, decode = Counter(), CatalogueReader.predicate
+    monkeypatch.setattr(CatalogueReader, "predicate", lambda one, at: decoded.update([at]) or decode(one, at))
+    token = skipped.set(use.is_unused)
+    try:
+        found = rules.match(["default"] * 10, [dict.fromkeys(names, f"a{at}c") for at in range(10)])
+    finally:
+        skipped.reset(token)
+    assert all(0 in rows for rows in found)
+    assert 0 < max(decoded.values()) <= 4

@@ -50,3 +50,21 @@ def test_the_index_does_not_use_up_the_slice(monkeypatch, pattern_s):
         assert rules.match(["default"] * 2, [{"a": 1, "b": [1]}, {"a": 1, "b": [0]}]) == [[0], []]
         deadline.check_deadline("another pattern")
     assert clock.now_s > 5.0
+
+
+def test_the_index_uses_up_the_slice_of_a_batch_that_overflowed(monkeypatch):
+    """Its matches may all be invisible, and then nothing else limits them."""
+    clock = SimpleNamespace(now_s=1.0, monotonic=lambda: clock.now_s, thread_time=lambda: clock.now_s)
+    rules, payload = Rules([("default", "a = 1")], 1), payload_from_documents("json", [b'{"a": 1}'] * 200)
+    match_events = layout_index._match_events
+
+    def slowly(*arguments):
+        clock.now_s += 0.2
+        return match_events(*arguments)
+
+    monkeypatch.setattr(deadline, "time", clock)
+    monkeypatch.setattr(layout_index, "_match_events", slowly)
+    run = BatchRun(rules.engine, rules.visibility, payload, 1, rules.counts, 0, 0)
+    with pytest.raises(deadline.OutOfTime), deadline.TimeSlice(0.5):
+        run.match_in_pieces(200, None, 8)
+    assert clock.now_s < 2.0

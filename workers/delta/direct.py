@@ -167,12 +167,15 @@ class DirectRows:
         self._numbered, self._attribute_count = numbered, len(self._rules.name_of)
 
     def _answer(self, question_count: int, data: U1) -> None:
-        answers, is_unused = [], skipped.get()
+        answers, unused = [], set()
         questions = self._scratch.question[:question_count].tolist()
+        if is_unused := skipped.get():
+            asked = {predicate for predicate, _, _ in questions}
+            unused = {predicate for predicate in asked if is_unused(self._catalogue.predicate(predicate))}
         rewritten: dict[Reading, dict[tuple[int, int], bytes]] = {}
         span, text = (0, 0), b""
         for predicate, start, stop in questions:
-            if is_unused and is_unused(self._catalogue.predicate(predicate)):
+            if predicate in unused:
                 answers.append(False)
                 continue
             (test, reading), started_ns = self._text_test(predicate), perf_counter_ns()

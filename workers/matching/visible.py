@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 
 from pubsub_cluster.base.arrays import I8
-from pubsub_cluster.base.deadline import check_deadline, extend_slice
+from pubsub_cluster.base.deadline import check_deadline, extend_slice, stop_extending_slice
 from pubsub_cluster.base.errors import EventError, LimitError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.schema import Schema
@@ -94,6 +94,7 @@ class BatchRun(msgspec.Struct, gc=False):
         start = total = delta_us = 0
         while start < event_count:
             if size_max < event_count:  # invisible matches have no other limit
+                stop_extending_slice()
                 check_deadline("the validity of a very large number of matches")
             stop = min(start + size, event_count)
             piece = slice_payload(self.payload, start, stop)
@@ -102,8 +103,7 @@ class BatchRun(msgspec.Struct, gc=False):
             except LimitError as error:
                 size = size_max = _smaller(size, error, matches_max)
                 continue
-            if size_max == event_count:  # a storm, in its fork
-                extend_slice(MATCH_S * len(found.rows))
+            extend_slice(MATCH_S * len(found.rows))  # for a storm, in its fork
             offsets.append(found.event_offsets[1:] + total)
             rows.frombytes(found.rows.astype(np.int32, copy=False).tobytes())
             size = min(size * PIECE_MATCHES // (len(found.rows) + 1) + 1, size * SHRINK_FACTOR, size_max)

@@ -15,7 +15,7 @@ from functools import cached_property
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import I4
+from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.deadline import outside_slice
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
@@ -24,6 +24,24 @@ from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
 skipped: ContextVar[Callable[[Predicate], bool] | None] = ContextVar("skipped", default=None)
 _OPERATORS = ("matches", "like")
 _OPERATOR_NUMBERS = list(map(TEXT_OPERATOR_NAMES.index, _OPERATORS))
+
+
+class _Patterns:
+    """A set of stored patterns. Decoding is slow, so each waits until one with its text is looked up."""
+
+    def __init__(self, catalogue: CatalogueReader, numbers: I8) -> None:
+        self._catalogue, columns = catalogue, catalogue.columns
+        self._decoded: set[Predicate] = set()
+        self._by_text: dict[object, list[int]] = defaultdict(list)
+        first, heap = columns.predicate_constant_start[numbers], columns.heap.data
+        spans = columns.constant_whole[first].tolist(), columns.constant_size[first].tolist()
+        for number, start, size in zip(numbers.tolist(), *spans, strict=True):
+            self._by_text[heap[start : start + size].tobytes()].append(number)
+
+    def __contains__(self, pattern: Predicate) -> bool:
+        _, text = pattern.constants[0]
+        self._decoded.update(map(self._catalogue.predicate, self._by_text.pop(text, ())))
+        return pattern in self._decoded
 
 
 class PatternUse:
@@ -49,8 +67,8 @@ class PatternUse:
         """Return whether this is a pattern that none of the rows needs. One may be stored twice."""
         return (
             predicate.text_operator in _OPERATORS
-            and self._is_among(predicate, self._unused_by_text)
-            and not self._is_among(predicate, self._used_by_text)
+            and predicate in self._unused
+            and predicate not in self._used
         )
 
     def rows_with(self, is_wanted: Callable[[Predicate], bool]) -> list[int]:
@@ -91,24 +109,12 @@ class PatternUse:
         return is_text & np.isin(columns.predicate_operator[:count], _OPERATOR_NUMBERS)
 
     @cached_property
-    def _unused_by_text(self) -> dict[object, list[int]]:
-        return outside_slice(self._by_text, False)  # or a storm's patterns would seem slow
+    def _unused(self) -> _Patterns:
+        return outside_slice(self._patterns, False)  # or a storm's patterns would seem slow
 
     @cached_property
-    def _used_by_text(self) -> dict[object, list[int]]:
-        return outside_slice(self._by_text, True)
+    def _used(self) -> _Patterns:
+        return outside_slice(self._patterns, True)
 
-    def _by_text(self, is_used: bool) -> dict[object, list[int]]:
-        """Return the numbers of patterns by their first constant, which is quicker than decoding them."""
-        columns = self._catalogue.columns
-        numbers = np.flatnonzero((self._is_used == is_used) & self._is_pattern)
-        first, heap = columns.predicate_constant_start[numbers], columns.heap.data
-        spans = columns.constant_whole[first].tolist(), columns.constant_size[first].tolist()
-        found: dict[object, list[int]] = defaultdict(list)
-        for number, start, size in zip(numbers.tolist(), *spans, strict=True):
-            found[heap[start : start + size].tobytes()].append(number)
-        return found
-
-    def _is_among(self, pattern: Predicate, by_text: dict[object, list[int]]) -> bool:
-        _, text = pattern.constants[0]
-        return pattern in map(self._catalogue.predicate, by_text.get(text, ()))
+    def _patterns(self, is_used: bool) -> _Patterns:
+        return _Patterns(self._catalogue, np.flatnonzero((self._is_used == is_used) & self._is_pattern))

@@ -238,7 +238,7 @@ class TextSearch:
         waiting = _in_testing_order(numbers[:test_count], bits[:test_count])
         if is_unused := skipped.get():
             is_needed = cache(lambda bit: not is_unused(self._predicate_of(bit)))
-            waiting = (test for test in waiting if is_needed(test[1]))
+            waiting = iter([test for test in waiting if is_needed(test[1])])  # before any test is timed
         tests, tests_ns, last_ns = self._tests, self._tests_ns, perf_counter_ns()
         try:
             for number, bit in waiting:
