@@ -88,7 +88,8 @@ class PatternUse:
     @cached_property
     def _starts(self) -> I4:
         columns = self._catalogue.columns
-        return columns.literal_start[columns.clause_start[: len(self._rows) + 1] >> 1]
+        starts: I4 = columns.literal_start[columns.clause_start[: len(self._rows) + 1] >> 1]
+        return starts
 
     @cached_property
     def _literals(self) -> I4:
