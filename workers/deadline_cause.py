@@ -125,7 +125,7 @@ class DeadlineCause(Watch):
             limit_name="batch_deadline_s",
         )
         is_own = name in _KINDS_OF_TEST
-        if (culprit := self._culprit(name, spent_s / self._deadline_s)) is not None:
+        if (culprit := self._culprit(name, min(spent_s / self._deadline_s, 1.0))) is not None:
             reader = matcher.catalogues.of(task.generation).reader
             is_own = is_own or any(
                 _has_text(each, name) for each in reader.normal_form(culprit.row).predicates

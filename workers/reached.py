@@ -12,6 +12,7 @@ from functools import cache
 
 import numpy as np
 
+from pubsub_cluster.base.tenants import TENANT_ATTRIBUTE
 from pubsub_cluster.language.checks.storage import CARRIERS
 from pubsub_cluster.language.predicate import NormalForm, Predicate, PredicateKind
 from pubsub_cluster.language.reference.normal_form import Values, literals_hold, predicate_holds
@@ -35,6 +36,8 @@ def first_reached(
     ]
 
     def truth(predicate: Predicate, values: Values) -> bool | None:
+        if predicate.attribute == TENANT_ATTRIBUTE:  # the rows are the tenant's own, but `raw` lacks its key
+            return True
         if predicate.text_operator in CARRIERS or time.thread_time() > until_s:
             return None
         if predicate.kind >= PredicateKind.TEXT:  # it may be slow itself, so it is not run

@@ -144,3 +144,13 @@ def test_a_check_with_too_many_steps_is_named_only_to_its_owner(owner: str, seen
     error = LimitError("too many steps", seen="rule", limit_name="check_steps_max", subscription_owner="bob")
     hide_other_owners(error, qualified("tenant", owner))
     assert error.seen == seen and ("bob" in str(error.to_dict())) == (owner == "bob")
+
+
+def test_a_step_that_outlasts_the_timer_has_at_most_all_the_time(monkeypatch) -> None:
+    matcher = worker_of(Matchers(["t MATCHES 'a.*b?c'"]))
+    matcher.patterns = lambda _: SimpleNamespace(rows_with=lambda _: [0])
+    monkeypatch.setattr(deadline_cause, "time", SimpleNamespace(process_time=lambda: 1.02))
+    cause = DeadlineCause(matcher, matcher, "a.*b?c", 1.0)
+    with cause:
+        cause.step("a.*b?c", 0.0)
+    assert "with 100% of" in str(cause.error())
