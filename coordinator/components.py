@@ -7,8 +7,9 @@ import math
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
+from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.access.accounts import Accounts
 from pubsub_cluster.coordinator.access.control import AccessControl
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas, SubscriptionQuotas
@@ -79,6 +80,16 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.system.cpus import pinnable_cpus
 
 
+class Transports(NamedTuple):
+    """What connects a coordinator to its clients and to its child processes. The simulation has its own."""
+
+    frontend: Callable[[list[str], Limits, Callable[[bytes], bool]], Frontend]
+    backend: Callable[[str, list[int]], Backend]
+
+
+SOCKETS = Transports(Frontend, Backend)
+
+
 class Components:
     """Everything that one coordinator owns; the parameters and errors are those of `Coordinator`.
 
@@ -92,6 +103,7 @@ class Components:
         gateway: GatewayProcess | None,
         carry_out: CarryOut,
         restart: Callable[[], None],
+        transports: Transports,
     ) -> None:
         self.config, self.gateway = config, gateway
         self._jobs, self.carry_out, self._restart = jobs, carry_out, restart
@@ -99,12 +111,12 @@ class Components:
         self.started_us = time.time_ns() // 1_000
         self.resources = Resources(config)
         try:
-            self._open()
+            self._open(transports)
         except BaseException:
             self.resources.close()
             raise
 
-    def _open(self) -> None:
+    def _open(self, transports: Transports) -> None:
         resources = self.resources
         self.access = AccessControl(Accounts(resources.data_dir))
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
@@ -125,9 +137,9 @@ class Components:
         self.reply_cache = ReplyCache()
         self.refusals = RefusalLog()
         outbox = self._open_outbox()
-        self.frontend = Frontend([resources.client_endpoint], config.limits, self.access.is_valid)
+        self.frontend = transports.frontend([resources.client_endpoint], config.limits, self.access.is_valid)
         self.commands = CommandReplies(self.frontend.send, self.frontend.offer)
-        self.backend = Backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
+        self.backend = transports.backend(resources.worker_endpoint, pinnable_cpus() if config.pin else [])
         self.multicast = Multicast(self.frontend.offer, resources.open_broadcast)
         self.delivery = Dispatcher(self.frontend.offer, self.multicast)
         heard = self.delivery.listeners, self.multicast.membership

@@ -3,7 +3,7 @@
 It runs in one thread; the two commit threads (change log and outbox) report through its poller. `components`
 constructs what the loop drives, and `routing` picks each request's handler.
 
-Reading order: `run`, `_serve_once`, `_on_page`, `carry_out`; then `coordinator.handlers.publish`.
+Reading order: `run`, `serve_once`, `_on_page`, `carry_out`; then `coordinator.handlers.publish`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Any
 from pubsub_cluster.base.errors import (
     error_from_dict,
 )
-from pubsub_cluster.coordinator.components import Components
+from pubsub_cluster.coordinator.components import SOCKETS, Components, Transports
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.garbage import Collector
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
@@ -61,6 +61,7 @@ class Coordinator:
         Maintenance jobs carried over from before a restore.
     gateway : GatewayProcess, optional
         Watched, reported as ``http``, and stopped before this coordinator.
+    transports : Transports, optional
 
     Raises
     ------
@@ -75,14 +76,17 @@ class Coordinator:
         parent_pid: int | None = None,
         jobs: dict[int, Job] | None = None,
         gateway: GatewayProcess | None = None,
+        transports: Transports = SOCKETS,
     ) -> None:
         self._on_ready = on_ready
         self._parent_pid = parent_pid
-        self._stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
+        self.is_stopping = self._stop_asked = self._serving = False  # serving: the catalogue is complete
         self.was_ready = False
         self._timers_due_s = 0.0
         self._has_background = True  # there may be work to do between requests
-        self.parts = Components(config, {} if jobs is None else jobs, gateway, self.carry_out, self.restart)
+        self.parts = Components(
+            config, {} if jobs is None else jobs, gateway, self.carry_out, self.restart, transports
+        )
         self._router = RequestRouter(self.parts, self.stop)
         self._collector = Collector(time.monotonic())
 
@@ -92,44 +96,54 @@ class Coordinator:
         keep_memory()
         self._log_start()
         try:
-            self.carry_out(parts.scheduler.start())
-            parts.backend.spawn(TUNER, 0.0)
-            self._spawn_due(time.monotonic())  # workers start up during recovery
-            is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
-            parts.store.start()
-            self._read_ahead()
-            parts.durable.start()
-            if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
-                parts.building.adopt(built, "layout folder", time.monotonic())
-            parts.building.catalogue_changed()
-            parts.announcer.start()
-            self._serving = True
-            self._work_in_background((), False, time.monotonic())
-            self._follow_start(time.monotonic())
-            while not self._stopping and self._parent_pid in (None, os.getppid()):
-                self._serve_once()
-            log.info("stopping after the accepted requests are answered", extra=event("stopping"))
-            parts.webhooks.stop()
-            if parts.gateway is not None and (self._stop_asked or not self._stopping):
-                parts.gateway.stop()  # its open requests still need answers
-                while parts.gateway.is_running:
-                    self._serve_once()
-            while parts.webhooks.pid is not None:  # it still reports outcomes
-                self._serve_once()
-            self._router.refuses_work = True
-            drained_s = time.monotonic() + DRAIN_S_MAX
-            while not (parts.changes.idle and parts.publishing.idle) and time.monotonic() < drained_s:
-                self._serve_once()
-            if not parts.publishing.idle:
-                log.warning(
-                    "batches are still unanswered after %g s; their publishers must resend them", DRAIN_S_MAX
-                )
-            return AGAIN if parts.maintenance.exchange() and not self._stop_asked else 0
+            self.start()
+            while not self.is_stopping and self._parent_pid in (None, os.getppid()):
+                self.serve_once()
+            return self.drain()
         except CacheRemovedError:
             return AGAIN
         finally:
             parts.close()
             log.info("stopped after %.1f s", time.monotonic() - parts.started_s, extra=event("stopped"))
+
+    def start(self) -> None:
+        """Start the child processes, and recover the stored state."""
+        parts = self.parts
+        self.carry_out(parts.scheduler.start())
+        parts.backend.spawn(TUNER, 0.0)
+        self._spawn_due(time.monotonic())  # workers start up during recovery
+        is_indexed = parts.building.resume(parts.maintenance.recover(self._serve_children))
+        parts.store.start()
+        self._read_ahead()
+        parts.durable.start()
+        if not is_indexed and (built := prebuilt_layout(parts.resources, parts.store, parts.registry)):
+            parts.building.adopt(built, "layout folder", time.monotonic())
+        parts.building.catalogue_changed()
+        parts.announcer.start()
+        self._serving = True
+        self._work_in_background((), False, time.monotonic())
+        self._follow_start(time.monotonic())
+
+    def drain(self) -> int:
+        """Answer the accepted requests before a stop; return what `run` does."""
+        parts = self.parts
+        log.info("stopping after the accepted requests are answered", extra=event("stopping"))
+        parts.webhooks.stop()
+        if parts.gateway is not None and (self._stop_asked or not self.is_stopping):
+            parts.gateway.stop()  # its open requests still need answers
+            while parts.gateway.is_running:
+                self.serve_once()
+        while parts.webhooks.pid is not None:  # it still reports outcomes
+            self.serve_once()
+        self._router.refuses_work = True
+        drained_s = time.monotonic() + DRAIN_S_MAX
+        while not (parts.changes.idle and parts.publishing.idle) and time.monotonic() < drained_s:
+            self.serve_once()
+        if not parts.publishing.idle:
+            log.warning(
+                "batches are still unanswered after %g s; their publishers must resend them", DRAIN_S_MAX
+            )
+        return AGAIN if parts.maintenance.exchange() and not self._stop_asked else 0
 
     def _read_ahead(self) -> None:
         """Read now, or begin to, what a later request would have to read of the whole catalogue."""
@@ -150,7 +164,7 @@ class Coordinator:
         if parts.resources.is_tcp_open:
             log.warning("%s. %s", OPEN_TCP_WARNING, OPEN_TCP_REMEDY, extra=event("open_tcp"))
 
-    def _serve_once(self) -> None:
+    def serve_once(self) -> None:
         """Wait for something to do, and do it. Publications alone cost no look at the other components."""
         parts, router = self.parts, self._router
         backend, frontend, turn = parts.backend, parts.frontend, parts.turn
@@ -243,7 +257,7 @@ class Coordinator:
         for child in backend.ended(ready):
             self._on_death(child, now_s)
         self._spawn_due(now_s)
-        return not self._stopping
+        return not self.is_stopping
 
     def _spawn_due(self, now_s: float) -> None:
         for worker_idx in self.parts.backend.spawn_due(now_s):
@@ -282,11 +296,11 @@ class Coordinator:
 
     def stop(self) -> None:
         """Finish accepted requests, then exit."""
-        self._stopping = self._stop_asked = True
+        self.is_stopping = self._stop_asked = True
 
     def restart(self) -> None:
         """Finish accepted requests, then restart in this process."""
-        self._stopping = True
+        self.is_stopping = True
 
     @fault_point("child.message")
     def _on_child(self, worker_idx: int | None, body: bytes, now_s: float) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
-from time import monotonic
 from typing import Any, NamedTuple
 
 from pubsub_cluster.protocol.health import RECENT_S
@@ -38,7 +38,7 @@ class TurnTimer:
 
     def did(self, step: str) -> None:
         """Name what was done since the last step."""
-        now_s = monotonic()
+        now_s = time.monotonic()
         if now_s - self._stepped_s > self._step_s:
             self._step_s, self._cause = now_s - self._stepped_s, step
         self._stepped_s = now_s

@@ -58,7 +58,7 @@ class RetainedQuery:
     results: list[dict[str, Any]]
     behind: set[int]
     answer: Callable[[], None]
-    asked_at_s: float = field(default_factory=time.monotonic)
+    asked_at_s: float = field(default_factory=lambda: time.monotonic())
     is_answered: bool = False
 
 

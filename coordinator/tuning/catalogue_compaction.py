@@ -14,8 +14,8 @@ import contextlib
 import logging
 import math
 import threading
+import time
 from collections.abc import Callable
-from time import monotonic
 from typing import Any
 
 from pubsub_cluster.base.errors import PubSubError
@@ -120,23 +120,23 @@ class CatalogueCompactor:
     def work(self) -> list[Instruction]:
         """Run one slice if due; return the resulting instructions."""
         throttle = self._active_throttle
-        if (self._move is None and not self.busy) or throttle.rest_s(monotonic()):
+        if (self._move is None and not self.busy) or throttle.rest_s(time.monotonic()):
             return []
         throttle.begin()
-        instructions = self._go_on(monotonic())
+        instructions = self._go_on(time.monotonic())
         throttle.end()
         return instructions
 
     def _go_on(self, begin_s: float) -> list[Instruction]:
         if self._move is None:
-            while self.busy and monotonic() - begin_s < TIDY_UP_S:
+            while self.busy and time.monotonic() - begin_s < TIDY_UP_S:
                 self._tidy_up()
             if not self.busy:
                 release_memory()
             return []
         try:
             while self._move.step():
-                if monotonic() - begin_s > WORK_S:
+                if time.monotonic() - begin_s > WORK_S:
                     self._is_level = False
                     return []
             self._registry.ready_move(self._move)
@@ -148,7 +148,7 @@ class CatalogueCompactor:
 
     @fault_point("epoch.finish")
     def _finish(self, move: CatalogueCutover) -> list[Instruction]:
-        started_s = monotonic()
+        started_s = time.monotonic()
         old = self._registry.catalogue
         dropped = self._registry.dead_count
         self._registry.finish_move(move)
@@ -163,7 +163,7 @@ class CatalogueCompactor:
         self.last = {
             "rows": self._registry.catalogue.counts().rows,
             "dropped": dropped,
-            "last_step_ms": round(1_000 * (monotonic() - started_s), 3),
+            "last_step_ms": round(1_000 * (time.monotonic() - started_s), 3),
         }
         return instructions
 

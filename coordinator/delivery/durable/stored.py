@@ -106,7 +106,7 @@ class Command(msgspec.Struct, frozen=True):
 
     digest: str
     result: dict[str, Any]
-    at: float = msgspec.field(default_factory=time.time)
+    at: float = msgspec.field(default_factory=lambda: time.time())
 
 
 class Thinned(NamedTuple):
