@@ -130,6 +130,8 @@ class ClearTests(_Message, tag="clear", frozen=True):
     stop: list[int]
 
 
+STATUS_FIELD = "status"
+"""Of the error for a task whose fork has died: its exit status."""
 CONDITION_FIELD = "condition_idx"
 """Of an error about one of `ClearTests.conditions`."""
 Source: TypeAlias = int | OneEvent | ShardResults | ClearTests

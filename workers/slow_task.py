@@ -20,6 +20,7 @@ from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.system.process import MAINTENANCE_NICENESS, die_with, lower_priority
 from pubsub_cluster.workers.clear_when import SlowCondition
 from pubsub_cluster.workers.deadline_cause import DeadlineCause
+from pubsub_cluster.workers.messages import STATUS_FIELD
 
 READ_BYTES = 1 << 20
 STORM_S_MAX = 60.0  # of CPU time; it only ends a fork that is stuck
@@ -95,8 +96,9 @@ class SlowTask:
         if status == -signal.SIGPROF:
             raise self._cause.error()
         if status:
-            remedy = "See the log, and publish the batch again under a new id."
-            raise ClusterError("the process for a slow batch failed", seen=status, remedy=remedy)
+            error = ClusterError("the process for a slow batch failed", seen=status, remedy="See the log.")
+            error.fields[STATUS_FIELD] = status
+            raise error
         return self._output.finish()
 
     def kill(self) -> None:

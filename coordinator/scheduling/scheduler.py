@@ -10,7 +10,7 @@ explore any interleaving. The invariants:
   has made it. One more task on the leader's shard merges their results.
 - Tests of `clear_when` are a batch with one task, for its leader. It goes ahead of all others.
 - A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
-  suspected in two deaths on one shard is refused as poison.
+  suspected in two deaths on one shard is refused as poison. The death of its fork counts as one.
 - A slow task is *parked*: it stays with its worker but gives up its result slot until it is ready.
 - Changing the shard count starts a new pool, which becomes active when all its workers are ready.
 - A generation becomes current when every ready worker has mapped it. One built over a new catalogue segment
@@ -156,17 +156,8 @@ class Scheduler(Generations):
         for run in runs:
             batch = self.batches[run.batch_no]
             batch.running.discard(worker.shard_idx)
-            kills = batch.kills.get(worker.shard_idx, 0) + (run.task_id == at_task)
-            batch.kills[worker.shard_idx] = kills
-            if kills >= (1 if batch.work.is_group else KILLS_PER_TASK_MAX) and batch.error is None:
-                batch.error = PoisonBatchError(
-                    "a worker died twice while matching this batch",
-                    seen=kills,
-                    limit=KILLS_PER_TASK_MAX - 1,
-                    remedy="The batch is saved in the poison folder of the data directory; include it in a "
-                    "bug report.",
-                    history=list(worker.history)[-8:],
-                )
+            if run.task_id == at_task:
+                _suspect(batch, worker)
             if batch.error is None:
                 batch.waiting.add(worker.shard_idx)
         requeued = [run.batch_no for run in runs if self.batches[run.batch_no].error is None]
@@ -389,7 +380,7 @@ class Scheduler(Generations):
     def task_failed(
         self, worker_idx: int, task_id: int, error: PubSubError, now_s: float
     ) -> list[Instruction]:
-        """A shard cannot answer: the whole batch is refused once its other tasks are over."""
+        """Run a task again if its fork has died. Otherwise refuse its batch once no task runs."""
         worker = self.workers[worker_idx]
         worker.heard_at_s = now_s
         run = self.run_of(worker_idx, task_id)
@@ -397,7 +388,16 @@ class Scheduler(Generations):
             return []
         self._end_run(worker, run)
         batch = self.batches[run.batch_no]
-        batch.error = batch.error or error
+        if wire.STATUS_FIELD in error.fields:
+            worker.record(
+                now_s, f"the fork of task {task_id} ended with status {error.fields[wire.STATUS_FIELD]}"
+            )
+            _suspect(batch, worker)
+        else:
+            batch.error = batch.error or error
+        if batch.error is None:
+            batch.waiting.add(worker.shard_idx)
+            worker.pool.queues[worker.shard_idx].put_back([run.batch_no])
         return self._finish_if_over(run.batch_no) + self._schedule(now_s)
 
     def task_parked(self, worker_idx: int, task_id: int, now_s: float) -> list[Instruction]:
@@ -470,6 +470,21 @@ class Scheduler(Generations):
         batch.waiting.discard(worker.shard_idx)
         batch.running.add(worker.shard_idx)
         return _task(worker, run, batch)
+
+
+def _suspect(batch: Batch, worker: Worker) -> None:
+    """Count the death of a process that was matching a batch, and fail the batch at the limit."""
+    kills = batch.kills.get(worker.shard_idx, 0) + 1
+    batch.kills[worker.shard_idx] = kills
+    if kills >= (1 if batch.work.is_group else KILLS_PER_TASK_MAX) and batch.error is None:
+        batch.error = PoisonBatchError(
+            "a worker died twice while matching this batch",
+            seen=kills,
+            limit=KILLS_PER_TASK_MAX - 1,
+            remedy="The batch is saved in the poison folder of the data directory; include it in a "
+            "bug report.",
+            history=list(worker.history)[-8:],
+        )
 
 
 def _queue_for_leader(batch: Batch) -> None:
