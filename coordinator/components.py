@@ -50,6 +50,7 @@ from pubsub_cluster.coordinator.maintenance.jobs import Job, MaintenanceService,
 from pubsub_cluster.coordinator.maintenance.layout_import import open_store
 from pubsub_cluster.coordinator.notifications.match_counters import MatchCounters
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
@@ -126,6 +127,8 @@ class Components:
         self.registry = Registry(resources.catalogue, config.schema, limits_of(config), reader_of(config))
         self.registry.expression_of = partial(row_expression, self.registry, self.store)
         self.registry.linter.real_clock = not config.injected_clock
+        self.turn = TurnTimer()
+        self.runner = Runner(self._is_publishing, self.turn.did)
         self.summaries = SummaryReader(self.registry, self.store)
         timeouts_s = config.task_timeout_s, config.worker_silence_s
         self.scheduler = Scheduler(config.shards, config.replicas, *timeouts_s, resources.catalogue.name)
@@ -179,6 +182,7 @@ class Components:
             self_check=self.self_check,
             groups=self.groups,
             multicast=self.multicast,
+            runner=self.runner,
             carry_out=self.carry_out,
             is_publishing=self._is_publishing,
         )
@@ -215,15 +219,17 @@ class Components:
         self.durable = DurableService(
             outbox,
             OutboxQuotas.of(config),
+            self.runner,
             texts.of,
             self.delivery.pushed,
             frontend.offer,
             lambda record, error: self.publishing.kept(record, error),
             self.commands.offer,
-            RuleFacts(self.resources, self.registry, texts),
+            RuleFacts(self.resources, self.registry, texts, self.clear_when),
             SubscriptionIdentities(self.registry, self.summaries, lambda: self.resources.catalogue_reader),
-            clock.peek_us,
+            clock,
         )
+        self.durable.accepted_are_answered = lambda tenant: self.publishing.accepted_are_answered(tenant)
         if is_log_new:
             self.durable.note_new_change_log()
         self.receivers = ReceiverHandler(self.durable, self.delivery.keep, self.commands.send)
@@ -260,13 +266,13 @@ class Components:
             refusals=self.refusals,
             delivery=self.delivery,
         )
-        self.turn = TurnTimer()
         self.load = LoadMeter(lambda: resources.own_counters()["events_matched"])
         self.publishing: PublishHandler = PublishHandler(
             resources=self.resources,
             frontend=self.frontend,
             reply_cache=self.reply_cache,
             batches=self.batches,
+            runner=self.runner,
             scheduler=self.scheduler,
             registry=self.registry,
             retained=self.retained,
@@ -388,6 +394,7 @@ class Components:
             "no_room": self.resources.own_counters()["changes_without_room"],
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,
+            "failed_batches": self.publishing.failed_count,
             "long_turns": self.turn.long_count,
         }
 
@@ -401,6 +408,7 @@ class Components:
             steps.callback(self.ledger.flush)
             steps.callback(self.frontend.close)
             steps.callback(self.multicast.close)
+            steps.callback(self.publishing.send_replies)
             steps.callback(self.durable.close)
             steps.callback(self.changes.committed, math.inf)
             steps.callback(self.store.close)

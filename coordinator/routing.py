@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Generator, Mapping
+from functools import partial
 from typing import Any
 
 from pubsub_cluster.base.errors import (
@@ -16,9 +17,9 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.coordinator.components import Components
 from pubsub_cluster.coordinator.requests import DECLARATIONS, check_request
 from pubsub_cluster.coordinator.requests.declaration import Call, Effect
+from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.subscriptions.engine_support import needs_layout_engine
-from pubsub_cluster.coordinator.tenant_lines import TenantLines
 from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
 from pubsub_cluster.protocol.messages import Message, Op, PublishRequest
 from pubsub_cluster.system.fault_points import fault_point
@@ -37,14 +38,11 @@ class RequestRouter:
         Set while the cluster stops.
     may_have_started_work : bool
         Set by any request other than a publication; the loop clears it.
-    scans : TenantLines
-        The requests that may read much of the catalogue.
     """
 
     def __init__(self, parts: Components, stop: Callable[[], None]) -> None:
         self.parts, self._stop = parts, stop
         self.refuses_work = self.may_have_started_work = False
-        self.scans = TenantLines(parts.publishing.is_in_use)
 
     @fault_point("client.message")
     def handle(self, identity: bytes, message: Message | PublishRequest | PubSubError, now_s: float) -> None:
@@ -115,13 +113,13 @@ class RequestRouter:
             return outcome
         if not isinstance(outcome, Generator):
             return Reply(outcome)
-        self.scans.check_room(who.scope.tenant)
-        self.scans.add(who.scope.tenant, self._scan(identity, message, outcome), SCAN_SIZE_BYTES)
+        parts.runner.check_room(line := Line("scan", who.scope.tenant))
+        steps = self._scan(identity, message, outcome)
+        parts.runner.start(line, steps, SCAN_SIZE_BYTES, partial(self._refuse, identity, message))
         return None
 
     def _scan(self, identity: bytes, message: Message, steps: Steps[Mapping[str, Any]]) -> Steps[None]:
-        try:
-            reply = Reply((yield from steps))
-        except Exception as error:
-            reply = self._refusal(identity, message.op, error)
-        self._answer(identity, message, reply)
+        self._answer(identity, message, Reply((yield from steps)))
+
+    def _refuse(self, identity: bytes, message: Message, error: PubSubError) -> None:
+        self._answer(identity, message, self._refusal(identity, message.op, error))

@@ -2,6 +2,7 @@
 
 It runs in one thread; the two commit threads (change log and outbox) report through its poller. `components`
 constructs what the loop drives, and `routing` picks each request's handler.
+Whatever may take longer than a turn is a task of the `runner`.
 
 Reading order: `run`, `serve_once`, `_on_page`, `carry_out`; then `coordinator.handlers.publish`.
 """
@@ -25,6 +26,7 @@ from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.maintenance.jobs import Job
 from pubsub_cluster.coordinator.maintenance.layout_import import prebuilt_layout
 from pubsub_cluster.coordinator.routing import RequestRouter
+from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.coordinator.scheduling import instructions as todo
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.coordinator.tuning.tuner_state import RESPAWN_DELAY_S
@@ -137,7 +139,7 @@ class Coordinator:
             self.serve_once()
         self._router.refuses_work = True
         drained_s = time.monotonic() + DRAIN_S_MAX
-        while not (parts.changes.idle and parts.publishing.idle) and time.monotonic() < drained_s:
+        while self._has_open_requests() and time.monotonic() < drained_s:
             self.serve_once()
         if not parts.publishing.idle:
             log.warning(
@@ -145,14 +147,23 @@ class Coordinator:
             )
         return AGAIN if parts.maintenance.exchange() and not self._stop_asked else 0
 
+    def _has_open_requests(self) -> bool:
+        parts = self.parts
+        return not (parts.changes.idle and parts.publishing.idle) or bool(parts.runner.tenants())
+
     def _read_ahead(self) -> None:
         """Read now, or begin to, what a later request would have to read of the whole catalogue."""
         parts = self.parts
         parts.registry.count_by_tenant()
-        parts.summaries.start(parts.maintenance.snapshot_version)
+        # Queues with a key or a cooldown need the summaries soon.
+        steps = parts.summaries.read_all(
+            parts.maintenance.snapshot_version, lambda: any(parts.durable.outbox.queues.filtering())
+        )
         if parts.accounts.subscription_quotas.applies_to_any:  # the first change needs all sizes
-            while parts.summaries.busy and self._serve_children():
-                parts.summaries.work()
+            for _ in steps:
+                if not self._serve_children():
+                    break
+        parts.runner.start(Line("summaries"), steps)
 
     def _log_start(self) -> None:
         parts = self.parts
@@ -169,10 +180,11 @@ class Coordinator:
         parts, router = self.parts, self._router
         backend, frontend, turn = parts.backend, parts.frontend, parts.turn
         now_s = time.monotonic()
-        self._has_background |= bool(parts.publishing.lines or router.scans)
+        self._has_background |= bool(parts.runner)
         ready = backend.poll(self._wait_ms(now_s) if self._has_background else TICK_MS, now_s)
         now_s, others = time.monotonic(), len(ready)
         turn.begin(now_s)
+        parts.runner.begin_turn(now_s)
         if backend.socket in ready:  # before deaths, so that a finished task is rarely run again
             others -= 1
             for child, body in backend.receive():
@@ -210,15 +222,13 @@ class Coordinator:
         turn.did("changes")
         if durable.wake_fd in ready:
             durable.poll()
+            parts.publishing.send_replies()
         if any(socket in ready for socket in parts.multicast.sockets):
             parts.multicast.hear()
         durable.work(now_s)
-        parts.publishing.lines.work()
         turn.did("queues")
-        self.carry_out(parts.building.epochs.work())
-        turn.did("index")
-        self._router.scans.work()
-        turn.did("scans")
+        parts.runner.work()
+        parts.publishing.send_replies()
         if is_timer_due:
             self._timers_due_s = now_s + TICK_MS / 1_000
             self._run_timers(now_s)
@@ -231,17 +241,12 @@ class Coordinator:
             [*parts.frontend.sockets, parts.store.wake_fd, durable.wake_fd, *parts.multicast.sockets]
         )
         self._router.may_have_started_work = False
-        self._has_background = (
-            not changes.idle or durable.active or parts.building.epochs.busy or parts.summaries.busy
-        )
+        self._has_background = not changes.idle or durable.active
 
     def _wait_ms(self, now_s: float) -> int:
         """Return the poll timeout: the time until background work is due."""
         parts = self.parts
-        wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.building.epochs.wait_s(now_s))
-        wait_s = min(wait_s, parts.publishing.lines.wait_s(now_s), self._router.scans.wait_s(now_s))
-        if parts.summaries.busy and any(parts.durable.outbox.queues.filtering()):
-            wait_s = 0.0  # these queues need them soon, and an empty poll runs the timers
+        wait_s = min(TICK_MS / 1_000, parts.changes.wait_s(now_s), parts.runner.wait_s(now_s))
         wait_ms = math.ceil(1_000 * min(wait_s, parts.durable.wait_s(now_s)))
         # A bulk load always has a commit under way, and waits by itself when too many are.
         is_committing = parts.durable.uses_thread or (parts.store.uses_thread and not parts.changes.busy)
@@ -267,7 +272,7 @@ class Coordinator:
         """Run periodic work."""
         parts = self.parts
         parts.ledger.tick(now_s)
-        parts.summaries.work()
+        parts.building.epochs.tidy_up()
         parts.load.tick(now_s)
         self.carry_out(parts.scheduler.tick(now_s))
         if not parts.publishing.is_in_use(now_s):

@@ -2,33 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TypeAlias, TypeVar
 
 Result = TypeVar("Result")
+Item = TypeVar("Item")
 Condition: TypeAlias = Callable[[], object]
-Steps: TypeAlias = Generator[Condition | None, None, Result]
-"""Yields None after a step, or a condition that must be true before the next."""
+Steps: TypeAlias = Generator[Condition | float | None, None, Result]
+"""After each step it yields None, seconds to pause, or a condition that is true when the next begins.
+
+A condition is tested in every turn, so it must be cheap.
+"""
 
 
-class NeedsStepsError(Exception):
-    """The work is too much for one turn of the loop. Nothing has been changed."""
+def one_step(work: Callable[[], None]) -> Steps[None]:
+    """Make a task of a call that only has to wait for its turn."""
+    yield from ()
+    work()
 
 
-def at_once(steps: Steps[Result]) -> Result:
-    """Return the result of work that has only one step; raise `NeedsStepsError` if it has more."""
-    try:
-        next(steps)
-    except StopIteration as end:
-        result: Result = end.value
-        return result
-    raise NeedsStepsError
+def awaited(begin: Callable[[Callable[[Exception | None], None]], None]) -> Steps[None]:
+    """Begin something that ends with a callback, wait for that, and raise the error that it is given."""
+    errors: list[Exception | None] = []
+    begin(errors.append)
+    yield lambda: errors
+    if (error := errors.pop()) is not None:
+        raise error
 
 
 def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> Steps[Result]:
-    """Run work, and raise in it the first error that `error_of` returns after a step."""
+    """Run work, and raise in it the first error that `error_of` returns before a step."""
     try:
-        yield next(steps)
         while (error := error_of()) is None:
             yield next(steps)
         yield steps.throw(error)
@@ -36,3 +40,17 @@ def guarded(steps: Steps[Result], error_of: Callable[[], Exception | None]) -> S
         result: Result = end.value
         return result
     return (yield from steps)
+
+
+def slices_of(
+    items: Iterable[Item], weight_of: Callable[[Item], int], count_max: int, weight_max: int
+) -> Iterator[list[Item]]:
+    """Yield the items a step's worth at a time. A slice ends with the item that reaches a limit."""
+    some, weight = [], 0
+    for item in items:
+        some.append(item)
+        if (weight := weight + weight_of(item)) >= weight_max or len(some) >= count_max:
+            yield some
+            some, weight = [], 0
+    if some:
+        yield some

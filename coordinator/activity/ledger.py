@@ -69,10 +69,10 @@ class Ledger:
     def count_in_steps(self, batch: OpenBatch) -> Steps[None]:
         """Count the matches of a storm by subscription, which would make `flush` take long."""
         rows, handles = batch.matches(0, batch.event_count).rows, batch.catalogue.columns.handle
+        batch.is_counted = True  # now, because its other publications may be delivered meanwhile
         for first in range(0, len(rows), STEP_MATCHES):
             self.matched.add(handles.take(rows[first : first + STEP_MATCHES]), batch.now_us // 1_000_000)
             yield None
-        batch.is_counted = True
 
     def tick(self, now_s: float) -> None:
         """Settle, unless only a few recent batches are waiting."""

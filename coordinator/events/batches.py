@@ -5,20 +5,17 @@ A worker writes the body of each reply (`shm.buffers.results`), so that only its
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import time
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-import msgspec
 import orjson
 
-from pubsub_cluster.base.errors import BusyError, LimitError, PubSubError
+from pubsub_cluster.base.errors import BusyError, LimitError
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
-from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
@@ -35,8 +32,8 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
-from pubsub_cluster.coordinator.transport.reply_cache import Reply, defect
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.batch import events_as_json
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
 from pubsub_cluster.registry.clock import Clock
@@ -46,8 +43,6 @@ from pubsub_cluster.shm.catalogue import CatalogueWriter
 from pubsub_cluster.system.fault_points import fault_point
 
 LIVE_MATCHES_MAX = 1 << 17  # in one step; each step sends every listener a push of its own
-COUNTED_MATCHES_MAX = 1 << 20  # even counting more takes steps
-GROUP_S_MAX = 0.02  # then the other publications of a group wait for another turn
 _BODY_KINDS = {
     (Answer.NONE, False): results.NO_BODY,
     (Answer.NONE, True): results.NO_BODY,
@@ -107,8 +102,10 @@ class BatchService:
         Raises
         ------
         BusyError
-            One chunk is left and this publisher has a batch in flight.
+            No chunk is left, or one is and this publisher has a batch in flight.
         """
+        if not self._slab.free_count:
+            raise self._busy("every chunk of the batch slab is in use")
         if self._slab.free_count == 1 and any(
             [batch.group[0].key[1] == publisher for batch in self.open.values()]
         ):
@@ -149,89 +146,32 @@ class BatchService:
         if batch.chunk_idx is not None:
             self._slab.release(batch.chunk_idx)
 
-    def answer(self, batch: OpenBatch, waiting: Container[str]) -> tuple[Answered, list[int]]:
-        """Notify owners of a batch's result; an exception fails only this batch.
+    @property
+    def has_audience(self) -> bool:
+        """Whether there is any queue or listener."""
+        return bool(self._delivery.unmatched or self._delivery.active or self._durable.active)
 
-        Returns the replies, and which of them must first go through `notify_in_steps`: those of storms, and
-        those of the `waiting` tenants.
-        """
-        try:
-            answered, later = _replies(batch), []
-            is_heard = self._delivery.unmatched or self._delivery.active or self._durable.active
-            if is_heard or batch.match_count > COUNTED_MATCHES_MAX:
-                later = self._notify_all(batch, answered, waiting)
-                self._delivery.multicast.flush()
-        except Exception as error:
-            log.exception("batch %s could not be answered", batch.group[0].key)
-            failure = defect("the batch could not be answered", error)
-            return [(publication, failure) for publication in batch.group], []
-        return answered, later
-
-    def _notify_all(self, batch: OpenBatch, answered: Answered, waiting: Container[str]) -> list[int]:
-        later, behind, end_s = [], set[str](), time.monotonic() + GROUP_S_MAX
-        for at, span in enumerate(batch.spans()):
-            publication, reply = answered[at]
-            if publication.is_repeat or publication.is_dry_run or reply.error is not None:
-                continue
-            tenant = publication.tenant
-            try:
-                is_long = batch.match_count > COUNTED_MATCHES_MAX or (at and time.monotonic() > end_s)
-                if is_long or tenant in waiting or tenant in behind:
-                    raise NeedsStepsError
-                answered[at] = publication, self._notify(batch, publication, reply, span)
-            except NeedsStepsError:
-                later.append(at)
-                behind.add(tenant)
-        return later
-
-    def _notify(
-        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int]
-    ) -> Reply:
-        """Notify owners; return the reply, or an error if storing failed. Raises `NeedsStepsError`."""
-        merged = batch.matches(*span)
-        if len(merged.rows) > LIVE_MATCHES_MAX and self._delivery.active:
-            raise NeedsStepsError
+    def notify(self, batch: OpenBatch, publication: Publication, span: tuple[int, int]) -> Steps[int]:
+        """Notify the owners of a publication; return the record that its reply must wait for, or 0."""
+        merged, record, room_bytes = batch.matches(*span), 0, None
         if self._durable.active:  # first, because a refused batch must notify nobody
-            matched = self._matched(batch, publication, merged, span)
-            try:
-                record = self._durable.keep(matched)
-            except NeedsStepsError:
-                batch.begun[publication.key] = matched
-                raise
-            except Exception as error:
-                return _not_stored(publication, error)
-            reply = msgspec.structs.replace(reply, waits_for=record) if record else reply
+            record = yield from self._durable.keep(self._matched(batch, publication, merged, span))
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
-        if self._delivery.active:
+        if not self._delivery.active:
+            return record
+        if record or len(merged.rows) <= LIVE_MATCHES_MAX:  # a small record's commit must find its reply
             self._notify_live(batch, publication, merged)
-        return reply
-
-    def notify_in_steps(
-        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int]
-    ) -> Steps[Reply]:
-        """Notify the owners of a publication that `answer` has left, and return its reply."""
-        merged, room_bytes = batch.matches(*span), None
-        matched = batch.begun[publication.key] = self._matched(batch, publication, merged, span)
-        assert matched.endings is not None
-        try:
-            while True:  # it may only have been waiting for its turn, or for tests of `clear_when`
-                yield from matched.endings.ask()
-                with contextlib.suppress(NeedsStepsError):
-                    reply = self._notify(batch, publication, reply, span)
-                    self._delivery.multicast.flush()
-                    return reply
-                if not matched.endings.has_questions:
-                    break
-            yield from self._durable.keep_in_steps(matched)
-        except Exception as error:
-            return _not_stored(publication, error)
-        self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
-        for some in merged.slices(LIVE_MATCHES_MAX) if self._delivery.active else ():
+            return record
+        for some in merged.slices(LIVE_MATCHES_MAX):
             room_bytes = self._notify_live(batch, publication, some, room_bytes)
-            self._delivery.multicast.flush()
+            self.flush()
             yield None
-        return reply
+        return 0
+
+    def flush(self) -> None:
+        """Send the multicast records that `notify` has collected."""
+        self._delivery.multicast.flush()
 
     def _notify_live(
         self, batch: OpenBatch, publication: Publication, merged: Merged, room_bytes: int | None = None
@@ -268,8 +208,6 @@ class BatchService:
     def _matched(
         self, batch: OpenBatch, publication: Publication, merged: Merged, span: tuple[int, int]
     ) -> Matched:
-        if (begun := batch.begun.get(publication.key)) is not None:
-            return begun
         (_, publisher, batch_id), events = publication.key, (publication.form.batch, publication.buffers)
         moment = batch.catalogue, batch.counts, batch.version, batch.now_us
         return Matched(
@@ -288,22 +226,13 @@ class BatchService:
         )
 
 
-def _not_stored(publication: Publication, error: Exception) -> Reply:
-    if isinstance(error, PubSubError):
-        if publication.owner is not None:
-            hide_other_owners(error, publication.owner)
-        return Reply({}, error=error)
-    _, publisher, batch_id = publication.key
-    log.error("could not store notifications for batch %s from %s", batch_id, publisher, exc_info=error)
-    return defect("notifications could not be stored", error)
-
-
 def _has_time_columns(header: Mapping[str, Any]) -> bool:
     """Return whether some values are stored as microseconds, so that the events cannot be matched again."""
     return "times" in header or any("time" in column for column in header.get("columns", ()))
 
 
-def _replies(batch: OpenBatch) -> Answered:
+def replies_of(batch: OpenBatch) -> Answered:
+    """Return the reply to each publication of a matched batch, and set its `match_count`."""
     result, group = batch.result, batch.group
     directory = results.directory_of(result, len(group))
     batch.match_count = directory[0]

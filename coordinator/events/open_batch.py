@@ -7,7 +7,6 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched
 from pubsub_cluster.coordinator.events.publish_queue import Publication
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
@@ -34,8 +33,8 @@ class OpenBatch(msgspec.Struct):
         The worker's result (`shm.buffers.results`), once it has arrived.
     is_counted : bool
         Its matches have been added to the counters of their subscriptions.
-    begun : dict of tuple to Matched
-        By `Publication.key`, those that are continued in steps. They must not refer to the batch.
+    undelivered_count : int
+        Its publications whose deliveries have not ended.
     """
 
     group: list[Publication]
@@ -50,7 +49,7 @@ class OpenBatch(msgspec.Struct):
     result: bytes = b""
     match_count: int = 0
     is_counted: bool = False
-    begun: dict[tuple[str, ...], Matched] = {}
+    undelivered_count: int = 0
 
     def spans(self) -> Iterator[tuple[int, int]]:
         """Yield the first and the stop event of each publication."""

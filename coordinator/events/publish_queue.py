@@ -183,13 +183,21 @@ class PublishQueue:
 
     def take_except(self, publishers: set[str]) -> list[Publication]:
         """Like `take`, but pass over some publishers; empty if only they are waiting."""
-        lines = {name: self._waiting.pop(name) for name in publishers if name in self._waiting}
+        lines = {name: self._waiting.pop(name) for name in list(self._waiting) if name in publishers}
         returned = [one for one in self._returned if one.key[1] in publishers]
         self._returned = deque(one for one in self._returned if one.key[1] not in publishers)
         group = self.take() if self._returned or self._waiting else []
         self._waiting.update(lines)
         self._returned += returned
         return group
+
+    def has(self, publisher: str) -> bool:
+        """Return whether a publisher has a publication here."""
+        return publisher in self._waiting or any(one.key[1] == publisher for one in self._returned)
+
+    def take_own(self, publisher: str) -> list[Publication]:
+        """Like `take`, but only of one publisher."""
+        return self.take_except({*self._waiting, *(one.key[1] for one in self._returned)} - {publisher})
 
     def _next_group(self) -> list[Publication]:
         lines = self._waiting

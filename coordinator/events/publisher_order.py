@@ -11,13 +11,12 @@ it (`client.transport.send_order`).
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
-from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.coordinator.tenant_lines import ENTRY_SIZE_BYTES, check_waiting_size
+from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, check_waiting_size
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Key, Reply
 
 KEPT_ID_LENGTH_MAX = 1_024  # a longer one is not recognised, which only causes another resend
@@ -29,7 +28,7 @@ class _Turn:
     batch_id: str
     after: _Turn | None
     has_failed: bool = False
-    delivery: Steps[None] | None = None  # while it is held
+    delivery: Callable[[], None] | None = None  # starts it; set while it is held
     size_bytes: int = 0
 
 
@@ -40,6 +39,7 @@ class PublisherOrder:
         self._has_succeeded = has_succeeded
         self._turns: dict[Key, _Turn] = {}
         self._undelivered: dict[str, OrderedDict[_Turn, None]] = {}  # by publisher
+        self._latest: dict[str, tuple[int, str]] = {}  # of these: the newest version delivered, and its batch
         self._due: deque[_Turn] = deque()
         self._held_bytes: Counter[str] = Counter()  # by tenant
         self._behind: OrderedDict[Key, Key] = OrderedDict()  # repeated batches, and what they came after
@@ -93,24 +93,38 @@ class PublisherOrder:
             return None
         return _out_of_order(turn.after.batch_id)
 
-    def hold(self, publication: Publication, delivery: Steps[None], size_bytes: int) -> None:
-        """Keep a publication's delivery for `take_due`; raise `BusyError` if too much is held."""
+    def begin(self, publication: Publication, version: int) -> None:
+        """Note that a publication, matched at this version of the rules, is to count now; raises `BusyError`.
+
+        One whose group has failed is matched again, perhaps after an edit. If the next then counted with
+        older rules, it could clear an alarm that the edit has raised.
+        """
+        _, publisher, batch_id = publication.key
+        latest_version, latest_id = self._latest.get(publisher, (version, batch_id))
+        if version < latest_version:
+            raise BusyError(
+                "an earlier batch of this publisher was matched against newer subscriptions",
+                remedy="Retry.",
+                retry_after_s=BUSY_RETRY_AFTER_S,
+                after=latest_id,
+            )
+        self._latest[publisher] = version, batch_id
+
+    def hold(self, publication: Publication, delivery: Callable[[], None], size_bytes: int) -> None:
+        """Keep the delivery of a publication that `is_behind`; raise `BusyError` if too much is held."""
         turn = self._turns[publication.key]
-        if self.is_behind(publication):
-            check_waiting_size(self._held_bytes[turn.tenant])
-        else:
-            self._due.append(turn)
+        check_waiting_size(self._held_bytes[turn.tenant])
         turn.delivery, turn.size_bytes = delivery, size_bytes
         self._held_bytes[turn.tenant] += size_bytes + ENTRY_SIZE_BYTES
 
-    def take_due(self) -> Iterator[tuple[str, Steps[None], int]]:
-        """Yield the tenant, the delivery and the size of each held publication whose turn has come."""
+    def start_due(self) -> None:
+        """Start the held deliveries whose turn has come."""
         while self._due:
             turn = self._due.popleft()
             delivery, turn.delivery = turn.delivery, None
             if delivery is not None:
                 self._held_bytes[turn.tenant] -= turn.size_bytes + ENTRY_SIZE_BYTES
-                yield turn.tenant, delivery, turn.size_bytes
+                delivery()
 
     def end(self, publication: Publication, reply: Reply | None) -> None:
         """End a publication's turn, if it has one; without a reply, it was not accepted after all.
@@ -127,6 +141,7 @@ class PublisherOrder:
             turns.pop(turn, None)
             if not turns:
                 del self._undelivered[key[1]]
+                self._latest.pop(key[1], None)
             elif (first := next(iter(turns))).delivery is not None:
                 self._due.append(first)
 

@@ -3,7 +3,7 @@
 Large batches are scheduled immediately or refused as busy (backpressure). Small ones wait in `PublishQueue`
 until a worker has capacity, so coalescing grows with load and adds no delay when idle.
 
-Reading order: `submit`, `place_waiting`, `done`.
+Reading order: `submit`, `place_waiting`, `done`, `_deliver`.
 """
 
 from __future__ import annotations
@@ -11,17 +11,18 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 
-from pubsub_cluster.base.errors import BusyError, PoisonBatchError, PubSubError, StoreError
+from pubsub_cluster.base.errors import BusyError, ClusterError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import Scope, tenant_key
 from pubsub_cluster.coordinator.access.batch_errors import hide_other_owners
 from pubsub_cluster.coordinator.access.quotas import PublishQuotas
 from pubsub_cluster.coordinator.activity.ledger import STEP_MATCHES, Ledger
-from pubsub_cluster.coordinator.events.batches import GROUP_S_MAX, BatchService, plan_of
+from pubsub_cluster.coordinator.events.batches import BatchService, plan_of, replies_of
 from pubsub_cluster.coordinator.events.intake import Intake
 from pubsub_cluster.coordinator.events.open_batch import Answered, OpenBatch
 from pubsub_cluster.coordinator.events.poison_batches import save_poison_batch
@@ -29,21 +30,24 @@ from pubsub_cluster.coordinator.events.publish_queue import Publication, Publish
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.coordinator.steps import Steps, guarded
-from pubsub_cluster.coordinator.tenant_lines import TenantLines
+from pubsub_cluster.coordinator.steps import Condition, Steps, guarded
 from pubsub_cluster.coordinator.transport.frontend import Frontend
-from pubsub_cluster.coordinator.transport.reply_cache import Reply, ReplyCache, Waiting, defect
+from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.protocol.messages import PublishRequest
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.workers.messages import OneEvent, Sharing, Source
 
 SHARED_SCAN_BYTES_MIN = 32 << 10  # below this, waiting for another shard takes longer than scanning
+COUNTED_MATCHES_MAX = 1 << 20  # even counting more takes steps
 SHARED_S = 5.0  # how long the cluster counts as shared after the publisher has changed
 IN_USE_S = 0.01  # how long the cluster counts as busy after a publication
 QUIET_S = 600.0  # after so long without a publication, nothing is prepared for the next
+_End = Callable[[Reply | PubSubError], None]
+
 log = logging.getLogger("pubsub_cluster.coordinator")
 
 
@@ -55,6 +59,7 @@ class PublishHandler:
     frontend: Frontend
     reply_cache: ReplyCache
     batches: BatchService
+    runner: Runner
     scheduler: Scheduler
     registry: Registry
     retained: RetainedService
@@ -69,7 +74,9 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
-        self.lines = TenantLines(self.is_in_use)
+        self.failed_count = 0  # through the cluster's own fault
+        self._unanswered: dict[Key, Publication] = {}
+        self._unsent: list[tuple[bytes, str, Reply]] = []
         self._order = PublisherOrder(lambda key: self.reply_cache.has_succeeded(key))
         self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
         self._accepted_s = self._shared_until_s = -math.inf
@@ -78,9 +85,20 @@ class PublishHandler:
     @property
     def idle(self) -> bool:
         """True when every accepted publication is answered."""
-        return not (
-            self.batches.open or len(self.publish_queue) or self._awaiting_commit or self.lines or self._order
-        )
+        return not self._unanswered
+
+    def accepted_are_answered(self, tenant: str | None) -> Condition:
+        """Return the condition that the publications accepted so far, of one tenant or all, have ended."""
+        unanswered = self._unanswered
+        left = [(key, one.received_s) for key, one in unanswered.items() if tenant in (None, one.tenant)]
+
+        def have_ended() -> bool:
+            # A retry has the same key, but is matched against the present rules.
+            while left and ((one := unanswered.get(left[-1][0])) is None or one.received_s != left[-1][1]):
+                left.pop()
+            return not left
+
+        return have_ended
 
     def queue_depths(self) -> dict[str, int]:
         """Return how many publications wait for a worker, and for the commit of durable notifications."""
@@ -95,9 +113,9 @@ class PublishHandler:
         return now_s - self._accepted_s < QUIET_S
 
     def has_long_work(self, tenant: str) -> bool:
-        """Return whether a batch of this tenant is taking longer so that others need not wait."""
+        """Return whether a request of this tenant is taking longer so that others need not wait."""
         parked = (self.batches.open[number].group[0].tenant for number in self.scheduler.slow_batches)
-        return tenant in self.lines or tenant in parked
+        return tenant in self.runner.tenants() or tenant in parked
 
     def submit(self, identity: bytes, request: PublishRequest, now_s: float, scope: Scope) -> Reply | None:
         """Accept a request; return a finished retry's cached reply, or None if the reply comes later.
@@ -120,7 +138,8 @@ class PublishHandler:
             if reply_cache.was_answered(key):  # its events were delivered and retained then
                 publication.is_repeat, publication.valid_until = True, None
                 self._order.repeated(key, request.header.after)
-            self.lines.check_room(tenant)
+            if self.runner:
+                self.runner.check_room(Line("delivery", tenant))
             self.quotas.check(tenant, publication.form.event_count, now_s)
             if publication.valid_until is not None:
                 self.retained.admit()
@@ -130,12 +149,17 @@ class PublishHandler:
             if publication.small:
                 self.publish_queue.add(publication)
             else:
+                # Its publisher's small batches count before it, so they must not see newer rules.
+                while publication in self._order and self.publish_queue.has(key[1]):
+                    self.batches.check_turn(key[1])
+                    self._place_or_refuse(self.publish_queue.take_own(key[1]), now_s, key[1])
                 self.batches.check_turn(key[1])
                 self._place([publication], now_s, key[1])
         except Exception:
             reply_cache.finish(key, Reply({}), keep=False)  # not in progress any more
             self._order.end(publication, None)
             raise
+        self._unanswered[key] = publication
         self.ledger.accepted += 1
         if request.header.unopened is not None:
             self.ledger.unopened.add(tenant, request.header.unopened, now_s)
@@ -154,17 +178,18 @@ class PublishHandler:
                 group = waiting.take()
             if not group:
                 break
-            try:
-                self._place(group, now_s)
-            except PubSubError as error:
-                self._answer([(publication, Reply({}, error=error)) for publication in group])
-            except Exception as error:
-                reply = defect("the batch could not be scheduled", error)
-                self._answer([(publication, reply) for publication in group])
-        if self._order:
-            end_s = time.monotonic() + GROUP_S_MAX
-            for due in self._order.take_due():
-                (self.lines.start if time.monotonic() < end_s else self.lines.add)(*due)
+            self._place_or_refuse(group, now_s)
+        self._order.start_due()
+        self.send_replies()
+
+    def _place_or_refuse(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
+        try:
+            self._place(group, now_s, line)
+        except PubSubError as error:
+            self._answer([(publication, Reply({}, error=error)) for publication in group])
+        except Exception as error:
+            reply = defect("the batch could not be scheduled", error)
+            self._answer([(publication, reply) for publication in group])
 
     def _place(self, group: list[Publication], now_s: float, line: str | None = None) -> None:
         scheduler, batches, first = self.scheduler, self.batches, group[0]
@@ -206,88 +231,91 @@ class PublishHandler:
         """Finish a matched batch: notify, reply, then release or sample its chunk."""
         batch = self.batches.open.pop(batch_no)
         batch.result = result
-        answered, later = self.batches.answer(batch, self._waiting_tenants(batch))
-        if later:
-            if batch.group[0] in self._order:  # most such batches wait, and bulk loads must still yield
-                now_s = time.monotonic()
-                self.report_latency(now_s - batch.group[0].received_s, now_s)
-            self._put_in_lines(batch_no, batch, answered, later)
-            return
-        now_s = self._answer(answered)
+        try:
+            answered = replies_of(batch)
+        except Exception as error:
+            log.exception("batch %s could not be answered", batch.group[0].key)
+            failure = defect("the batch could not be answered", error)
+            answered = [(publication, failure) for publication in batch.group]
         if batch.group[0].is_dry_run:
+            self._answer(answered)
             self.retained.closed(batch_no)
             self.batches.release(batch)
             return
-        self.report_latency(now_s - batch.group[0].received_s, now_s)
-        self._record(batch_no, batch, answered, now_s)
-        self.release_chunk(batch, now_s)
+        if self.batches.has_audience or batch.match_count > COUNTED_MATCHES_MAX:
+            batch.undelivered_count = len(answered)
+            for at, span in enumerate(batch.spans()):
+                self._start_delivery(
+                    batch, *answered[at], span, partial(self._end, batch_no, batch, answered, at)
+                )
+        else:
+            self._answer(answered)
+            self._record(batch_no, batch, answered)
+        self.send_replies()
+        now_s = time.monotonic()
+        if not batch.undelivered_count or batch.group[-1] in self._order:  # a storm's delay is its own
+            self.report_latency(now_s - batch.group[0].received_s, now_s)
+        self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
 
-    def _waiting_tenants(self, batch: OpenBatch) -> Container[str]:
-        """Return the tenants whose publications in a batch cannot all be delivered at once."""
-        lines, order = self.lines, self._order
-        if not order:
-            return lines
-        return {
-            one.tenant
-            for one in batch.group
-            if one.tenant in lines or order.is_behind(one) or order.refusal(one)
-        }
+    def _start_delivery(
+        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int], end: _End
+    ) -> None:
+        """Put a publication in its tenant's line, once its publisher's earlier ones have been delivered."""
+        if publication.is_repeat or reply.error is not None:
+            end(reply)
+            return
+        line = Line("delivery", publication.tenant)
+        size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
+        start = partial(
+            self.runner.start, line, self._deliver(batch, publication, reply, span, end), size_bytes, end
+        )
+        try:
+            self.runner.check_room(line)
+            if self._order.is_behind(publication):
+                self._order.hold(publication, start, size_bytes)
+                return
+        except BusyError as error:
+            end(error)
+            return
+        start()
 
-    def _record(self, batch_no: int, batch: OpenBatch, answered: Answered, now_s: float) -> None:
+    def _deliver(
+        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int], end: _End
+    ) -> Steps[None]:
+        """Count, store, notify and reply. A small publication takes one step, and `kept` sends its reply."""
+        if batch.match_count > STEP_MATCHES and not batch.is_counted:
+            yield from self.ledger.count_in_steps(batch)
+        steps = self.batches.notify(batch, publication, span)
+        if publication in self._order:
+            self._order.begin(publication, batch.version)
+            # The commit of the one before may still fail.
+            steps = guarded(steps, partial(self._order.refusal, publication))
+        record = yield from steps
+        end(msgspec.structs.replace(reply, waits_for=record) if record else reply)
+
+    def _end(
+        self, batch_no: int, batch: OpenBatch, answered: Answered, at: int, outcome: Reply | PubSubError
+    ) -> None:
+        publication = batch.group[at]
+        answered[at] = publication, outcome if isinstance(outcome, Reply) else _refusal(publication, outcome)
+        self._answer([answered[at]])
+        batch.undelivered_count -= 1
+        if not batch.undelivered_count:
+            self._record(batch_no, batch, answered)
+
+    def _record(self, batch_no: int, batch: OpenBatch, answered: Answered) -> None:
+        self.send_replies()  # first: the ledger may take a while
         if self.retained.active:
             good = [publication for publication, reply in answered if reply.error is None]
             self.retained.done(batch_no, (batch.version, batch.now_us), good)
-        self.ledger.add(batch, answered, now_s)
-
-    def _put_in_lines(self, batch_no: int, batch: OpenBatch, answered: Answered, later: list[int]) -> None:
-        """Answer a batch of which some publications are delivered in later turns."""
-        spans, left = list(batch.spans()), set[int]()
-
-        def deliver(at: int) -> Steps[None]:
-            publication, reply = answered[at]
-            try:
-                if at == later[0] and batch.match_count > STEP_MATCHES:
-                    yield from self.ledger.count_in_steps(batch)
-                if (refusal := self._order.refusal(publication)) is not None:
-                    reply = Reply({}, error=refusal)
-                else:  # the commit of the one before may still fail
-                    steps = self.batches.notify_in_steps(batch, publication, reply, spans[at])
-                    reply = yield from guarded(steps, lambda: self._order.refusal(publication))
-            except Exception as error:
-                log.exception("batch %s could not be answered", publication.key)
-                reply = defect("the batch could not be answered", error)
-            answered[at] = publication, reply
-            now_s = self._answer([answered[at]])
-            left.remove(at)
-            if not left:
-                self._record(batch_no, batch, answered, now_s)
-
-        for at in later:
-            publication = batch.group[at]
-            size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
-            try:
-                self.lines.check_room(publication.tenant)
-                if publication in self._order:
-                    self._order.hold(publication, deliver(at), size_bytes)
-                else:
-                    self.lines.add(publication.tenant, deliver(at), size_bytes)
-            except BusyError as error:
-                answered[at] = publication, Reply({}, error=error)
-            else:
-                left.add(at)
-        now_s = self._answer([one for at, one in enumerate(answered) if at not in left])
-        if not left:
-            self._record(batch_no, batch, answered, now_s)
-        self.release_chunk(batch, now_s)  # other tenants need it
+        self.ledger.add(batch, answered, time.monotonic())
 
     def refused(self, batch_no: int, error: PubSubError) -> None:
         """Send the publisher an error, and save the batch if it is poison."""
         (publication,) = self._close(batch_no)  # a group is divided, never refused
         if isinstance(error, PoisonBatchError):
             save_poison_batch(self.resources, batch_no, publication)
-        if publication.owner is not None:
-            hide_other_owners(error, publication.owner)
-        self._answer([(publication, Reply({}, error=error))])
+        self._answer([(publication, _refusal(publication, error))])
 
     def divided(self, batch_no: int) -> None:
         """Retry the members of a failed group individually."""
@@ -307,10 +335,9 @@ class PublishHandler:
         reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)
         self._answer([(publication, reply)])
 
-    def _answer(self, answered: Answered) -> float:
-        """Cache and send the replies that wait for no commit; return the time."""
+    def _answer(self, answered: Answered) -> None:
+        """Cache the replies that wait for no commit, and leave them for `send_replies`."""
         ledger, now_s = self.ledger, time.monotonic()
-        answers: list[tuple[bytes, str, Reply]] = []
         has_turns = bool(self._order)
         for publication, reply in answered:
             if has_turns:
@@ -322,11 +349,25 @@ class PublishHandler:
             if reply.error is not None:
                 ledger.refused += 1
                 ledger.refusals.add("batches", reply.error.code, reply.error.condition)
-                keep = not isinstance(reply.error, BusyError | StoreError)
+                self.failed_count += type(reply.error) is ClusterError
+                # A retry may cure any other error. This one would only kill more workers.
+                keep = isinstance(reply.error, PoisonBatchError)
                 if "after" in reply.error.fields:  # refused for another's fault, and soon sent again
                     self.quotas.refund(publication.tenant, publication.form.event_count)
             ledger.latencies_s.append(now_s - publication.received_s)
             identity, request = self.reply_cache.finish(publication.key, reply, keep)
-            answers.append((identity, request, reply))
-        self.frontend.send_all(answers)
-        return now_s
+            del self._unanswered[publication.key]
+            self._unsent.append((identity, request, reply))
+
+    def send_replies(self) -> None:
+        """Send the replies that are ready, after their notifications. A connection's share a message."""
+        if self._unsent:
+            unsent, self._unsent = self._unsent, []
+            self.batches.flush()
+            self.frontend.send_all(unsent)
+
+
+def _refusal(publication: Publication, error: PubSubError) -> Reply:
+    if publication.owner is not None:
+        hide_other_owners(error, publication.owner)
+    return Reply({}, error=error)

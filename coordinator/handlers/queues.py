@@ -23,7 +23,6 @@ from pubsub_cluster.base.errors import (
     PreconditionError,
     PubSubError,
     StoreError,
-    UnknownQueueError,
 )
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.tenants import Scope, check_label, qualified
@@ -31,11 +30,19 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
-from pubsub_cluster.coordinator.delivery.durable.queues import NO_SECRET, Definition, LastCommand, Queue
+from pubsub_cluster.coordinator.delivery.durable.queues import (
+    NO_SECRET,
+    Definition,
+    LastCommand,
+    Queue,
+    unknown_queue,
+)
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.service import DurableService, line_of
 from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
+from pubsub_cluster.coordinator.runner import Line
+from pubsub_cluster.coordinator.steps import Steps, guarded
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.names import check_name
@@ -56,6 +63,7 @@ from pubsub_cluster.protocol.replies import QueueReply
 from pubsub_cluster.system.log_setup import event
 
 LISTED_MAX = 500
+TASK_SIZE_BYTES = 124 << 10  # what a request counts as while it waits, so that a tenant may have 256
 PREVIOUS_SECRET_S = 86_400.0
 log = logging.getLogger("pubsub_cluster.coordinator")
 Respond = Callable[[dict[str, Any], StoreError | None], None]
@@ -91,7 +99,10 @@ class QueueHandler:
                 self.reply(identity, first.frames(message.request))
                 return None
         if action in SEARCHES:
-            self._search(identity, message, self.find(asked.name, scope), action, page, digest, now_s)
+            queue = self.find(asked.name, scope)
+            self._start(
+                identity, message, queue, self._search(identity, message, queue, action, page, digest)
+            )
             return None
         result: dict[str, Any] | None = None
         match action:
@@ -105,12 +116,15 @@ class QueueHandler:
             case "list":
                 result = self._list(scope, page.after, now_s)
             case "dead":
-                consumers.dead_letters(self.find(asked.name, scope), identity, message.request, page)
+                queue = self.find(asked.name, scope)
+                self._start(
+                    identity, message, queue, consumers.dead_letters(queue, identity, message.request, page)
+                )
             case "replay" | "purge":
                 leases = consumers.of(queue := self.find(asked.name, scope)).leases
-                count = (leases.replay if action == "replay" else leases.purge)(page.sequences)
-                self._wake(queue)
-                self._answer_when_stored(identity, message, Command(digest, {"count": count}))
+                change = (leases.replay if action == "replay" else leases.purge)(page.sequences)
+                steps = self._change_dead(identity, message, queue, change, digest)
+                self._start(identity, message, queue, steps, line_of(queue))
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
@@ -126,7 +140,7 @@ class QueueHandler:
         name = check_label(given, "queue")
         queue = self.durable.outbox.queues.named(scope.tenant, name)
         if queue is None or not queue.is_open:
-            raise _unknown(name)
+            raise unknown_queue(name)
         if not _is_visible(queue, scope):
             raise ForbiddenError(
                 f"the queue `{name}` serves other owners", limit=scope.owner, remedy="Choose another name."
@@ -147,6 +161,15 @@ class QueueHandler:
         following = page[-1].number if len(page) == LISTED_MAX else None
         return {"queues": [describe(self.durable, one, now_s) for one in page], "next": following}
 
+    def _start(
+        self, identity: bytes, message: Message, queue: Queue, steps: Steps[None], line: Line | None = None
+    ) -> None:
+        """Run a request in steps, by default in a line of its own; raises `BusyError`."""
+        runner, line = self.durable.runner, line or Line("queue", queue.tenant, object())
+        runner.check_room(line)
+        steps = guarded(steps, partial(self.durable.outbox.queues.error_if_deleted, queue))
+        runner.start(line, steps, TASK_SIZE_BYTES, partial(self._respond, identity, message, {}))
+
     def _search(
         self,
         identity: bytes,
@@ -155,28 +178,33 @@ class QueueHandler:
         action: SearchAction,
         options: Waiting,
         digest: str,
-        now_s: float,
-    ) -> None:
+    ) -> Steps[None]:
         """List, skip or discard waiting notifications. A change is answered once it is stored."""
-        durable, respond = self.durable, partial(self._respond, identity, message)
-
-        def done(search: Search, error: StoreError | None) -> None:
-            if queue not in durable.outbox.queues:
-                respond({}, _unknown(queue.name))
-                return
-            if search.count:
-                self._wake(queue)
-            if error is not None:
-                respond({}, error)
-            elif action == "waiting":
-                durable.consumers.list_waiting(queue, identity, message.request, search)
-            else:
-                result = {"count": search.count, "next": search.next, "through": search.through}
-                self._answer_when_stored(identity, message, Command(digest, result))
-
+        durable, only_asks_end = self.durable, action == "skip" and not options.sequences
+        if options.through is None and (action == "discard" or only_asks_end):
+            yield durable.accepted_are_answered(queue.tenant)  # or they would refill what is discarded
         if action == "discard" and queue.filters:  # the owner may have left
             durable.sweeper.request()
-        durable.searches.start(durable.consumers.of(queue).leases, action, options, done, now_s)
+        search = Search(durable.consumers.of(queue).leases, durable.cache, action, options)
+        try:
+            yield from search.run()
+        finally:
+            if search.count and queue in durable.outbox.queues:
+                self._wake(queue)
+        result = {"count": search.count, "next": search.next, "through": search.through}
+        if action == "waiting":
+            durable.consumers.list_waiting(queue, identity, message.request, search)
+        elif only_asks_end:
+            self._respond(identity, message, result, None)
+        else:
+            self._answer_when_stored(identity, message, Command(digest, result))
+
+    def _change_dead(
+        self, identity: bytes, message: Message, queue: Queue, change: Steps[int], digest: str
+    ) -> Steps[None]:
+        count = yield from change
+        self._wake(queue)
+        self._answer_when_stored(identity, message, Command(digest, {"count": count}))
 
     def _wake(self, queue: Queue) -> None:
         self.durable.consumers.wake(queue)
@@ -334,8 +362,6 @@ class QueueHandler:
             consumed, now = self.durable.consumers.of(queue), definition.settings
             timing = attrgetter("digest_s", "digest_at", "time_zone", "webhook")
             has_new_timing = timing(now) != timing(before.settings)
-            if action == "resume" or has_new_timing:
-                consumed.leases.end_delays(time.monotonic())
             if definition.sole_owner != before.sole_owner:  # their rights must be checked again
                 self.durable.consumers.fail_waiters(consumed, _being_changed())
             if action == "suspend" and definition.suspended is not None:
@@ -343,7 +369,11 @@ class QueueHandler:
                 extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
                 log.warning("the queue %s is suspended: %s", queue.name, definition.suspended, extra=extra)
             result = self._changed(queue, before.secret)
-            respond(result | {"created": False} if action == "put" else result, None)
+            answer = partial(respond, result | {"created": False} if action == "put" else result, None)
+            if action == "resume" or has_new_timing:
+                self.durable.reschedule(queue, ends_delays=True, done=answer)
+            else:
+                answer()
 
         self.durable.redefine(queue, definition, done)
 
@@ -357,7 +387,6 @@ class QueueHandler:
     def _delete(self, queue: Queue, digest: str, respond: Respond) -> None:
         def done(error: StoreError | None) -> None:
             if error is None:
-                self.durable.consumers.remove(queue, _unknown(queue.name))
                 self.feed.touch(queue)
             respond({"deleted": True}, error)
 
@@ -403,9 +432,3 @@ def _changed_by_another(name: str) -> PreconditionError:
 
 def _being_changed() -> BusyError:
     return BusyError("the queue is being changed", remedy="Retry.", retry_after_s=0.02)
-
-
-def _unknown(name: str) -> UnknownQueueError:
-    return UnknownQueueError(
-        "no queue has this name", seen=name, remedy="Create it first, or see `pubsub-cluster queue list`."
-    )

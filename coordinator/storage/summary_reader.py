@@ -6,18 +6,20 @@ That is done once, in slices, right after a start. A row that is needed before i
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import compress, islice
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.files.change_groups import Change, column_of
 
 SLICE_CHANGES = 1_000
+PAUSE_S = 0.1
 
 
 class SummaryReader:
@@ -25,26 +27,16 @@ class SummaryReader:
 
     def __init__(self, registry: Registry, store: ChangeLog) -> None:
         self._registry, self._store = registry, store
-        self._unread = range(0)  # versions
         registry.summaries()
 
-    def start(self, snapshot_version: int) -> None:
-        """Have `work` read the changes up to a version."""
-        self._unread = range(1, snapshot_version + 1)
-
-    @property
-    def busy(self) -> bool:
-        """Whether `work` has something to do."""
-        return bool(self._unread)
-
-    def work(self) -> None:
-        """Read the next slice, if there is one."""
-        if self._unread:
-            following = self._unread.stop
-            with contextlib.suppress(StoreError):  # the background check reports damage
-                changes, following = self._store.changes_from(self._unread.start, SLICE_CHANGES)
+    def read_all(self, snapshot_version: int, is_urgent: Callable[[], bool]) -> Steps[None]:
+        """Read the changes up to a version."""
+        following = 1
+        with contextlib.suppress(StoreError):  # the background check reports damage
+            while following <= snapshot_version:
+                yield None if is_urgent() else PAUSE_S
+                changes, following = self._store.changes_from(following, SLICE_CHANGES)
                 self._take(changes, {})
-            self._unread = range(following, self._unread.stop)
 
     def read(self, rows: I4, skip_damaged: bool = False) -> None:
         """Read some rows, and the live ones that are stored beside them; raises `StoreError`."""

@@ -3,85 +3,132 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
-from typing import Any
+import logging
+from collections.abc import Iterator, Sequence
+from itertools import compress
+from typing import NamedTuple
 
-import msgspec
 import numpy as np
 
-from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
+from pubsub_cluster.coordinator.delivery.durable.retest import StoredMatch
+from pubsub_cluster.coordinator.events.clear_when import TASK_EVENTS, TASK_SIZE_BYTES, ClearWhenService
 from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
-from pubsub_cluster.language.documents import decode_json
-from pubsub_cluster.protocol.batch.decode import exact_values
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
-from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
-TESTS_KEPT = 64
-STEP_TESTS = 16
+STEP_MATCHES = 2_048
+EXPRESSION_WEIGHT = 16  # parsing a byte of an expression takes longer than reading a byte of an event
+DEADLINES_MAX = 2  # for one receive, so that one slow rule leaves time for the others
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class _Test(NamedTuple):
+    match: StoredMatch
+    expression: bytes
 
 
 class RuleFacts:
-    """Checks stored matches against the present subscriptions."""
+    """Checks stored matches against the present subscriptions. Only workers evaluate an expression."""
 
-    def __init__(self, resources: Resources, registry: Registry, texts: RuleTextCache) -> None:
-        self._resources, self._registry, self._texts = resources, registry, texts
-        self._schema = registry.schema
-        self._tests: dict[bytes, Callable[[Any], bool]] = {}  # of edited subscriptions, by expression
+    def __init__(
+        self, resources: Resources, registry: Registry, texts: RuleTextCache, workers: ClearWhenService
+    ) -> None:
+        self._resources, self._registry, self._texts, self._workers = resources, registry, texts, workers
+        self._testing: set[str] = set()  # tenants; each may keep one fork of a worker busy
 
-    def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
-        """Return stored notifications without the subscriptions that are gone, or edited and not matching.
+    def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
+        """Return the matches whose subscriptions are gone, or edited and not matching.
 
-        Testing is slow, so after an edit it may return only the first few; call it again for the others.
+        One that cannot be tested is not among them: a stale notification is better than a missing one.
         """
-        registry = self._registry
-        places = np.array(registry.rows_of([qualified(tenant, one) for row in rows for one in row.ids]))
-        handles = np.array([handle for row in rows for handle in row.handles], np.uint64)
-        is_kept = (places >= 0) & (registry.catalogue.columns.handle[places] == handles)
-        live = np.flatnonzero(is_kept)
-        edited = live[registry.row_versions.versions_of(places[live]) > block.version]
-        if len(edited) and block.cleared:  # the events of clearings never matched
-            edited = edited[np.array([not block.is_cleared(row) for row in rows for _ in row.ids])[edited]]
-        if len(edited) > STEP_TESTS:
-            ends = np.cumsum([len(row.ids) for row in rows])
-            rows = rows[: ends.searchsorted(edited[STEP_TESTS - 1], "right") + 1]
-            edited = edited[edited < ends[len(rows) - 1]]
-        if len(edited):
-            events = [block.events[row.event_index] for row in rows for _ in row.ids]
-            with contextlib.suppress(PubSubError):  # a stale notification is better than a missing one
-                texts = filter(None, self._texts.of(self._resources.catalogue_reader, places[edited]))
-                for at, (_, expression) in zip(edited.tolist(), texts, strict=True):
-                    is_kept[at] = _TAGGED_INFINITY in events[at] or self._holds(expression or b"", events[at])
-        if is_kept.all():
-            return list(rows)
-        flags, result = iter(is_kept.tolist()), []
-        for row in rows:
-            own = [at for at in range(len(row.ids)) if next(flags)]
-            handles_left, ids = tuple(row.handles[at] for at in own), tuple(row.ids[at] for at in own)
-            result.append(msgspec.structs.replace(row, handles=handles_left, ids=ids))
-        return result
+        stale, tests = list[StoredMatch](), list[_Test]()
+        for first in range(0, len(matches), STEP_MATCHES):
+            if first:
+                yield None
+            some = matches[first : first + STEP_MATCHES]
+            rows, is_gone, is_edited = self._look_up(tenant, some)
+            stale += compress(some, is_gone.tolist())
+            if is_edited.any():
+                with contextlib.suppress(PubSubError):
+                    tests += yield from self._tests_of(compress(some, is_edited.tolist()), rows[is_edited])
+        if tests:
+            yield lambda: tenant not in self._testing
+            self._testing.add(tenant)
+            try:
+                stale += yield from self._failing(tenant, tests)
+            finally:
+                self._testing.remove(tenant)
+        return stale
 
-    def _holds(self, expression: bytes, event: bytes) -> bool:
-        schema, limits = self._registry.schema, self._registry.limits
-        header, buffers, _ = payload_from_documents("json", [event])
-        (values,) = exact_values(header, buffers, [0], schema, limits)
-        if schema is not self._schema or len(self._tests) >= TESTS_KEPT:
-            self._schema, self._tests = schema, {}
-        if expression not in self._tests:
-            from pubsub_cluster.language.reference.naive import compile_expression  # slow to import
-            from pubsub_cluster.language.syntax.json_form import expression_from_any
+    def _look_up(self, tenant: str, matches: Sequence[StoredMatch]) -> tuple[I4, Mask, Mask]:
+        """Return the present row of each subscription, which are gone, and which have been edited."""
+        registry, (ids, handles, versions, *_) = self._registry, zip(*matches, strict=True)
+        rows = np.array(registry.rows_of([qualified(tenant, one) for one in ids]), np.int32)
+        is_live = (rows >= 0) & (registry.catalogue.columns.handle[rows] == np.array(handles, np.uint64))
+        is_edited = is_live.copy()
+        is_edited[is_live] = registry.row_versions.versions_of(rows[is_live]) > np.array(versions)[is_live]
+        return rows, ~is_live, is_edited
 
-            tree = expression_from_any(decode_json(expression), limits, schema)
-            self._tests[expression] = compile_expression(tree, schema)
-        return self._tests[expression](values)
+    def _tests_of(self, matches: Iterator[StoredMatch], rows: I4) -> Steps[list[_Test]]:
+        tests, version = [], self._registry.version
+        for texts in self._texts.of(self._resources.catalogue_reader, rows):
+            if texts is None:
+                yield None
+            elif _TAGGED_INFINITY not in (match := next(matches)).event:
+                tests.append(_Test(match._replace(version=version), texts[1] or b""))
+        return tests
+
+    def _failing(self, tenant: str, tests: list[_Test]) -> Steps[list[StoredMatch]]:
+        """Return the matches whose events do not satisfy their expressions."""
+        workers, failing, slow = self._workers, list[StoredMatch](), set[bytes]()
+        left_s = DEADLINES_MAX * workers.deadline_s
+        for some in slices_of(tests, _weight, TASK_EVENTS, TASK_SIZE_BYTES):
+            while left_s > 0 and (some := [one for one in some if one.expression not in slow]):
+                task = _task_of(some)
+                try:
+                    answers = yield from workers.run(task, tenant, 0)
+                except PubSubError as error:
+                    log.warning(
+                        "a digest in the tenant %s keeps matches from before an edit: %s", tenant, error.code
+                    )
+                    if (number := error.fields.get(CONDITION_FIELD)) is None:
+                        break
+                    slow.add(task.conditions[number])
+                    left_s -= workers.deadline_s
+                    continue
+                left_s -= answers.item(-2) / 1e6
+                matches = [one.match for one in some]
+                _, is_gone, is_edited_again = self._look_up(tenant, matches)
+                failing += compress(matches, (is_gone | ((answers[:-2] < 0) & ~is_edited_again)).tolist())
+                break
+        return failing
 
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events."""
         header, buffers, _ = payload_from_documents("json", list(events))
         return event_keys(header, buffers, (), key)
+
+
+def _weight(test: _Test) -> int:
+    return len(test.match.event) + EXPRESSION_WEIGHT * len(test.expression)
+
+
+def _task_of(tests: Sequence[_Test]) -> ClearTests:
+    events, expressions = dict[bytes, int](), dict[bytes, int]()
+    start = [events.setdefault(one.match.event, len(events)) for one in tests]
+    numbers = [expressions.setdefault(one.expression, len(expressions)) for one in tests]
+    header, buffers, _ = payload_from_documents("json", list(events))
+    return ClearTests(
+        header, list(map(bytes, buffers)), list(expressions), numbers, start, [at + 1 for at in start]
+    )

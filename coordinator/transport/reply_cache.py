@@ -105,10 +105,15 @@ class Reply(msgspec.Struct, frozen=True):
         return size_bytes
 
 
+def defect_error(condition: str, error: Exception) -> ClusterError:
+    """Return what a client is told of an internal failure."""
+    remedy = "This is a bug; please report it with the coordinator's log."
+    return ClusterError(condition, seen=repr(error), remedy=remedy)
+
+
 def defect(condition: str, error: Exception) -> Reply:
     """Return the error reply for an internal failure."""
-    remedy = "This is a bug; please report it with the coordinator's log."
-    return Reply({}, error=ClusterError(condition, seen=repr(error), remedy=remedy))
+    return Reply({}, error=defect_error(condition, error))
 
 
 def change_reply(results: list[dict[str, Any]], version: int) -> Reply:

@@ -12,16 +12,17 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import math
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.coordinator.scheduling.instructions import Instruction
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
-from pubsub_cluster.coordinator.throttle import Throttle
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.copy import Renumbered
@@ -33,9 +34,8 @@ from pubsub_cluster.system.fault_points import fault_point
 from pubsub_cluster.system.memory import release_memory
 from pubsub_cluster.tuner import messages as wire
 
-WORK_S, TIDY_UP_S = 0.0025, 0.001  # per event-loop iteration
-FIRST_SHARE, SHARE = 1 / 3, 2 / 3  # CPU fractions; catching up must outpace a bulk load
-TIDY_UP_SHARE = 0.1  # clean-up is not urgent
+LINE = Line("compaction")
+TIDY_UP_PAUSE_S = 0.004  # between steps, while publishers are active: clean-up is not urgent
 INDEX_BUCKETS = 1_024  # renumbered in one go: less than half a millisecond
 RELEASE_AFTER_S = 1.0  # by then, batches and statistics have usually let go of the old epoch
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -48,12 +48,14 @@ class CatalogueCompactor:
     ----------
     registry : Registry
     scheduler : Scheduler
+    runner : Runner
+    carry_out : callable
     moved : callable
         Called after `registry.catalogue` is replaced.
     failed : callable
         Called with an abandoned build and its error.
     is_in_use : callable
-        Reports whether publishers are active; see `Throttle`.
+        Reports whether publishers are active.
 
     Attributes
     ----------
@@ -67,6 +69,8 @@ class CatalogueCompactor:
         self,
         registry: Registry,
         scheduler: Scheduler,
+        runner: Runner,
+        carry_out: CarryOut,
         moved: Callable[[], None],
         failed: Callable[[wire.BuildFailed], None],
         is_in_use: Callable[[float], bool],
@@ -79,9 +83,7 @@ class CatalogueCompactor:
         self._move: CatalogueCutover | None = None
         self._leftovers = registry.staging.leftovers
         self._is_renumbering = False
-        self._throttle = Throttle(FIRST_SHARE, SHARE, is_in_use)
-        self._tidy_up_throttle = Throttle(TIDY_UP_SHARE, TIDY_UP_SHARE, is_in_use)
-        self._is_level = False  # the copy had caught up at the last check
+        self._runner, self._carry_out, self._is_in_use = runner, carry_out, is_in_use
         self.moves = 0
         self.last: dict[str, Any] = {}
 
@@ -95,7 +97,7 @@ class CatalogueCompactor:
             return self._give_up(error)
         finally:
             unlink_segment(built.moved_segment)
-        self._is_level = False
+        self._runner.start(LINE._replace(name=built.generation), self._cut_over(self._move))
         return []
 
     def refused(self, error: PubSubError) -> list[Instruction]:
@@ -104,47 +106,40 @@ class CatalogueCompactor:
 
     @property
     def busy(self) -> bool:
-        """Whether there is work that can run now."""
-        if self._move is not None:
-            return not self._is_level
-        return bool(self._leftovers) or self._is_renumbering
-
-    def wait_s(self, now_s: float) -> float:
-        """Return the seconds until the next slice is due."""
-        return self._active_throttle.rest_s(now_s) if self.busy else math.inf
+        """Whether a cutover or its clean-up is in progress."""
+        return self._move is not None or self._is_untidy
 
     @property
-    def _active_throttle(self) -> Throttle:
-        return self._tidy_up_throttle if self._move is None else self._throttle
+    def _is_untidy(self) -> bool:
+        return bool(self._leftovers) or self._is_renumbering
 
-    def work(self) -> list[Instruction]:
-        """Run one slice if due; return the resulting instructions."""
-        throttle = self._active_throttle
-        if (self._move is None and not self.busy) or throttle.rest_s(time.monotonic()):
-            return []
-        throttle.begin()
-        instructions = self._go_on(time.monotonic())
-        throttle.end()
-        return instructions
+    def tidy_up(self) -> None:
+        """Begin to free the objects of an old epoch and of large sets, if there are any."""
+        if self._is_untidy and LINE not in self._runner:
+            self._runner.start(LINE, self._tidy_up())
 
-    def _go_on(self, begin_s: float) -> list[Instruction]:
-        if self._move is None:
-            while self.busy and time.monotonic() - begin_s < TIDY_UP_S:
-                self._tidy_up()
-            if not self.busy:
-                release_memory()
-            return []
+    def _cut_over(self, move: CatalogueCutover) -> Steps[None]:
+        instructions = []
         try:
-            while self._move.step():
-                if time.monotonic() - begin_s > WORK_S:
-                    self._is_level = False
-                    return []
-            self._registry.ready_move(self._move)
-            self._is_level = True
-            is_ready = self._scheduler.is_mapped and not self._registry.is_holding
-            return self._finish(self._move) if is_ready else []
+            while self._move is move:  # until it is finished or given up
+                if move.step():
+                    yield None
+                    continue
+                self._registry.ready_move(move)
+                if self._can_finish():
+                    instructions = self._finish(move)
+                else:
+                    yield partial(self._has_work, move, self._registry.version)
         except Exception as error:
-            return self._give_up(error)
+            instructions = self._give_up(error)
+        self._carry_out(instructions)
+        self.tidy_up()
+
+    def _can_finish(self) -> bool:
+        return self._scheduler.is_mapped and not self._registry.is_holding
+
+    def _has_work(self, move: CatalogueCutover, copied_version: int) -> bool:
+        return self._move is not move or self._registry.version != copied_version or self._can_finish()
 
     @fault_point("epoch.finish")
     def _finish(self, move: CatalogueCutover) -> list[Instruction]:
@@ -167,12 +162,14 @@ class CatalogueCompactor:
         }
         return instructions
 
-    def _tidy_up(self) -> None:
-        """Free the objects of the old epoch and of large sets in slices, to avoid a long pause."""
-        if self._is_renumbering:
-            self._is_renumbering = self._registry.renumber_some(INDEX_BUCKETS)
-        else:
-            free_some(self._leftovers)
+    def _tidy_up(self) -> Steps[None]:
+        while self._is_untidy:
+            if self._is_renumbering:
+                self._is_renumbering = self._registry.renumber_some(INDEX_BUCKETS)
+            else:
+                free_some(self._leftovers)
+            yield TIDY_UP_PAUSE_S if self._is_in_use(time.monotonic()) else None
+        release_memory()
 
     def _give_up(self, error: Exception) -> list[Instruction]:
         assert self._build is not None

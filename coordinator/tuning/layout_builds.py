@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.delivery.multicast.sender import Multicast
 from pubsub_cluster.coordinator.events.open_batch import OpenBatch
 from pubsub_cluster.coordinator.events.publish_queue import joined
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut, Instruction
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.transport.backend import Backend
@@ -58,6 +59,7 @@ class LayoutBuildService:
     self_check: SelfCheck
     groups: GroupManager
     multicast: Multicast
+    runner: Runner
     carry_out: CarryOut
     is_publishing: Callable[[float], bool]  # catalogue compaction is throttled while it returns True
 
@@ -67,7 +69,13 @@ class LayoutBuildService:
         self._complete_until_us = math.inf  # of the active layout
         self._count_expired_at_s = 0.0
         self.epochs = CatalogueCompactor(
-            self.registry, self.scheduler, self._moved, self._failed, self.is_publishing
+            self.registry,
+            self.scheduler,
+            self.runner,
+            self.carry_out,
+            self._moved,
+            self._failed,
+            self.is_publishing,
         )
 
     def sample_or_release(self, batch: OpenBatch, now_s: float) -> None:

@@ -15,9 +15,7 @@ def busy_coordinator():
     parts = coordinator.parts
     for one in (
         parts.changes,
-        parts.building.epochs,
-        parts.publishing.lines,
-        coordinator._router.scans,
+        parts.runner,
         parts.durable,
     ):
         one.wait_s.return_value = 0.0

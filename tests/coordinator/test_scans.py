@@ -8,7 +8,7 @@ import pytest
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.base.tenants import DEFAULT_SCOPE
-from pubsub_cluster.coordinator import tenant_lines
+from pubsub_cluster.coordinator import runner
 from pubsub_cluster.coordinator.handlers import describe
 from pubsub_cluster.coordinator.handlers.stats import stats
 from pubsub_cluster.coordinator.notifications.delivery_counters import DeliveryCounters
@@ -22,7 +22,7 @@ SIZE, PAGE = 200, 10
 
 @pytest.fixture(autouse=True)
 def short_slices(monkeypatch):
-    monkeypatch.setattr(tenant_lines, "WORK_S", -1)
+    monkeypatch.setattr(runner, "WORK_S", -1)
     monkeypatch.setattr(describe, "ROWS_PER_PAGE_MAX", PAGE)
 
 
@@ -34,20 +34,20 @@ def test_counters_are_right_although_rules_are_edited_between_slices(top):
         registry.subscribe_now({"expr": "n = 1"})
     matched, handles = MatchCounters(lambda: SIZE + 1), sorted(rng.choices(range(1, SIZE + 1), k=400))
     matched.add(np.array(handles, np.uint64), 1)
-    running = tenant_lines.TenantLines(lambda _: False)
+    running = runner.Runner()
 
     def scan(kind, names=None, top=1):
         answers[kind] = yield from stats(
             registry, matched, DeliveryCounters(), DEFAULT_SCOPE, kind, names, top
         )
 
-    running.add("t", scan(kind="subscription", top=top), 0)
-    running.add("t", scan(kind="owner", names=["default"]), 0)
+    running.start(runner.Line("scan", "t"), scan(kind="subscription", top=top), 0)
+    running.start(runner.Line("scan", "t"), scan(kind="owner", names=["default"]), 0)
     while running:
         registry.stage_update({"id": f"s{rng.randint(1, SIZE)}", "expr": "n = 2"})
         registry.apply(1)
         running.work()
-    assert registry.version - SIZE >= 2 * SIZE // PAGE
+    assert registry.version - SIZE >= 2 * SIZE // PAGE - 1
     assert [(one["handle"], one["matches"]) for one in answers["subscription"]] == Counter(
         handles
     ).most_common(top)

@@ -6,7 +6,7 @@ from pubsub_cluster.coordinator.steps import guarded
 
 
 @pytest.mark.parametrize(
-    ("errors", "expected"), [([None, None], [1, 2, "done"]), ([KeyError()], [1, 3, 4, "ended"])]
+    ("errors", "expected"), [([None] * 3, [1, 2, "done"]), ([None, KeyError()], [1, 3, 4, "ended"])]
 )
 def test_guarded_work_gets_the_first_error(errors, expected):
     def work():

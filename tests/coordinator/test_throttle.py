@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
-from pubsub_cluster.coordinator import throttle
+from pubsub_cluster.coordinator import runner, throttle
 from pubsub_cluster.coordinator.storage.change_log import Committed
 from pubsub_cluster.coordinator.subscriptions import change_queue
 from pubsub_cluster.coordinator.subscriptions.change_queue import ChangeQueue
@@ -33,9 +33,8 @@ class Clock:
         self.now_s = 100.0
         self.worked_s = 0.0
         known = SimpleNamespace(monotonic=lambda: self.now_s, thread_time=lambda: self.worked_s)
-        for module in (throttle, change_queue):
+        for module in (throttle, change_queue, catalogue_compaction, runner):
             monkeypatch.setattr(module, "time", known)
-        monkeypatch.setattr(catalogue_compaction, "monotonic", lambda: self.now_s)
 
     def goes(self, seconds: float) -> None:
         self.worked_s += seconds
@@ -148,26 +147,23 @@ def test_compaction_uses_a_tenth_of_the_time(monkeypatch: pytest.MonkeyPatch) ->
         staging=SimpleNamespace(leftovers=[]), renumber_some=lambda _buckets: False
     )
     scheduler: Any = SimpleNamespace(is_mapped=False)
-    component = CatalogueCompactor(
-        registry, scheduler, lambda: None, lambda failed: None, lambda now_s: is_in_use[0]
-    )
-    assert component.wait_s(100.0) == float("inf")
-    pool = Pool(range(4 * SLICE_FREED))
-    component._leftovers = [pool]
-    component.work()
-    assert len(pool) == 3 * SLICE_FREED and component.wait_s(clock.now_s) == pytest.approx(0.009)
-    component.work()
+    tasks = runner.Runner()
+    component = CatalogueCompactor(registry, scheduler, tasks, bool, bool, bool, lambda _: is_in_use[0])
+    component.tidy_up()
+    assert not tasks
+    registry.staging.leftovers.append(pool := Pool(range(4 * SLICE_FREED)))
+    component.tidy_up()
+    tasks.work()
     assert len(pool) == 3 * SLICE_FREED, "it is pausing"
-    clock.now_s += 0.01
-    component.work()
-    assert len(pool) == 2 * SLICE_FREED
+    tasks.begin_turn(clock.now_s + 0.01)
+    tasks.work()
+    assert len(pool) == 2 * SLICE_FREED and not given_back
     is_in_use[0] = False
-    component.work()
-    assert len(pool) == SLICE_FREED, "an idle loop needs no pause"
-    assert not given_back
-    while component.busy:
-        component.work()
-    component.work()
+    tasks.begin_turn(clock.now_s + 0.02)
+    tasks.work()
+    assert not pool, "an idle loop needs no pause"
+    while tasks:
+        tasks.work()
     assert given_back == [clock.now_s], "what was freed goes back to the system, once"
 
 

@@ -19,6 +19,7 @@ from pubsub_cluster.shm.catalogue.copy import copy_live_rows
 from pubsub_cluster.shm.catalogue.cutover import Copy
 from pubsub_cluster.shm.catalogue.store import CatalogueStore
 from tests.support.kept_catalogue import change_at_random, new_registry, replayed, snapshot_of
+from tests.support.steps import finished
 
 QUOTAS = SimpleNamespace(quotas={"default": {"bytes": 10**9}, "shop": {"bytes": 10**9}})
 
@@ -61,10 +62,10 @@ def test_the_log_is_read_once(tmp_path, monkeypatch, is_needed_at_once):
     monkeypatch.setattr(cutover, "SLICE_ROWS", 7)
     site = Restarted(tmp_path)
     registry, old_reader = site.registry, site.catalogue
-    site.reader.start(registry.version)
+    reading = site.reader.read_all(registry.version, bool)
     change_at_random(registry, site, 30, 2)
-    while site.reader.busy and not is_needed_at_once:
-        site.reader.work()
+    if not is_needed_at_once:
+        finished(reading)
     old_rows, old_identities = site.check()
 
     store, old = CatalogueStore.private(1_000), registry.catalogue

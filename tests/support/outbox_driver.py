@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.protocol.blocks import Block, Row
 from pubsub_cluster.protocol.messages import Message, parse_message
 from pubsub_cluster.protocol.queues import QueueSettings, Receive, Settle
@@ -80,6 +81,7 @@ class OutboxDriver:
             self.service = DurableService(
                 self.store,
                 quotas or OutboxQuotas(),
+                Runner(),
                 lambda *_: None,
                 lambda *_: None,
                 self._send,
@@ -113,10 +115,13 @@ class OutboxDriver:
         deadline_s = time.monotonic() + WAIT_S_MAX
         while True:
             self._now_s += TICK_S
+            runner = self.service.runner
+            runner.begin_turn(self._now_s)
             self.service.poll()
             self.service.tick(self._now_s)
-            while self.service.busy:
+            while self.service.busy or not runner.wait_s(self._now_s):
                 self.service.work(self._now_s)
+                runner.work()
             if condition():
                 return
             assert time.monotonic() < deadline_s, self.status()

@@ -9,14 +9,15 @@ from __future__ import annotations
 from array import array
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import TypeAlias
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import ReadChunks
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import JobResult, ReadChunks
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, OutboxRecord
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.blocks import Block, Row
 
 CACHE_SIZE_BYTES_MAX = 64 << 20
@@ -61,7 +62,7 @@ class ChunkCache:
         self._read = read
         self._blocks: OrderedDict[Key, tuple[Block | _Indexed | bytes, int]] = OrderedDict()
         self._size_bytes = 0
-        self._reading: set[Key] = set()
+        self._reading: dict[Key, list[JobResult]] = {}  # each with the place for its outcome
 
     def get(self, record: OutboxRecord, chunk: int) -> Block | None:
         """Return a chunk if it is in memory."""
@@ -149,11 +150,27 @@ class ChunkCache:
                 keys[key] = None
         if keys:
             self._read(ReadChunks(list(keys)))
-            self._reading.update(keys)
+            outcome: list[JobResult] = []
+            self._reading.update(dict.fromkeys(keys, outcome))
 
-    def done(self, job: ReadChunks) -> None:
+    def fetch(
+        self, record: OutboxRecord, chunk: int, following: Iterable[tuple[OutboxRecord, int]]
+    ) -> Steps[None]:
+        """Wait until a missing chunk is in memory, unless it is deleted or damaged; raises `StoreError`."""
+        self.request(chain([(record, chunk)], following))
+        outcome = self._reading[key := (record.number, chunk)]
+        yield lambda: outcome
+        _, error, found = outcome[0]
+        if error is not None:
+            raise error
+        if key not in self._blocks and found and (encoded := found[key]) is not None:  # evicted already
+            self.put(key, encoded, len(encoded))
+
+    def done(self, job: ReadChunks, result: JobResult) -> None:
         """End a read."""
-        self._reading.difference_update(job.keys)
+        self._reading[job.keys[0]].append(result)
+        for key in job.keys:
+            del self._reading[key]
 
 
 def _rows_of(chunk: _Indexed, rows: Iterable[int]) -> list[Row]:

@@ -5,20 +5,24 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from itertools import compress, groupby
+from functools import partial
+from itertools import compress, groupby, islice
 from operator import attrgetter, itemgetter
 from typing import Any
 
 from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError, StoreError
-from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, Key, chunks_since
+from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, needs_room
 from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
-from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue, unknown_queue
+from pubsub_cluster.coordinator.delivery.durable.retest import Retest
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Steps, guarded
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
@@ -26,7 +30,7 @@ from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLet
 from pubsub_cluster.protocol.replies import Settled
 
 INDEXED_PER_TURN = 4_000
-RETEST_S = 0.0025  # per turn, for checking a keyed digest against the present subscriptions
+STEP_CHUNKS = 256
 INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
 WAITERS_MAX = 10_000  # per queue
 CONSUMER_S = 60.0
@@ -116,7 +120,7 @@ class _Gathering:
     blocks: list[Block] = field(default_factory=list)
     items: list[Item] = field(default_factory=list)
     fields: dict[str, Any] = field(default_factory=dict)  # further ones for the reply
-    lease_left_s: float | None = None  # while the lease is stopped for a long retest
+    versions: list[int] = field(default_factory=list)  # of the catalogue, when each block was matched
 
 
 class Consumers:
@@ -126,34 +130,34 @@ class Consumers:
     ----------
     outbox : Outbox
     cache : ChunkCache
+    runner : Runner
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
-    current : callable
-        ``current(queue, block, rows, sequences)``: the first of a keyed digest's rows, or all of them,
-        without stale subscriptions.
+    retest : Retest or None
+        Needed if there is a keyed digest.
     """
 
     def __init__(
         self,
         outbox: Outbox,
         cache: ChunkCache,
+        runner: Runner,
         send: Callable[[bytes, list[Buffer]], bool],
-        current: Callable[[Queue, Block, Sequence[Row], Sequence[int]], list[Row]],
+        retest: Retest | None,
     ) -> None:
-        self._outbox, self._cache, self._send, self._current = outbox, cache, send, current
+        self._outbox, self._cache, self._send, self._retest = outbox, cache, send, retest
+        self._runner = runner
         self._consumed: dict[Queue, Consumed] = {}
         self._active: dict[Consumed, None] = {}  # with waiters or leases
         self._ready: dict[Consumed, None] = {}
         self._reading: dict[Consumed, None] = {}
         self.paused_tenants: set[str] = set()  # their keyed digests have outdated notifications
-        self._gatherings: list[_Gathering] = []
-        self._retesting: deque[_Gathering] = deque()  # they go on in later turns
         self.removed_totals: dict[str, Counter[str]] = defaultdict(Counter)  # of deleted queues, by tenant
 
     @property
     def busy(self) -> bool:
         """True when there is work to do at once."""
-        return bool(self._ready or self._retesting)
+        return bool(self._ready)
 
     def of(self, queue: Queue) -> Consumed:
         """Return a named queue's state, creating it if needed."""
@@ -172,16 +176,15 @@ class Consumers:
             self.paused_tenants.remove(tenant)
             self._ready.update((one, None) for one in self._active if one.leases.queue.tenant == tenant)
 
-    def remove(self, queue: Queue, error: PubSubError) -> None:
-        """Forget a deleted queue, and fail its waiters."""
-        if (consumed := self._consumed.pop(queue, None)) is not None:
-            self.fail_waiters(consumed, error)
-            for gatherings in (self._gatherings, self._retesting):
-                for gathering in [one for one in gatherings if one.consumed is consumed]:
-                    gatherings.remove(gathering)
-                    self._abandon(gathering, error)
-            self._active.pop(consumed, None)
-            self.removed_totals[queue.tenant].update(consumed.totals())
+    def remove(self, queue: Queue) -> Leases | None:
+        """Forget a deleted queue and fail its waiters; return its leases, which the caller must `free`."""
+        if (consumed := self._consumed.pop(queue, None)) is None:
+            return None
+        self.fail_waiters(consumed, unknown_queue(queue.name))
+        for served in (self._active, self._ready, self._reading):
+            served.pop(consumed, None)
+        self.removed_totals[queue.tenant].update(consumed.totals())
+        return consumed.leases
 
     # ---- requests ------------------------------------------------------------------------------
 
@@ -227,12 +230,11 @@ class Consumers:
         self.wake(queue)
         return {"settled": settled, "late": len(held) - settled}
 
-    def dead_letters(self, queue: Queue, identity: bytes, request: str, options: DeadLetters) -> None:
-        """Answer with a page of dead letters, now or once they are read."""
+    def dead_letters(self, queue: Queue, identity: bytes, request: str, options: DeadLetters) -> Steps[None]:
+        """Answer with a page of dead letters."""
         consumed = self.of(queue)
-        self._gather(
-            consumed, identity, request, None, consumed.leases.dead_letters(options.after, options.max)
-        )
+        items = yield from consumed.leases.dead_letters(options.after, options.max)
+        self._gather(consumed, identity, request, None, items)
 
     def list_waiting(self, queue: Queue, identity: bytes, request: str, search: Search) -> None:
         """Answer with the notifications that a search has found, now or once they are read."""
@@ -245,8 +247,6 @@ class Consumers:
 
     def work(self, now_s: float) -> None:
         """Serve the queues that are ready."""
-        if self._retesting:
-            self._continue(self._retesting.popleft(), {})
         ready, self._ready = self._ready, {}
         for consumed in ready:
             self._serve(consumed, now_s)
@@ -258,14 +258,8 @@ class Consumers:
             if not (consumed.waiters or consumed.leases.leased_count):
                 del self._active[consumed]
 
-    def on_read(self, found: dict[Key, bytes | None], error: StoreError | None, now_s: float) -> None:
+    def on_read(self, error: StoreError | None, now_s: float) -> None:
         """Continue what was waiting for the disk."""
-        gatherings, self._gatherings = self._gatherings, []
-        for gathering in gatherings:
-            if error is None:
-                self._continue(gathering, found)
-            else:
-                self._abandon(gathering, error)
         reading, self._reading = self._reading, {}
         for consumed in reading:
             if error is None:
@@ -277,6 +271,7 @@ class Consumers:
         leases, waiters = consumed.leases, consumed.waiters
         leases.expire(now_s)
         is_indexing = leases.queue.tenant in self.paused_tenants and leases.queue.is_keyed_digest
+        is_indexing |= leases.is_reviving and leases.queue.defined.settings.is_digest
         while waiters and not is_indexing and leases.queue.defined.suspended is None:
             waiter = waiters[0]
             try:
@@ -336,52 +331,51 @@ class Consumers:
         ordered = sorted(items, key=attrgetter("sequence"))
         runs = groupby(ordered, attrgetter("share.record", "chunk"))
         missing = deque((record, chunk, list(run)) for (record, chunk), run in runs)
-        self._continue(_Gathering(consumed, identity, request, lease, missing, fields=fields), {})
+        gathering, queue = (
+            _Gathering(consumed, identity, request, lease, missing, fields=fields),
+            consumed.leases.queue,
+        )
+        steps = guarded(self._complete(gathering), partial(self._outbox.queues.error_if_deleted, queue))
+        self._runner.start(
+            Line("receive", queue.tenant, gathering), steps, 0, partial(self._abandon, gathering)
+        )
 
-    def _continue(self, gathering: _Gathering, found: dict[Key, bytes | None]) -> None:
+    def _read(self, gathering: _Gathering) -> Steps[None]:
         missing, leases = gathering.missing, gathering.consumed.leases
-        settings, end_s = leases.queue.defined.settings, time.monotonic() + RETEST_S
-        is_keyed_digest = leases.queue.is_keyed_digest
-        while missing:
+        for count in range(1, len(missing) + 1):
+            if count % STEP_CHUNKS == 0:
+                yield None
             record, chunk, items = missing[0]
-            key, rows = (record.number, chunk), [item.row for item in items]
-            selected = self._cache.select(record, chunk, rows)
-            if selected is None and (encoded := found.get(key)) is not None:  # evicted already
-                self._cache.put(key, encoded, len(encoded))
-                continue
-            if selected is None and key not in found:
-                try:
-                    self._cache.request((record, chunk) for record, chunk, _ in missing)
-                    self._gatherings.append(gathering)
-                except StoreError as error:
-                    self._abandon(gathering, error)
-                return
+            rows = [item.row for item in items]
+            if (selected := self._cache.select(record, chunk, rows)) is None:
+                yield from self._cache.fetch(record, chunk, (one[:2] for one in islice(missing, 1, None)))
+                selected = self._cache.select(record, chunk, rows)
             missing.popleft()
             if selected is None:  # settled meanwhile, or damaged and dropped
                 self._release(gathering, items)
-                continue
-            block, found_rows = selected
-            if not all(map(_ids, found_rows)):  # blanks: settled meanwhile, or before damage to the progress
-                found_rows, items = _without_stale(gathering.lease or 0, leases, found_rows, items)
-            if gathering.lease is not None and is_keyed_digest and items:
-                found_rows = self._current(leases.queue, block, found_rows, [one.sequence for one in items])
-                if untested := items[len(found_rows) :]:
-                    missing.appendleft((record, chunk, untested))
-                found_rows, items = _without_stale(
-                    gathering.lease, leases, found_rows, items[: len(found_rows)]
-                )
-            if items:
-                gathering.blocks.append(block.with_rows(found_rows, settings.include))
-                gathering.items += items
-            if gathering.lease is not None and is_keyed_digest and missing and time.monotonic() >= end_s:
-                if gathering.lease_left_s is None:
-                    gathering.lease_left_s = (
-                        leases.move_deadline(gathering.lease, math.inf) - time.monotonic()
-                    )
-                self._retesting.append(gathering)
-                return
-        if gathering.lease is not None and gathering.lease_left_s is not None:
-            leases.move_deadline(gathering.lease, time.monotonic() + gathering.lease_left_s)
+            else:
+                _add(gathering, *selected, items)
+        if gathering.lease is not None and leases.queue.is_keyed_digest:
+            yield from self._drop_stale(gathering)
+
+    def _drop_stale(self, gathering: _Gathering) -> Steps[None]:
+        assert self._retest is not None
+        leases, blocks, items = gathering.consumed.leases, gathering.blocks, gathering.items
+        sequences = [item.sequence for item in items]
+        if (yield from self._retest.run(leases.queue, blocks, gathering.versions, sequences)):
+            gathering.blocks, gathering.items, gathering.versions, left = [], [], [], iter(items)
+            for block in blocks:
+                _add(gathering, block, block.rows, list(islice(left, len(block.rows))))
+
+    def _complete(self, gathering: _Gathering) -> Steps[None]:
+        """Read the notifications, and send them. Their lease does not run while this waits."""
+        leases, lease, left_s = gathering.consumed.leases, gathering.lease, None
+        for pause in self._read(gathering):
+            if lease is not None and left_s is None:
+                left_s = leases.move_deadline(lease, math.inf) - time.monotonic()
+            yield pause
+        if lease is not None and left_s is not None:
+            leases.move_deadline(lease, time.monotonic() + left_s)
         if self._answer(gathering, more=not gathering.items):
             gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0
         else:
@@ -415,7 +409,7 @@ class Consumers:
 
     def _release(self, gathering: _Gathering, items: list[Item]) -> None:
         """Hand back notifications that have not reached their consumer."""
-        if gathering.lease is not None:
+        if gathering.lease is not None and gathering.consumed.leases.queue in self._outbox.queues:
             now_s = time.monotonic()
             for item in items:
                 gathering.consumed.leases.nack(gathering.lease, item.sequence, 0.0, None, now_s)
@@ -433,14 +427,21 @@ class Consumers:
             return False
 
 
-def _without_stale(
-    lease: int, leases: Leases, rows: list[Row], items: list[Item]
-) -> tuple[list[Row], list[Item]]:
-    """Settle the notifications that have no subscription left, and return the others."""
-    for row, item in zip(rows, items, strict=True):
-        if not row.ids:
-            leases.ack(lease, item.sequence, time.monotonic())
-    return [row for row in rows if row.ids], list(compress(items, [row.ids for row in rows]))
+def _add(gathering: _Gathering, block: Block, rows: list[Row], items: list[Item]) -> None:
+    """Add notifications to a reply, but settle those without a subscription.
+
+    These are stale, or blanks: settled meanwhile, or before damage to the progress.
+    """
+    leases = gathering.consumed.leases
+    if not all(map(_ids, rows)):
+        for row, item in zip(rows, items, strict=True):
+            if not row.ids:
+                leases.ack(gathering.lease or 0, item.sequence, time.monotonic())
+        rows, items = list(filter(_ids, rows)), list(compress(items, map(_ids, rows)))
+    if items:
+        gathering.blocks.append(block.with_rows(rows, leases.queue.defined.settings.include))
+        gathering.versions.append(block.version)
+        gathering.items += items
 
 
 def _for_webhook_sender(leases: Leases) -> dict[str, Any]:

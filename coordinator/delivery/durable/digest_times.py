@@ -4,19 +4,52 @@ from __future__ import annotations
 
 import functools
 import time
+from bisect import bisect_left
 from datetime import date, datetime, timedelta
 from datetime import time as TimeOfDay
 from zoneinfo import ZoneInfo
 
 from pubsub_cluster.protocol.queues import QueueSettings
 
+STEP_S_MIN = 1.0
+STEPS_KEPT = 1_000
 
-def digest_due_s(settings: QueueSettings, since_s: float) -> float:
-    """Return when a digest is due whose first notification came at `since_s`; both on the monotonic clock."""
-    if settings.digest_at is None:
-        return since_s + settings.digest_s
-    offset_s = time.time() - time.monotonic()
-    return next_local_time(settings.digest_at, settings.time_zone, int(since_s + offset_s)) - offset_s
+
+class DigestClock:
+    """Converts between the monotonic clock, which queues use, and the time of day, which may be stepped."""
+
+    def __init__(self) -> None:
+        self._offsets_s = [time.time() - time.monotonic()]  # before each step, and now
+        self._steps_s: list[float] = []
+        self._looked_s = time.monotonic()
+        self._has_stepped = False
+
+    def follow(self) -> float:
+        """Return the present offset of the clocks. Call it whenever something has been queued."""
+        now_s = time.monotonic()
+        offset_s = time.time() - now_s
+        if abs(offset_s - self._offsets_s[-1]) >= STEP_S_MIN:
+            self._steps_s.append(self._looked_s)
+            self._offsets_s.append(offset_s)
+            del self._steps_s[:-STEPS_KEPT], self._offsets_s[: -STEPS_KEPT - 1]
+            self._has_stepped = True
+        self._looked_s = now_s
+        return offset_s
+
+    def take_step(self) -> bool:
+        """Return, once, whether the time of day has been stepped, which outdates the results of `due_s`."""
+        self.follow()
+        has_stepped, self._has_stepped = self._has_stepped, False
+        return has_stepped
+
+    def due_s(self, settings: QueueSettings, since_s: float) -> float:
+        """Return when a digest is due whose first notification came at `since_s`; both are monotonic."""
+        if settings.digest_at is None:
+            return since_s + settings.digest_s
+        offset_s = self.follow()
+        # Either the old or the new time may be the wrong one. The earlier never makes a digest late.
+        queued_at = since_s + min(offset_s, self._offsets_s[bisect_left(self._steps_s, since_s)])
+        return next_local_time(settings.digest_at, settings.time_zone, int(queued_at)) - offset_s
 
 
 @functools.lru_cache(4_096)

@@ -1,19 +1,18 @@
 """Finds the events that end matches, where `clear_when` or `notify_cleared` makes that a question.
 
 Only a thing that matches can stop matching. So `clear_when` is tested on few events, and which ones is known
-only after matching: a decision that lacks a test pauses, and its caller must `ask` before it goes on.
+only after matching: a decision that lacks a test waits for a worker.
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Result, Steps, at_once
+from pubsub_cluster.coordinator.steps import Steps
 
 NEVER = NO_ROW = -1
 _Test = tuple[bytes, int, int, int]  # a condition, a key, and the first and the last event
@@ -48,17 +47,11 @@ class Conditions(Protocol):
 
 
 class Endings:
-    """The tests of one publication: those that workers have answered, and those that are still needed."""
+    """The tests of one publication. The latest answers are kept, in case their decision is made again."""
 
     def __init__(self, conditions: Conditions) -> None:
         self.conditions = conditions
         self._known: dict[_Test, int] = {}  # the answer counts from the start of the gap
-        self._needed: tuple[Gaps, dict[_Test, int]] | None = None  # with a gap for each test
-
-    @property
-    def has_questions(self) -> bool:
-        """Whether `ask` has something to do."""
-        return self._needed is not None
 
     def find(self, gaps: Gaps) -> Steps[tuple[I8, I4]]:
         """Return the index in `Gaps.events` that ends each gap's match or `NEVER`, and its catalogue row."""
@@ -73,26 +66,12 @@ class Endings:
         ]
         known = self._known
         if needed := {one: at for one, at in zip(tests, asked.tolist(), strict=True) if one not in known}:
-            self._needed = gaps, needed
-            yield None
+            at, texts = np.fromiter(needed.values(), np.int64), [one[0] for one in needed]
+            found = yield from self.conditions.first_satisfying(
+                texts, gaps.events, gaps.start[at], gaps.stop[at]
+            )
+            known = self._known = {one: known[one] for one in known.keys() & tests} if known else {}
+            known.update(zip(needed, (found - gaps.start[at]).tolist(), strict=True))
         offsets = np.fromiter(map(known.__getitem__, tests), np.int64, len(tests))
         ends[asked] = np.where(offsets < 0, NEVER, start + offsets)
         return ends, rows[rule_idx]
-
-    def ask(self) -> Steps[None]:
-        """Have workers run the tests that the last `find` lacked; raises what refuses a batch."""
-        if self._needed is not None:
-            (gaps, needed), self._needed = self._needed, None
-            at, conditions = np.fromiter(needed.values(), np.int64), [one[0] for one in needed]
-            start = gaps.start[at]
-            found = yield from self.conditions.first_satisfying(conditions, gaps.events, start, gaps.stop[at])
-            self._known.update(zip(needed, (found - start).tolist(), strict=True))
-
-    def finish(self, decision: Steps[Result]) -> Steps[Result]:
-        """Run a decision that will not be made again, and `ask` whenever it pauses."""
-        self._known = {}
-        while True:
-            with contextlib.suppress(NeedsStepsError):
-                return at_once(decision)
-            yield None
-            yield from self.ask()

@@ -9,7 +9,6 @@ from typing import Any
 import msgspec
 
 from pubsub_cluster.coordinator.delivery.durable.digest_room import is_filling
-from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_s
 from pubsub_cluster.coordinator.delivery.durable.news.memory import FIGURES
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
@@ -59,7 +58,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
     waiting = [one for one in queues if one.waiting_count > one.dead_count]
     ages = [_oldest_age_s(durable, one, now_s) or 0.0 for one in waiting]
     late = [
-        now_s - digest_due_s(one.defined.settings, now_s - age_s)
+        now_s - durable.outbox.digest_clock.due_s(one.defined.settings, now_s - age_s)
         for one, age_s in zip(waiting, ages, strict=True)
     ]
     filtered = [one for name, one in durable.memory.totals.items() if tenant in (None, name)]

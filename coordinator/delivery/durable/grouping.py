@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.arrays import I8, U4, U8
 
 _MIX = np.uint64(0x9E3779B97F4A7C15)
 _HALF = np.uint64(32)
@@ -46,3 +46,10 @@ def is_uniform(values: np.ndarray) -> bool:
     """Return whether all values, of which there must be some, are equal."""
     data = values.tobytes()
     return data == data[: values.itemsize] * len(values)
+
+
+def distinct_by_queue(queues: U4, values: I8) -> dict[int, int]:
+    """Return how many distinct values each queue number has."""
+    order = np.lexsort((values, queues))
+    numbers, counts = np.unique(queues[order[run_starts(queues[order], values[order])]], return_counts=True)
+    return dict(zip(numbers.tolist(), counts.tolist(), strict=True))

@@ -14,6 +14,7 @@ from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.grouping import (
+    distinct_by_queue,
     is_uniform,
     lengths_of,
     mixed,
@@ -25,7 +26,7 @@ from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
-from pubsub_cluster.coordinator.steps import Steps, at_once
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
@@ -153,7 +154,7 @@ class QueueIntake:
     def measure(self, matched: Matched, plain: I8, news: News) -> tuple[int, dict[int, int]]:
         """Return a close lower bound of the bytes of some matches' rows, without building them.
 
-        Also return the notifications of each plain queue that takes every owner.
+        Also return the notifications of each queue.
         """
         matches, catalogue, tenant = matched.matches, matched.catalogue, tenant_of(matched.publisher)
         plain = plain[self.queue_counts(matched, matches.rows[plain], filters=False) > 0]
@@ -166,7 +167,15 @@ class QueueIntake:
             size_bytes += int(catalogue.id_sizes(rows).sum()) + (1 - skip_bytes) * len(rows)
             size_bytes += int(catalogue.columns.owner_name_size.take(key & 0xFFFFFFFF).sum())
             size_bytes += (4 - skip_bytes) * len(key)
-        return size_bytes, dict.fromkeys(self._plain_of_all(tenant), len(key))
+        counts = dict.fromkeys(self._plain_of_all(tenant), len(key))
+        if len(key) and len(self._queues.of_tenant(tenant)) - self._queues.filtering_count(tenant) > len(
+            counts
+        ):
+            route = self._routes.of_owners(key.astype(np.int32), catalogue, matched.owner_count)
+            numbers, selected = np.unique(self._routes.expand(route)[1], return_counts=True)
+            counts.update(zip(numbers.tolist(), selected.tolist(), strict=True))
+        notification = 2 * ((news.event << 32) + catalogue.columns.owner.take(news.row)) + news.is_cleared
+        return size_bytes, counts | distinct_by_queue(news.queue, notification)
 
     def _plain_of_all(self, tenant: str) -> list[int]:
         return [one.number for one in self._queues.taking_all(tenant) if one.is_open and not one.filters]
@@ -204,14 +213,14 @@ class QueueIntake:
             [one in of_all or one in own[at] for one, at in zip(queue.tolist(), route, strict=True)]
         )
 
-    def route(self, matched: Matched, news: News | None = None) -> Routed | None:
-        """Return what is to be stored, if anything; raises `LimitError` or `NeedsStepsError`."""
+    def route(self, matched: Matched, news: News | None = None) -> Steps[Routed | None]:
+        """Return what is to be stored, if anything; raises `LimitError`."""
         if not (len(matched.matches.rows) or (news and len(news.row))):
             return None
         everything, text_bytes = np.arange(len(matched.matches.rows)), dict[str | None, int]()
-        routed = at_once(self.route_some(matched, everything, news, (), text_bytes))
+        routed = yield from self.route_some(matched, everything, news, (), text_bytes)
         if text_bytes and (excluded := too_large(text_bytes)):
-            routed = at_once(self.route_some(matched, everything, news, excluded, {}))
+            routed = yield from self.route_some(matched, everything, news, excluded, {})
         return routed
 
     def route_some(

@@ -20,17 +20,19 @@ import heapq
 import itertools
 import math
 import secrets
+import time
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.durable.digest_times import digest_due_s
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Share
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 
 # Sizes of the chunks that one lease may touch, which bound both the reading and the reply.
@@ -38,6 +40,8 @@ LEASE_SIZE_BYTES_MAX = 16 << 20
 DIGEST_SIZE_BYTES_MAX = 128 << 20
 REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed together
 SUCCESSES_PER_SHARED_RETRY = 128  # at most; see `Leases._retries_max`
+STEP_ITEMS = 512  # lanes, shares or dead letters
+SEARCHED_STATES = 4_096  # at a time, for dead letters; that counts as one item
 SAME_TIME_S = 1e-3
 EXPIRED = "the lease expired"
 SKIPPED = "skipped on request"
@@ -100,6 +104,8 @@ class Leases:
         The first sequence that has not been indexed.
     leased_count, failed_count : int
         Now, and since the start.
+    is_reviving : bool
+        A `replay` is in progress, so a digest would lack some of its notifications.
     """
 
     def __init__(self, outbox: Outbox, queue: Queue) -> None:
@@ -120,6 +126,7 @@ class Leases:
         self._successors: list[tuple[float, int]] = []
         self._timed = 0
         self.indexed = queue.head
+        self.is_reviving = False
         self.leased_count = self.failed_count = 0
 
     @property
@@ -172,7 +179,7 @@ class Leases:
         else:
             self.indexed = first + len(owners)
         lanes, states, head = self._lanes, share.states, self.queue.head
-        due_s = digest_due_s(self.queue.defined.settings, share.record.queued_s)
+        due_s = self._outbox.digest_clock.due_s(self.queue.defined.settings, share.record.queued_s)
         for sequence, owner in enumerate(owners, first):
             if states is not None and states[sequence - share.first] >= DEAD:
                 continue
@@ -246,7 +253,7 @@ class Leases:
                 since_s = min(lane.since_s, share.since_s(pending[lane.start]))
                 due_s = lane.due_s
                 if not lane.is_early:
-                    due_s = max(due_s, digest_due_s(self.queue.defined.settings, since_s))
+                    due_s = max(due_s, self._outbox.digest_clock.due_s(self.queue.defined.settings, since_s))
                 made = 0 if share.states is None else share.states[pending[lane.start] - share.first]
                 self._enter(lane, due_s, now_s, made)
                 return
@@ -302,12 +309,30 @@ class Leases:
         """Return a time before which no delay or lease ends."""
         return min((heap[0][0] for heap in (self._held, self._deadlines) if heap), default=math.inf)
 
-    def end_delays(self, now_s: float) -> None:
-        """End all retry delays, and apply the current time of digests."""
-        held, self._held = sorted(self._held), []
-        for _, _, lane in held:
-            lane.due_s = 0.0
-            self._schedule(lane, now_s)
+    def reschedule(self, ends_delays: bool) -> Steps[None]:
+        """Apply the present time of digests to the held lanes, and perhaps end their retry delays."""
+        held, self._held = self._held, []
+        while held:
+            now_s = time.monotonic()
+            for _ in range(min(len(held), STEP_ITEMS)):
+                lane = heapq.heappop(held)[2]
+                if ends_delays:
+                    lane.due_s = 0.0
+                self._schedule(lane, now_s)
+            if held:
+                yield None
+
+    def free(self) -> Steps[None]:
+        """Drop the lanes of a deleted queue. Freeing them all at once would take long."""
+        for lanes in (self._held, self._ready, self._retries):
+            while len(lanes) > STEP_ITEMS:
+                for _ in range(STEP_ITEMS):
+                    lanes.pop()
+                yield None
+        while len(self._lanes) > STEP_ITEMS:
+            for _ in range(STEP_ITEMS):
+                self._lanes.popitem()
+            yield None
 
     def lease(self, count_max: int, now_s: float, lease_s: float) -> tuple[int, list[Item]]:
         """Lease first attempts or retries; return the lease's number and them, each owner's in order.
@@ -641,42 +666,72 @@ class Leases:
 
     # ---- dead letters, and figures -------------------------------------------------------------
 
-    def dead_letters(self, after: int, count_max: int) -> list[Item]:
+    def dead_letters(self, after: int, count_max: int) -> Steps[list[Item]]:
         """Return the oldest dead letters with a sequence above `after`."""
-        return _page(itertools.islice(self._dead(None, after), count_max))
+        found: list[int] = []
+        yield from self._visit_dead(None, lambda _, sequence: found.append(sequence), after, count_max)
+        return _page(self._still_dead(found))
 
     def waiting(self, sequences: Iterable[int]) -> list[Item]:
         """Return those of the notifications that are still waiting, as far as they fit in a reply."""
         return _page(self._with_shares(sequences))
 
-    def replay(self, sequences: Iterable[int] | None) -> int:
+    def replay(self, sequences: Iterable[int] | None) -> Steps[int]:
         """Queue dead letters again, behind their owners' indexed notifications; return how many."""
-        count = 0
-        for share, sequence in self._dead(sequences):
-            share.own_states()[sequence - share.first] = 0
-            if share.errors:
-                share.errors.pop(sequence, None)
-            self._outbox.count_dead(self.queue, share, -1)
-            self._outbox.changed(self.queue, share)
-            if sequence < self.indexed:
-                self._replayed.append(sequence)
-            self._oldest = min(self._oldest, sequence)
-            self._successors, self._timed = [], 0
-            count += 1
+        self.is_reviving = True
+        try:
+            return (yield from self._visit_dead(sequences, self._revive))
+        finally:
+            self.is_reviving = False
+
+    def _revive(self, share: Share, sequence: int) -> None:
+        share.own_states()[sequence - share.first] = 0
+        if share.errors:
+            share.errors.pop(sequence, None)
+        self._outbox.count_dead(self.queue, share, -1)
+        self._outbox.changed(self.queue, share)
+        if sequence < self.indexed:
+            self._replayed.append(sequence)
+        self._oldest = min(self._oldest, sequence)
+        self._successors, self._timed = [], 0
+
+    def purge(self, sequences: Iterable[int] | None) -> Steps[int]:
+        """Delete dead letters; return how many."""
+        return self._visit_dead(sequences, partial(self._outbox.settle, self.queue))
+
+    def _visit_dead(
+        self,
+        sequences: Iterable[int] | None,
+        visit: Callable[[Share, int], object],
+        after: int = 0,
+        count_max: float = math.inf,
+    ) -> Steps[int]:
+        """Call `visit` for some dead letters or all, in order and at most once each; return how many."""
+        count = work = 0
+        for sequence in self._dead_candidates(after) if sequences is None else sorted(set(sequences)):
+            if (work := work + 1) % STEP_ITEMS == 0:
+                yield None
+            for one in self._still_dead([sequence]):
+                visit(*one)
+                count += 1
+            if count >= count_max:
+                break
         return count
 
-    def purge(self, sequences: Iterable[int] | None) -> int:
-        """Delete dead letters; return how many."""
-        return sum(self._outbox.settle(self.queue, *one) for one in self._dead(sequences))
-
-    def _dead(self, sequences: Iterable[int] | None, after: int = 0) -> Iterator[tuple[Share, int]]:
-        queue = self.queue
-        if sequences is None:
-            for share in queue.shares.since(after + 1) if queue.dead_count else ():
+    def _dead_candidates(self, after: int) -> Iterator[int]:
+        """Yield the dead letters of what is queued now, and a 0 for each stretch that has been searched."""
+        queue, through = self.queue, self.queue.kept
+        for share in queue.shares.since(after + 1):
+            if share.first > through or not queue.dead_count:
+                return
+            for first in range(max(share.first, after + 1), share.last + 1, SEARCHED_STATES):
                 if share.dead_count:
-                    yield from zip(itertools.repeat(share), share.dead(max(queue.head, after + 1)).tolist())
-            return
-        for sequence in sorted(set(sequences)):
+                    yield from share.dead(first, SEARCHED_STATES).tolist()
+                yield 0
+
+    def _still_dead(self, sequences: Iterable[int]) -> Iterator[tuple[Share, int]]:
+        queue = self.queue
+        for sequence in sequences:
             found = queue.shares.find(sequence) if sequence >= queue.head else None
             if found and found.states and DEAD <= found.states[sequence - found.first] != SETTLED:
                 yield found, sequence

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
+from pubsub_cluster.coordinator.delivery.durable.digest_times import DigestClock
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, OutboxRecord, Share
@@ -37,6 +38,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
 KNOWN_SHARES_MAX = 200_000
 """Recent shares remembered from before a restart, to deduplicate retried publications."""
 THINNING_SIZE_BYTES = 1 << 10  # what the statements for one chunk count as
+STEP_SHARES = 512
 TRIMMED_SHARES_MAX = 64  # with more open shares, a record is not searched for unneeded chunks
 
 
@@ -70,6 +72,7 @@ class Outbox:
         self.bounds = bounds
         self.queues = Queues()
         self.usage = Usage()
+        self.digest_clock = DigestClock()
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self.dropped: Counter[str] = Counter()
         self.overflowing: set[Queue] = set()
@@ -208,12 +211,22 @@ class Outbox:
             self.usage.add_share(queue, share, 1)
 
     def forget(self, queue: Queue) -> bytes | None:
-        """Remove a queue and its notifications; return its connection."""
+        """Remove a queue, and return its connection. Call `free_some` while it is in `Queues.deleted`."""
         identity = queue.identity
-        for share in list(queue.shares):
+        for share in list(queue.shares.since(queue.kept + 1)):  # their commits must not find the queue
             self._close(queue, share)
         self.queues.remove(queue)
+        self.queues.deleted[queue.number] = queue
+        self.free_some(queue)
         return identity
+
+    def free_some(self, queue: Queue) -> None:
+        """Close some shares of a removed queue."""
+        for share in list(islice(queue.shares, STEP_SHARES)):
+            self._close(queue, share)
+        queue.tenant_backlog.holders.pop(queue, None)
+        if not queue.shares:
+            del self.queues.deleted[queue.number]
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -237,6 +250,7 @@ class Outbox:
         """Queue a publication's shares, pending commit; return the header with its numbers filled in."""
         header = header._replace(number=header.number or self._next_record)
         record = self._new_record(header, now_s)
+        self.digest_clock.follow()
         for one in header.shares:
             queue = self.queues[one.queue]
             one.first, queue.next = queue.next, queue.next + one.count

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
+from pubsub_cluster.base.errors import UnknownQueueError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of
 from pubsub_cluster.coordinator.delivery.durable.shares import ShareLog
 from pubsub_cluster.protocol.queues import QueueSettings
@@ -224,10 +225,13 @@ class Queues:
     filter_revision : int
         Changes whenever one of the `filtering` queues does.
     named_count : int
+    deleted : dict of int to Queue
+        By number, those whose shares are still being closed.
     """
 
     def __init__(self) -> None:
         self._by_number: dict[int, Queue] = {}
+        self.deleted: dict[int, Queue] = {}
         self._by_name: dict[tuple[str, str, str], Queue] = {}
         self._by_tenant: dict[str, dict[Queue, None]] = {}
         self._named_counts: Counter[str] = Counter()
@@ -253,8 +257,8 @@ class Queues:
         return queue.number in self._by_number
 
     def __getitem__(self, number: int) -> Queue:
-        """Return a queue that exists."""
-        return self._by_number[number]
+        """Return a queue that exists, or still has a share."""
+        return self._by_number.get(number) or self.deleted[number]
 
     def get(self, number: int) -> Queue | None:
         """Return the queue of a number."""
@@ -267,6 +271,10 @@ class Queues:
     def named(self, tenant: str, name: str) -> Queue | None:
         """Return a named queue, open or not yet."""
         return self._by_name.get((tenant, "", name))
+
+    def error_if_deleted(self, queue: Queue) -> UnknownQueueError | None:
+        """Return the error for a request whose queue has gone meanwhile."""
+        return None if queue in self else unknown_queue(queue.name)
 
     def has_receivers(self, owner: str) -> bool:
         """Return whether an owner has durable receivers."""
@@ -332,7 +340,6 @@ class Queues:
         self.disconnect(queue, queue.identity)
         del self._by_number[queue.number], self._by_name[queue.tenant, queue.owner, queue.name]
         _discard(self._by_tenant, queue.tenant, queue)
-        queue.tenant_backlog.holders.pop(queue, None)
         self._count_named(queue, -1)
         self._select(queue, on=False)
 
@@ -391,6 +398,13 @@ class Queues:
         """Detach a closed connection from all its receivers."""
         for receiver in list(self._by_identity.get(identity, ())):
             self.disconnect(receiver, identity)
+
+
+def unknown_queue(name: str) -> UnknownQueueError:
+    """Return the error for a name that no queue has."""
+    return UnknownQueueError(
+        "no queue has this name", seen=name, remedy="Create it first, or see `pubsub-cluster queue list`."
+    )
 
 
 def _add(index: dict[_Key, dict[Queue, None]], key: _Key, queue: Queue) -> None:

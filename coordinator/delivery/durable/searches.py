@@ -1,28 +1,25 @@
 """Finds a named queue's waiting notifications, to list, skip or discard them.
 
 Only the stored chunks say who owns a notification, so a search may have to read the whole backlog. It does so
-in short turns between other work, and ends after `SEARCH_S_MAX`. The client continues where it has ended.
+in steps, and ends after `SEARCH_S_MAX`. The client continues where it has ended.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
-from collections.abc import Callable
-from dataclasses import dataclass, field
+import time
+from collections import defaultdict, deque
 
-from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Share
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.queues import SearchAction, Waiting
 
-ROWS_PER_TURN = 10_000
-ROWS_PER_STEP = 20  # visiting a chunk or a share costs about as much as this many rows
+STEP_ROWS = 10_000
+ROWS_PER_VISIT = 20  # visiting a chunk or a share costs about as much as this many rows
 SEARCH_S_MAX = 1.0
-SEARCHES_MAX = 256  # per tenant
 
 
-@dataclass(slots=True, eq=False)
 class Search:
     """One request's search of the sequences above `after`, up to `through`.
 
@@ -34,21 +31,18 @@ class Search:
         What ``waiting`` has found.
     count : int
         What ``skip`` or ``discard`` has changed.
-    untidy : list of str, or None
-        After everything has been discarded, the owners whose retry delays are still to be ended.
     """
 
-    leases: Leases
-    action: SearchAction
-    options: Waiting
-    done: Callable[[Search, StoreError | None], None]
-    end_s: float
-    after: int
-    through: int
-    wanted: deque[int] | None
-    listed: list[int] = field(default_factory=list)
-    count: int = 0
-    untidy: list[str] | None = None
+    def __init__(self, leases: Leases, cache: ChunkCache, action: SearchAction, options: Waiting) -> None:
+        self.leases, self._cache, self.action, self.options = leases, cache, action, options
+        kept = leases.queue.kept
+        self.after, self.through = (
+            options.after,
+            kept if options.through is None else min(options.through, kept),
+        )
+        self.wanted = None if options.sequences is None else deque(sorted(options.sequences))
+        self.listed: list[int] = []
+        self.count = 0
 
     @property
     def next(self) -> int | None:
@@ -73,117 +67,62 @@ class Search:
             self.wanted.popleft()
         return None
 
-
-class Searches:
-    """The searches in progress. They take turns."""
-
-    def __init__(self, cache: ChunkCache) -> None:
-        self._cache = cache
-        self._ready: deque[Search] = deque()
-        self._reading: list[Search] = []
-        self._counts: Counter[str] = Counter()  # by tenant
-
-    @property
-    def busy(self) -> bool:
-        """True when there is work to do at once."""
-        return bool(self._ready)
-
-    def start(
-        self,
-        leases: Leases,
-        action: SearchAction,
-        options: Waiting,
-        done: Callable[[Search, StoreError | None], None],
-        now_s: float,
-    ) -> None:
-        """Begin a search of what is queued now, which ends by calling `done`; raises `BusyError`."""
-        queue = leases.queue
-        if self._counts[queue.tenant] >= SEARCHES_MAX:
-            raise BusyError(
-                "too many requests are searching the tenant's queues",
-                limit=SEARCHES_MAX,
-                remedy="Retry after `retry_after_s`.",
-                retry_after_s=SEARCH_S_MAX,
-            )
-        self._counts[queue.tenant] += 1
-        through = queue.kept if options.through is None else min(options.through, queue.kept)
-        wanted = None if options.sequences is None else deque(sorted(options.sequences))
-        end_s = now_s + SEARCH_S_MAX
-        self._ready.append(Search(leases, action, options, done, end_s, options.after, through, wanted))
-
-    def work(self, now_s: float) -> None:
-        """Give one search a turn."""
-        if self._ready:
-            self._turn(self._ready.popleft(), now_s)
-
-    def on_read(self, error: StoreError | None) -> None:
-        """Continue the searches that were waiting for the disk."""
-        reading, self._reading = self._reading, []
-        if error is None:
-            self._ready += reading
-        else:
-            for search in reading:
-                self._finish(search, error)
-
-    def _turn(self, search: Search, now_s: float) -> None:
-        found: defaultdict[str, set[int]] = defaultdict(set)  # by owner
-        left, missing, began_after = ROWS_PER_TURN, None, search.after
-        while left > 0 and not search.is_over and missing is None:
-            if (run := search.next_run()) is None:
-                search.after = search.through
-            elif (row_count := self._visit(search, *run, found)) is None:
-                missing = run[1]
+    def run(self) -> Steps[None]:
+        """Search until it `is_over`, or for `SEARCH_S_MAX`; raises `StoreError`."""
+        end_s = time.monotonic() + SEARCH_S_MAX
+        while True:
+            began_after = self.after
+            missing = self._step()
+            if self.is_over:
+                break
+            # Only a step that has advanced may be the last, or a busy cluster would never get any further.
+            if self.after > began_after and time.monotonic() >= end_s:
+                return
+            if missing is None:
+                yield None
             else:
-                left -= ROWS_PER_STEP + row_count
-        change = search.leases.skip if search.action == "skip" else search.leases.discard
-        search.count += change(found, now_s) if found else 0
-        if search.is_over and search.options.all_owners and not _tidy(search, now_s):
-            self._ready.append(search)
-        # Only a turn that has advanced may be the last, or a busy cluster would never get any further.
-        elif search.is_over or (now_s >= search.end_s and search.after > began_after):
-            self._finish(search, None)
-        elif missing is None:
-            self._ready.append(search)
-        else:
-            try:
-                self._cache.request(chunks_since(search.leases.queue, missing))
-                self._reading.append(search)
-            except StoreError as error:
-                self._finish(search, error)
+                share, sequence = missing
+                following = chunks_since(self.leases.queue, sequence)
+                yield from self._cache.fetch(share.record, share.locate(sequence)[0], following)
+        if self.options.all_owners:  # the retry delays of what has been discarded must end
+            for count, owner in enumerate(self.leases.indexed_owners(), 1):
+                self.leases.tidy(owner, self.through, time.monotonic())
+                if count % (STEP_ROWS // ROWS_PER_VISIT + 1) == 0:
+                    yield None
 
-    def _visit(
-        self, search: Search, share: Share, first: int, count_max: int, found: dict[str, set[int]]
-    ) -> int | None:
+    def _step(self) -> tuple[Share, int] | None:
+        """Look at the next notifications; return one whose chunk must be read first."""
+        found: defaultdict[str, set[int]] = defaultdict(set)  # by owner
+        left, missing = STEP_ROWS, None
+        while left > 0 and not self.is_over and missing is None:
+            if (run := self.next_run()) is None:
+                self.after = self.through
+            elif (row_count := self._visit(*run, found)) is None:
+                missing = run[:2]
+            else:
+                left -= ROWS_PER_VISIT + row_count
+        change = self.leases.skip if self.action == "skip" else self.leases.discard
+        self.count += change(found, time.monotonic()) if found else 0
+        return missing
+
+    def _visit(self, share: Share, first: int, count_max: int, found: dict[str, set[int]]) -> int | None:
         """Look at the notifications from `first` on; return the rows read, or None for a missing chunk."""
-        options = search.options
+        options = self.options
         if options.all_owners and first + count_max > share.last:  # no need to read it
-            search.count += search.leases.discard_share(share)
-            search.after = share.last
+            self.count += self.leases.discard_share(share)
+            self.after = share.last
             return 0
-        chunk, rows = share.run(first, min(count_max, ROWS_PER_TURN))
+        chunk, rows = share.run(first, min(count_max, STEP_ROWS))
         if (selected := self._cache.select(share.record, chunk, rows)) is None:
             return None
         states = share.states
         for sequence, row in enumerate(selected[1], first):
-            search.after = sequence
+            self.after = sequence
             if options.owner in (None, row.owner) and not (states and states[sequence - share.first] >= DEAD):
-                if search.action != "waiting":
+                if self.action != "waiting":
                     found[row.owner].add(sequence)
                     continue
-                search.listed.append(sequence)
-                if search.is_over:
+                self.listed.append(sequence)
+                if self.is_over:
                     break
         return len(rows)
-
-    def _finish(self, search: Search, error: StoreError | None) -> None:
-        self._counts[search.leases.queue.tenant] -= 1
-        search.done(search, error)
-
-
-def _tidy(search: Search, now_s: float) -> bool:
-    """Tidy the lanes of some owners; return whether all are done."""
-    if search.untidy is None:
-        search.untidy = search.leases.indexed_owners()
-    for _ in range(min(len(search.untidy), ROWS_PER_TURN // ROWS_PER_STEP + 1)):
-        search.leases.tidy(search.untidy.pop(), search.through, now_s)
-    return not search.untidy

@@ -16,13 +16,12 @@ from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import accumulate, chain, islice
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
-from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of, unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format, thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
@@ -35,6 +34,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     RuleTexts,
     check_record_size,
 )
+from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_DECISION
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
 from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
@@ -52,7 +52,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
 )
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.searches import Searches
+from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
@@ -64,17 +64,19 @@ from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
 from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
-from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.messages import Buffer
-from pubsub_cluster.protocol.queues import Key
+from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.log_setup import event
 
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
+DECISIONS_MAX = 3  # then a publication is stored as a storm, which other changes of the pairs cannot outdate
 BUSY_RETRY_AFTER_S = 0.02
 CHECKPOINT_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
@@ -98,23 +100,6 @@ class Identities(Protocol):
         """Make a test for removed subscriptions, in steps."""
 
 
-class Rules(Protocol):
-    """What keyed digests need to know; see `RuleFacts`."""
-
-    def keys(self, events: Sequence[bytes], key: Key) -> U8:
-        """Return the hashes of the keys of stored events."""
-
-    def current(self, tenant: str, block: Block, rows: Sequence[Row]) -> list[Row]:
-        """Return the first notifications, or all, with only the subscriptions that still match."""
-
-
-class _Storm(NamedTuple):
-    """A tenant's storm, and the stored changes of its queues that take effect after it."""
-
-    budget: Budget
-    put_off: list[Callable[[], None]]
-
-
 class DurableService:
     """Stores queues and their notifications.
 
@@ -122,6 +107,7 @@ class DurableService:
     ----------
     store : OutboxStore
     bounds : OutboxQuotas
+    runner : Runner
     rule_texts : RuleTexts
     on_pushed : callable
         ``on_pushed(owner, notifications, size_bytes)``: counts a push.
@@ -134,13 +120,15 @@ class DurableService:
     rules : Rules, optional
     identities : Identities, optional
         Both are needed if any queue has a key or a cooldown.
-    now_us : callable, optional
-        The clock of the publications.
+    clock : Clock, optional
+        That of the publications.
 
     Attributes
     ----------
     on_backlog : callable
         Called with a named queue that had no backlog and now has one.
+    accepted_are_answered : callable
+        See `PublishHandler`.
     refused : Counter of str
         Publications refused by full queues, by tenant.
     """
@@ -149,6 +137,7 @@ class DurableService:
         self,
         store: OutboxStore,
         bounds: OutboxQuotas,
+        runner: Runner,
         rule_texts: RuleTexts,
         on_pushed: Callable[[str, int, int], None],
         send: Callable[[bytes, list[Buffer]], bool],
@@ -156,12 +145,13 @@ class DurableService:
         reply: Callable[[bytes, list[Buffer]], bool] | None = None,
         rules: Rules | None = None,
         identities: Identities | None = None,
-        now_us: Callable[[], int] = lambda: time.time_ns() // 1_000,
+        clock: Clock | None = None,
     ) -> None:
-        self._store, self._on_kept, self._given_rules = store, on_kept, rules
+        self._store, self._on_kept, self.runner = store, on_kept, runner
         self._given_identities = identities
         self.health = store.health
         self.on_backlog: Callable[[Queue], None] = lambda _: None
+        self.accepted_are_answered: Callable[[str | None], Condition] = lambda _: lambda: True
         self.refused: Counter[str] = Counter()
         self.outbox = Outbox(bounds)
         self.outbox.dropped.update(store.state.forgotten_dropped)
@@ -171,23 +161,32 @@ class DurableService:
         )
         self._earlier_commands = store.commands()
         self._intake = QueueIntake(self.outbox.queues, rule_texts)
-        self._cache = ChunkCache(store.put)
-        self.sender = DurableSender(self.outbox, send, self._cache, on_pushed)
-        self.consumers = Consumers(self.outbox, self._cache, reply or send, self._current)
-        self.searches = Searches(self._cache)
+        self.cache = ChunkCache(store.put)
+        self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
             lambda catalogue, rows: self._identities.identities(catalogue, rows),
             bounds.remembered_max,
+            clock or Clock(injected=False),
         )
+        retest = None if rules is None else Retest(rules, self.memory, self._store_change)
+        self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
         if not self.memory.restore(store.pair_entries()):
             log.warning("what queues remember of keys is damaged: things that match are news once more")
         self.sweeper = Sweeper(
-            self.memory, self._store_change, self.after_checkpoint, lambda: self._identities.removed(), now_us
+            self.memory,
+            runner,
+            self._store_change,
+            self.after_checkpoint,
+            self._removed,
+            lambda: not self.consumers.paused_tenants,
         )
         self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
-        self._storms: dict[str, _Storm] = {}
+        self._storms: dict[str, Budget] = {}  # by tenant
+        self._last_built: dict[
+            str, tuple[object, int]
+        ] = {}  # by tenant: a storm that was refused, and its size
         self._when_shown: dict[int, Done] = {}  # by the record of a storm
         self._after_checkpoint: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
@@ -199,14 +198,14 @@ class DurableService:
         self._checkpointed_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
     @property
-    def _rules(self) -> Rules:
-        assert self._given_rules is not None
-        return self._given_rules
-
-    @property
     def _identities(self) -> Identities:
         assert self._given_identities is not None
         return self._given_identities
+
+    def _removed(self) -> Steps[RemovedTest]:
+        is_removed = yield from self._identities.removed()
+        yield self.accepted_are_answered(None)  # these may still match a removed subscription
+        return is_removed
 
     @property
     def uses_thread(self) -> bool:
@@ -226,7 +225,7 @@ class DurableService:
     @property
     def busy(self) -> bool:
         """True when something can be sent at once."""
-        return self.sender.busy or self.consumers.busy or self.searches.busy
+        return self.sender.busy or self.consumers.busy
 
     def wait_s(self, now_s: float) -> float:
         """Return the seconds until `work` has something to do."""
@@ -265,7 +264,6 @@ class DurableService:
         self._turn_s = now_s
         self.sender.work()
         self.consumers.work(now_s)
-        self.searches.work(now_s)
         if not self._checkpoint_wait_s(now_s):
             self._checkpoint()
 
@@ -315,20 +313,42 @@ class DurableService:
         self._submit_for(queue, copy.copy(queue.defined), done)  # jobs are told apart by their identity
 
     def delete(self, queue: Queue, done: Done, command: Command | None = None) -> None:
-        """Remove a queue and its notifications once that is stored."""
+        """Remove a queue once that is stored, and call `done` once its notifications are freed."""
 
         def finish(error: StoreError | None) -> None:
-            if error is None and queue in self.outbox.queues:
-                identity = self.outbox.forget(queue)
-                self.memory.figures.pop(queue.number, None)
-                self.memory.recent.pop(queue.number, None)
-                if queue.number in self.memory.table.counts:
-                    self.sweeper.request()
-                if identity is not None:
-                    self.sender.end(queue, identity, "forgotten")
-            done(error)
+            if error is not None or queue not in self.outbox.queues:
+                done(error)
+                return
+            identity = self.outbox.forget(queue)
+            self.memory.figures.pop(queue.number, None)
+            self.memory.recent.pop(queue.number, None)
+            if queue.number in self.memory.table.counts:
+                self.sweeper.request()
+            if identity is not None:
+                self.sender.end(queue, identity, "forgotten")
+            self.runner.start(line_of(queue), free(self.consumers.remove(queue)))
+
+        def free(leases: Leases | None) -> Steps[None]:
+            while queue.number in self.outbox.queues.deleted:
+                yield None
+                self.outbox.free_some(queue)
+            if leases is not None:
+                yield from leases.free()
+            done(None)
 
         self._submit_for(queue, RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
+
+    def reschedule(self, queue: Queue, ends_delays: bool, done: Callable[[], None] = lambda: None) -> None:
+        """Apply the present time of digests to all that a queue holds back; see `Leases.reschedule`."""
+
+        def steps(leases: Leases) -> Steps[None]:
+            yield from leases.reschedule(ends_delays)
+            if queue in self.outbox.queues:
+                self.consumers.wake(queue)
+                self.on_backlog(queue)
+            done()
+
+        self.runner.start(line_of(queue), steps(self.consumers.of(queue).leases))
 
     def after_checkpoint(self, done: Done) -> None:
         """Call `done` once the queues' present progress is stored."""
@@ -339,20 +359,17 @@ class DurableService:
         self._when_done[id(job)] = done
 
     def _submit_for(self, queue: Queue, job: Job, done: Done) -> None:
-        """Submit a change of a queue. All steps of a storm must see the same queues, so it waits for one."""
-
-        def finish(error: StoreError | None) -> None:
-            if (storm := self._storms.get(queue.tenant)) is None:
-                done(error)
-            else:
-                storm.put_off.append(partial(done, error))
-
-        self._submit(job, finish)
+        """Submit a change of a queue. It takes effect between deliveries, which need fixed queues."""
+        line = Line("delivery", queue.tenant)
+        self._submit(job, lambda error: self.runner.start(line, one_step(partial(done, error))))
 
     # ---- publications --------------------------------------------------------------------------
 
-    def keep(self, matched: Matched) -> int:
+    def keep(self, matched: Matched) -> Steps[int]:
         """Store a publication's notifications; return the record its reply must wait for, or 0.
+
+        It must run in its tenant's line. A small record leaves the line before its commit, so that the next
+        can share that. A storm is committed when this returns.
 
         Raises
         ------
@@ -360,28 +377,43 @@ class DurableService:
             A refusing queue or the write queue is full.
         LimitError
             The record is too large.
-        NeedsStepsError
-            It is a storm, for `keep_in_steps`; or its `endings` have questions.
+        StoreError
+            A storm could not be written.
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
-        if self._intake.is_storm(matched):
-            raise NeedsStepsError
-        plan = None
-        if self.outbox.queues.filtering_count(tenant_of(matched.publisher)):
-            plan = self.memory.plan(matched, self._intake)
-        routed = self._intake.route(matched, plan and plan.news)
-        if routed is None and (plan is None or plan.decision is NO_DECISION):
+        if (small := (yield from self._build_small(matched))) is None:
+            yield from self.keep_storm(matched)
+            return 0
+        routed, plan = small
+        if not routed.blocks and (plan is None or plan.decision is NO_DECISION):
             if plan is not None:
                 self.memory.origins.pass_over(plan.origin)
             return 0
-        routed = routed or Routed([], [])
-        if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
-            raise NeedsStepsError
         number = self.store_routed(*matched[:3], routed, plan)
         for share in routed.left_out:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
         return number
+
+    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, NewsPlan | None] | None]:
+        """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
+        memory, intake = self.memory, self._intake
+        if intake.is_storm(matched):
+            return None
+        origin, plan = memory.unseen_origin(matched), None
+        for _ in range(DECISIONS_MAX):
+            revision = memory.table.revision  # it may change while this waits for a worker or reads texts
+            if origin is not None:
+                if (plan := (yield from memory.plan(matched, origin, intake))) is None:
+                    return None
+                if memory.table.revision != revision:
+                    continue
+            routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
+            if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
+                return None
+            if plan is None or memory.table.revision == revision:
+                return routed, plan
+        return None
 
     def store_routed(
         self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
@@ -409,7 +441,7 @@ class DurableService:
             self._check_room([(one.queue, one.count) for one in header.shares], size_bytes, withdrawn)
         number = self._write(header, chunks, change, now_s)
         for chunk, block in enumerate(routed.blocks):
-            self._cache.put((number, chunk), block, sizes[chunk])
+            self.cache.put((number, chunk), block, sizes[chunk])
         return number
 
     def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
@@ -442,29 +474,6 @@ class DurableService:
         chunk = outbox_format.encode(_NO_ROWS)
         header = RecordHeader(0, "", "", None, [], [0], [len(chunk)], time.time())
         self._when_committed[self._write(header, [chunk], change, time.monotonic())] = done
-
-    def _current(
-        self, queue: Queue, block: Block, rows: Sequence[Row], sequences: Sequence[int]
-    ) -> list[Row]:
-        if sequences[0] <= queue.defined.moved_through:  # the rows are of one publication
-            return list(rows)
-        if queue.defined.settings.notify_cleared:  # a match stays after an edit, as its clearing may follow
-            block = replace(block, version=INT64_MAX)
-        current = self._rules.current(queue.tenant, block, rows)
-        left_out = [
-            (block.events[row.event_index], sequence, handle)
-            for row, now, sequence in zip(rows, current, sequences, strict=False)
-            if len(now.handles) < len(row.handles)
-            for handle in set(row.handles).difference(now.handles)
-        ]
-        if left_out:  # they were not told, so they must be news if an edit is undone
-            events, numbers, handles = zip(*left_out, strict=True)
-            keys = self._rules.keys(events, queue.defined.settings.key or "")
-            if (change := self.memory.forgetting(queue, keys, numbers, handles)).after.size:
-                with contextlib.suppress(StoreError):
-                    self._store_change(change, lambda _: None)
-        self.memory.add_figure("withdrawn", queue.number, sum(not row.ids for row in current))
-        return current
 
     def _check_write_queue(self, size_bytes: int) -> None:
         if len(self._outstanding) >= OUTSTANDING_MAX or (
@@ -499,35 +508,33 @@ class DurableService:
 
     # ---- storms --------------------------------------------------------------------------------
 
-    def keep_in_steps(self, matched: Matched) -> Steps[None]:
-        """Do `keep` for a publication of any size, and wait for the commit; may raise `StoreError`.
-
-        No other publication of its tenant may be kept meanwhile.
-        """
-        if not self.outbox.queues.of_tenant(tenant := tenant_of(matched.publisher)):
-            return
-        budget = Budget(
-            self.outbox.bounds.routing_bytes_max,
-            lambda: sum(one.budget.size_bytes for one in self._storms.values()),
+    def keep_storm(self, matched: Matched) -> Steps[None]:
+        """Do `keep` for a publication of any size, and wait for the commit."""
+        tenant = tenant_of(matched.publisher)
+        budget = self._storms[tenant] = Budget(
+            self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
         )
-        self._storms[tenant] = _Storm(budget, [])
-        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run, self._cache)
+        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run, self.cache)
         try:
             last = next(reversed(self._outstanding), 0)
             yield lambda: last not in self._outstanding  # what it builds on must not be taken back
-            yield from self._keep_storm(matched, budget, writer)
+            yield from self._write_storm(matched, budget, writer)
         except Exception:
             self._end_storm(tenant)
             yield from writer.discard()
             raise
         self._end_storm(tenant)
 
-    def _keep_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
+    def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
         outbox, news = self.outbox, StormNews(matched, self._intake, self.memory, budget)
         record = StormRecord(matched, self._intake, news, budget)
         yield from record.plan()
+        # The plan's size lacks the events and texts, but an earlier attempt has the whole size.
+        tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
+        built, size_bytes = self._last_built.get(tenant, (None, 0))
         if not outbox.knows(*matched[:3]):  # or a batch that waits for room would be written with each retry
-            self._check_room((+record.counts).items(), record.size_bytes_min, {})
+            size_bytes = size_bytes if built == content else record.size_bytes_min
+            self._check_room((+record.counts).items(), size_bytes, news.withdrawn)
         yield from record.build(writer.add)
         yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
         header = RecordHeader(
@@ -537,9 +544,11 @@ class DurableService:
         yield from news.complete(header.shares, record.news_offsets)
         if is_stored := bool(header.shares or news.entries):
             counts = [(one.queue, one.count) for one in header.shares]
+            self._last_built[tenant] = content, writer.size_bytes
             self._check_room(counts, writer.size_bytes, news.withdrawn)
+            del self._last_built[tenant]
             if news.entries:
-                self.consumers.paused_tenants.add(tenant_of(matched.publisher))
+                self.consumers.paused_tenants.add(tenant)
                 self.memory.log_weight += sum(one.pair_count + len(one.withdrawals) for one in news.entries)
                 yield from writer.add_pairs(news.entries)
             yield from self._commit_storm(
@@ -556,7 +565,7 @@ class DurableService:
         number, errors = self.outbox.stage(record.header, now_s).number, list[StoreError | None]()
         if (entry := record.pairs) is not None:
             self.memory.origins.complete(entry)
-            self.memory.note(entry, 0, is_earlier=False)
+            self.memory.note(entry, 0)
         try:
             self._store.put(record)
             self._outstanding[number], self._when_shown[number] = 0, errors.append
@@ -570,16 +579,11 @@ class DurableService:
             raise failure
 
     def _run(self, job: Job) -> Steps[None]:
-        errors: list[StoreError | None] = []
-        self._submit(job, errors.append)
-        yield lambda: errors
-        if (error := errors.pop()) is not None:
-            raise error
+        return awaited(partial(self._submit, job))
 
     def _end_storm(self, tenant: str) -> None:
         self.consumers.resume(tenant)
-        for finish in self._storms.pop(tenant).put_off:
-            finish()
+        del self._storms[tenant]
 
     # ---- the disk ------------------------------------------------------------------------------
 
@@ -631,7 +635,7 @@ class DurableService:
         else:
             self.memory.failed(number)
             self.outbox.failed(number)
-            self._cache.forget(number)
+            self.cache.forget(number)
             if not self._outstanding:
                 self._store.resume()
         if (done := self._when_committed.pop(number, None) or self._when_shown.pop(number, None)) is not None:
@@ -640,32 +644,34 @@ class DurableService:
             self._on_kept(number, error)
 
     def _on_read(self, job: ReadChunks, done: JobResult) -> None:
-        self._cache.done(job)
+        self.cache.done(job, done)
         if done.error is not None:
             log.error("stored notifications cannot be read: %s", done.error)
         found = done.found or {}
         for key, chunk in reversed(found.items()):  # so that the one that is needed first stays longest
             if chunk is not None:
-                self._cache.put(key, chunk, len(chunk))
+                self.cache.put(key, chunk, len(chunk))
             elif self.outbox.lost(*key):
                 self._store.health.damaged_records += 1
         self.sender.on_read(done.error is not None)
-        self.consumers.on_read(found, done.error, time.monotonic())
-        self.searches.on_read(done.error)
+        self.consumers.on_read(done.error, time.monotonic())
 
     # ---- what time makes due, and the end -----------------------------------------------------
 
     def tick(self, now_s: float) -> None:
         """Run periodic work."""
         self._turn_s = now_s
+        if self.outbox.digest_clock.take_step():
+            for queue in self.outbox.queues:
+                if queue.waiting_count and queue.definition and queue.definition.settings.digest_at:
+                    self.reschedule(queue, ends_delays=False)
         self.consumers.tick(now_s)
         if now_s - self._checkpointed_at_s >= CHECKPOINT_S:
             self._checkpointed_at_s = now_s
             may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._after_checkpoint
             if not (self._is_checkpointing or may_wait):
                 self._checkpoint()
-            if not self.consumers.paused_tenants:  # then the log is ahead of the table
-                self.sweeper.tick(now_s)
+            self.sweeper.tick(now_s)
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
             self.sender.try_again()
@@ -711,7 +717,7 @@ class DurableService:
             finish(None)
             return
         for number in checkpoint.finished:
-            self._cache.forget(number)
+            self.cache.forget(number)
         try:
             self._submit(checkpoint, finish)
             self._is_checkpointing = True
@@ -733,11 +739,14 @@ class DurableService:
 
     def close(self) -> None:
         """Write a final checkpoint and send the deferred replies."""
-        for tenant in list(self._storms):  # unanswered, so their publishers resend them
-            self._end_storm(tenant)
         self._checkpoint(is_final=True)
         self._store.close()
         self.poll()
+
+
+def line_of(queue: Queue) -> Line:
+    """Return the line of the work that goes through all of a queue."""
+    return Line("queue", queue.tenant, queue.number)
 
 
 def _new_nonce() -> int:

@@ -131,11 +131,11 @@ class Share:
         start = ends[chunk - 1] if chunk else 0
         return chunk, [place - start for place in places[offset:stop]]
 
-    def dead(self, head: int) -> I8:
-        """Return the sequences of the dead letters from `head` on."""
-        states = np.frombuffer(self.own_states(), np.uint16)
-        found = np.flatnonzero((states >= DEAD) & (states != SETTLED)) + self.first
-        return found[found >= head]
+    def dead(self, head: int, count_max: int | None = None) -> I8:
+        """Return the sequences of the dead letters among the first notifications from `head` on."""
+        first = max(head, self.first)
+        states = np.frombuffer(self.own_states(), np.uint16)[first - self.first :][:count_max]
+        return np.flatnonzero((states >= DEAD) & (states != SETTLED)) + first
 
     def settle_waiting(self) -> None:
         """Mark all notifications as settled, except the dead letters."""

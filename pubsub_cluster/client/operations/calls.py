@@ -282,7 +282,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             raise CallerError("`owner` must be a non-empty string", seen=owner)
         count = await self._catalogue.remove_listed(owner)
         is_forgetting = False  # a discard in one keyed queue has all of them forget removed subscriptions
-        for queue in await self.queue_list() if discard else ():
+        for queue in await self._queues_after_accepted() if discard else ():
             name, remembers = queue["name"], bool(queue.get("remembered"))
             with contextlib.suppress(UnknownQueueError):  # deleted meanwhile
                 # A discard waits for the disk, and looking does not.

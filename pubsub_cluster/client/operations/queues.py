@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import builtins
+import contextlib
 import math
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
-from pubsub_cluster.base.errors import BusyError, CallerError
+from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
@@ -263,6 +264,14 @@ class QueueCalls:
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
         reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
         return dict(reply.header["result"])
+
+    async def _queues_after_accepted(self) -> list[dict[str, Any]]:
+        """Return `queue_list` once the batches that the cluster has accepted are in the queues."""
+        for queue in (await self._queue_request("list", None))["queues"]:
+            with contextlib.suppress(UnknownQueueError):  # deleted meanwhile
+                await self._queue_request("skip", queue["name"], sequences=[])  # waits for them
+                break
+        return await self.queue_list()
 
     async def _change_waiting(self, action: str, name: str, **fields: Any) -> int:
         """Work through the backlog in steps, leaving out what is queued after the first."""

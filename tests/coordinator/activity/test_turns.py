@@ -13,7 +13,7 @@ from pubsub_cluster.protocol.health import RECENT_S
 
 def test_the_longest_turn_of_a_minute_is_reported_with_its_longest_step(monkeypatch):
     rng, timer, now_s, history = Random(1), turns.TurnTimer(), 0.0, []
-    monkeypatch.setattr(turns, "monotonic", lambda: now_s)
+    monkeypatch.setattr(turns.time, "monotonic", lambda: now_s)
     for _ in range(1_500):
         now_s += rng.random() / 2
         timer.begin(now_s)

@@ -8,7 +8,7 @@ import pytest
 
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
-from pubsub_cluster.coordinator.tenant_lines import WAITING_SIZE_BYTES_MAX
+from pubsub_cluster.coordinator.runner import WAITING_SIZE_BYTES_MAX
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 
 
@@ -21,15 +21,17 @@ def added(order, batch_id, after=None, publisher="p"):
 def test_held_batches_are_bounded_but_a_first_batch_always_passes():
     order = PublisherOrder(lambda _: False)
     first, second, third = (added(order, name) for name in "abc")
-    order.hold(second, "b", WAITING_SIZE_BYTES_MAX)
+    started = []
+    order.hold(second, lambda: started.append("b"), WAITING_SIZE_BYTES_MAX)
     with pytest.raises(BusyError, match="too many bytes"):
         order.hold(third, "c", 1)
     with pytest.raises(BusyError, match="too many bytes"):
         added(order, "d")
     other = added(order, "a", publisher="q")
-    order.hold(other, "other", 1)
+    assert not order.is_behind(other)
     order.end(first, Reply({}))
-    assert [due[1] for due in order.take_due()] == ["other", "b"]
+    order.start_due()
+    assert started == ["b"]
     for publication in (second, third, other, added(order, "d")):
         order.end(publication, Reply({}))
     assert not (order or order._undelivered or order._held_bytes.total())
@@ -43,3 +45,13 @@ def test_the_next_batch_does_not_wait_for_a_commit_but_fails_with_it():
     order.end(first, Reply({}, error=StoreError("no room")))
     added(order, "a")  # its retry is now behind the second
     assert order.refusal(second).fields["after"] == "a"
+
+
+def test_a_batch_that_saw_older_rules_than_the_one_before_must_be_sent_again():
+    order = PublisherOrder(lambda _: False)
+    first, second, other = added(order, "a"), added(order, "b"), added(order, "a", publisher="q")
+    order.begin(first, 2)
+    order.end(first, Reply({}))
+    order.begin(other, 1)
+    with pytest.raises(BusyError, match="newer subscriptions"):
+        order.begin(second, 1)

@@ -27,12 +27,12 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     Pairs,
     pair_identities,
 )
-from pubsub_cluster.coordinator.delivery.durable.news.policies import Policies, seconds_of
+from pubsub_cluster.coordinator.delivery.durable.news.policies import Now, Policies
 from pubsub_cluster.coordinator.steps import Steps
 
 NO_KEY = 0
 NO_OFFER = -1
-FindEnds = Callable[[Gaps], Steps[tuple[I8, I4]]]
+FindEnds = Callable[[Gaps], Steps[tuple[I8, I4] | None]]
 """As `Endings.find`, but with `NO_ROW` where the queue is not to notify."""
 _HALF = np.uint64(32)
 
@@ -94,21 +94,22 @@ NO_DECISION = Decision(_NONE, Found(NO_PAIRS, []), _NONE, NO_PAIRS, NO_PAIRS, _N
 
 
 def decide(
-    find: Callable[[U8], Found],
+    find: Callable[[U8], Found | None],
     policies: Policies,
     tenant: int,
     keys: U8,
     offers: Offers,
-    now_us: int,
+    now: Now,
     is_waiting: Callable[[U4, I8], Mask],
     find_ends: FindEnds,
-) -> Steps[Decision]:
+) -> Steps[Decision | None]:
     """Judge the offers of one tenant's publication. It pauses only where `find_ends` does.
 
     `find` returns the remembered pairs of keys, and `keys` has each event's key or `NO_KEY`.
     ``is_waiting(queues, sequences)`` says which notifications can still be withdrawn.
+    If `find` or `find_ends` returns None, because it has too much to do, so does this.
     """
-    key, ordered = keys[offers.event], np.sort(keys)
+    key, ordered, now_us = keys[offers.event], np.sort(keys), now.at_us
     distinct = ordered[run_starts(ordered)]
     distinct = distinct[distinct != NO_KEY]
     is_one_each, has_key = len(distinct) == len(keys), key != NO_KEY
@@ -116,7 +117,8 @@ def decide(
         # Such an offer has a key of its own, under which only a cooldown is remembered.
         key = np.where(has_key, key, mixed(pair_identities(key, offers.rule, offers.queue)))
         distinct = np.union1d(distinct, key[~has_key])
-    found = find(distinct)
+    if (found := find(distinct)) is None:
+        return None
     if is_one_each and not found.pairs.size:
         return _of_new_things(found, policies, key, offers, now_us)
 
@@ -133,7 +135,7 @@ def decide(
 
     slots = policies.slots(before.queue)
     was_matching = policies.is_matching(before, slots, now_us)
-    is_cooling, has_cooldown = policies.is_cooling(before, slots, now_us), policies.cooldown_us[slots] > 0
+    is_cooling, has_cooldown = policies.is_cooling(before, slots, now), policies.cooldown_us[slots] > 0
     was_waiting = (before.seen > 0) & policies.is_digest[slots] & (before.sequence > 0)
     if was_waiting.any():
         was_waiting[was_waiting] = is_waiting(before.queue[was_waiting], before.sequence[was_waiting])
@@ -155,7 +157,9 @@ def decide(
         own = np.concatenate((np.arange(before.size), pair))[asked]
         handles = (before.rule[own] >> _HALF).astype(np.uint32)
         gaps = Gaps(by_key, start[asked], stop[asked], before.key[own], handles, before.queue[own])
-        ends, rows = yield from find_ends(gaps)
+        if (ended := (yield from find_ends(gaps))) is None:
+            return None
+        ends, rows = ended
         has_ended[asked] = ends != NEVER
     starts = has_ended[before.size - 1 : -1].copy()
     starts[heads] = has_ended[:count]
@@ -186,7 +190,7 @@ def decide(
     chosen = np.flatnonzero(is_digested)
     is_news[tails[chosen]], digested[chosen] = True, order[tails[chosen]]
 
-    seen = np.where(before.seen >= seconds_of(now_us), before.seen, policies.seen_now(slots, now_us))
+    seen = policies.seen_again(before, slots, now)
     after = before._replace(
         seen=(seen * is_matching).astype(np.uint32),
         told=np.where(is_told & has_cooldown, now_us or 1, before.told * is_cooling),

@@ -15,8 +15,9 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW, Endings, Gaps
+from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW, Gaps
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
@@ -38,15 +39,16 @@ from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
     counts_by_queue,
     joined,
 )
-from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Policies
+from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Now, Policies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
-from pubsub_cluster.coordinator.steps import NeedsStepsError, Steps, at_once
+from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
 ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
 REPLAYED_PAIRS = 1 << 18  # at a time
-AT_ONCE_PAIRS_MAX = 1 << 15  # a publication whose keys have more is a storm
+AT_ONCE_PAIRS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
 AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
 RECENT_OFFERS = 1_000
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
@@ -63,12 +65,6 @@ class NewsPlan(NamedTuple):
     origin: int
     offered: U4
     without_key: U4
-
-
-class _Paused(NamedTuple):
-    endings: Endings
-    state: tuple[Policies, int]
-    steps: Steps[NewsPlan | None]
 
 
 class Change(NamedTuple):
@@ -98,10 +94,15 @@ class Memory:
     """
 
     def __init__(
-        self, queues: Queues, leases_of: Callable[[Queue], Leases], identities: RuleIdentities, size_max: int
+        self,
+        queues: Queues,
+        leases_of: Callable[[Queue], Leases],
+        identities: RuleIdentities,
+        size_max: int,
+        clock: Clock,
     ) -> None:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
-        self._size_max = size_max
+        self._size_max, self._clock = size_max, clock
         self.table = PairTable()
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -109,7 +110,6 @@ class Memory:
         self.log_weight = 0.0
         self.origins = Origins()
         self._staged: dict[int, Change] = {}  # by record
-        self._paused: _Paused | None = None
         self._policies, self._revision = Policies(()), -1
 
     @property
@@ -137,7 +137,7 @@ class Memory:
             if waiting_count >= REPLAYED_PAIRS:
                 self.table.put(joined(waiting))
                 waiting, waiting_count = [], 0
-            self.note(entry, pairs.size, is_earlier=True)
+            self.note(entry, pairs.size)
             for withdrawal in entry.withdrawals:  # the checkpoint after it may be missing
                 self._withdraw(withdrawal)
         self.table.put(joined(waiting))
@@ -145,25 +145,27 @@ class Memory:
 
     # ---- publications --------------------------------------------------------------------------
 
-    def plan(self, matched: Matched, intake: QueueIntake) -> NewsPlan | None:
-        """Decide which matches are news; None if no queue needs to see the publication.
+    def now(self, matched_at: int = INT64_MAX) -> Now:
+        """Return the time for cooldowns and lifetimes, by default the present.
 
-        Raises `NeedsStepsError` if much is remembered of its keys, or if its `endings` have questions.
-        Once these are answered, another call goes on from there, unless anything has changed meanwhile.
+        It follows the system's clock. The time of publications stands still after that has been set back.
         """
-        state, paused, self._paused = (self.policies, self.table.revision), self._paused, None
-        is_valid = paused and paused.endings is matched.endings and paused.state == state
-        steps = paused.steps if paused and is_valid else self._plan(matched, intake)
-        try:
-            return at_once(steps)
-        finally:
-            if matched.endings is not None and matched.endings.has_questions:
-                self._paused = _Paused(matched.endings, state, steps)
+        now_us = self._clock.certain_us()
+        return Now(min(matched_at, now_us), INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX)
 
-    def _plan(self, matched: Matched, intake: QueueIntake) -> Steps[NewsPlan | None]:
-        policies, tenant = self.policies, tenant_of(matched.publisher)
-        if tenant not in policies.sources or self.origins.is_resent(origin := origin_of(matched)):
+    def unseen_origin(self, matched: Matched) -> int | None:
+        """Return a publication's origin; None if no queue takes only news, or it has counted already."""
+        tenant = tenant_of(matched.publisher)
+        if not self._queues.filtering_count(tenant) or tenant not in self.policies.sources:
             return None
+        return None if self.origins.is_resent(origin := origin_of(matched)) else origin
+
+    def plan(self, matched: Matched, origin: int, intake: QueueIntake) -> Steps[NewsPlan | None]:
+        """Decide which matches are news; None if that is too much for one step.
+
+        It may wait for a worker, and the plan is valid only if the table has not changed meanwhile.
+        """
+        policies, tenant = self.policies, tenant_of(matched.publisher)
         offered = intake.offered(matched, matched.matches.rows)
         if not (len(offered.match) or self.table.size or self._staged):
             return NewsPlan(None, NO_DECISION, origin, offered.queue, offered.queue)
@@ -171,20 +173,24 @@ class Memory:
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
         event_count = len(matches.offsets) - 1
-        keys = self._keys(matched, tenant, slots, event_count)
+        if event_count > AT_ONCE_PAIRS_MAX:
+            return None
+        keys = yield from self._keys(matched, tenant, slots, event_count)
         event = np.arange(event_count).repeat(lengths_of(matches.offsets))[offered.match]
         event += policies.source[slots] * event_count
         rules = self.identities(matched.catalogue, rows := matches.rows[offered.match])
         offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
-        find = partial(self.table.find, count_max=AT_ONCE_PAIRS_MAX)
+        find = partial(self.table.find_few, count_max=AT_ONCE_PAIRS_MAX)
 
-        def find_ends(gaps: Gaps) -> Steps[tuple[I8, I4]]:
+        def find_ends(gaps: Gaps) -> Steps[tuple[I8, I4] | None]:
             gaps = gaps._replace(events=gaps.events % event_count) if len(keys) > event_count else gaps
             return ends_of(gaps, matched, intake, policies, AT_ONCE_GAPS_MAX)
 
         decision = yield from decide(
-            find, policies, number, keys, offers, matched.matched_at, self.is_waiting, find_ends
+            find, policies, number, keys, offers, self.now(matched.matched_at), self.is_waiting, find_ends
         )
+        if decision is None:
+            return None
         told = decision.is_news.nonzero()[0]
         news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
         if (cleared := decision.cleared) is not None:
@@ -195,7 +201,7 @@ class Memory:
             news = news._replace(event=news.event % event_count)
         return NewsPlan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
 
-    def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> U8:
+    def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> Steps[U8]:
         """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
         policies, keys_of = self.policies, matched.keys_of
         sources, needed = policies.sources[tenant], {0}
@@ -207,7 +213,7 @@ class Memory:
         keys = np.zeros((len(sources), event_count), np.uint64)
         for at in needed:
             if (key := sources[at].key) is not None:
-                keys[at] = salted(at_once(keys_of(key)), sources[at])
+                keys[at] = salted((yield from keys_of(key)), sources[at])
         return keys.ravel()
 
     def change_of(self, plan: NewsPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
@@ -255,7 +261,7 @@ class Memory:
         """Apply a change that is being written with a record."""
         self.table.replace(change.found, change.is_replaced, change.after)
         self._staged[record] = change._replace(found=Found(change.before, []))  # do not pin merged runs
-        self.note(change.entry, change.after.size, is_earlier=False)
+        self.note(change.entry, change.after.size)
 
     def committed(self, record: int) -> None:
         """Withdraw what a durable change takes out of digests."""
@@ -307,11 +313,11 @@ class Memory:
         recent = self.recent.get(queue.number)
         return recent is not None and 2 * recent["without_key"] > recent["offered"]
 
-    def note(self, entry: Entry, pair_count: int, is_earlier: bool) -> None:
+    def note(self, entry: Entry, pair_count: int) -> None:
         """Take an entry of the log that was read at the start, or is being written."""
         self.log_weight += ENTRY_WEIGHT + pair_count + len(entry.withdrawals)
         self.log_weight += 0 if entry.ends_rewrite else len(entry.passed)
-        self.origins.note(entry, is_earlier)
+        self.origins.note(entry)
 
     def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         """Return which of the changed pairs may be stored. Those that are known already always may.
@@ -365,13 +371,13 @@ class Memory:
 
 def ends_of(
     gaps: Gaps, matched: Matched, intake: QueueIntake, policies: Policies, count_max: float = math.inf
-) -> Steps[tuple[I8, I4]]:
-    """A `FindEnds` for gaps whose events are numbered as in the publication; raises `NeedsStepsError`."""
+) -> Steps[tuple[I8, I4] | None]:
+    """A `FindEnds` for gaps whose events are numbered as in the publication; None beyond `count_max`."""
     endings, notifies = matched.endings, policies.notifies_cleared[policies.slots(gaps.queue)]
     if endings is None or not (endings.conditions.exist or notifies.any()):
         return gaps.start, np.full(len(gaps.start), NO_ROW, np.int32)
     if len(gaps.start) > count_max:
-        raise NeedsStepsError
+        return None
     ends, rows = yield from endings.find(gaps)
     active, is_idle = (rows != NO_ROW).nonzero()[0], np.ones(len(rows), np.bool_)
     is_idle[active] = ~intake.takes(matched, gaps.queue[active], rows[active])

@@ -1,4 +1,4 @@
-"""Recognises a publication that is resent after a restart, so that it does not undo later events.
+"""Recognises a publication that is resent late or after a restart, so that it does not undo later events.
 
 One that changes nothing needs no commit of its own. Resending it is harmless until something has changed, so
 it is enough to store its origin with the next change.
@@ -28,29 +28,30 @@ class Origins:
     """The latest origins in the log, and those that wait for its next entry."""
 
     def __init__(self) -> None:
-        # The oldest first; True if from before the start. Apart, so that neither kind pushes out the other.
-        self._stored: dict[int, bool] = {}
-        self._passed: dict[int, bool] = {}
+        # The oldest first. Apart, so that neither kind pushes out the other.
+        self._stored: dict[int, None] = {}
+        self._passed: dict[int, None] = {}
         self._unlogged: deque[int] = deque(maxlen=ORIGINS_KEPT)
 
     def is_resent(self, origin: int) -> bool:
-        """Return whether a publication was taken before the start."""
-        return self._stored.get(origin, False) or self._passed.get(origin, False)
+        """Return whether a publication has counted already."""
+        return origin in self._stored or origin in self._passed
 
     def pass_over(self, origin: int) -> None:
         """Note a publication that has succeeded without an entry."""
         self._unlogged.append(origin)
+        self._passed = _extended(self._passed, [origin])
 
     def complete(self, entry: Entry) -> None:
         """Add the origins that an entry must carry: all of them if it ends a rewrite."""
         entry.passed = list(self._unlogged)
         if entry.ends_rewrite:
-            entry.origins, entry.passed = list(self._stored), [*self._passed, *entry.passed]
+            entry.origins, entry.passed = list(self._stored), list(self._passed)
 
-    def note(self, entry: Entry, is_earlier: bool) -> None:
+    def note(self, entry: Entry) -> None:
         """Take an entry that was read at the start, or is being written."""
-        self._stored = _extended(self._stored, entry.origins, is_earlier)
-        self._passed = _extended(self._passed, entry.passed, is_earlier)
+        self._stored = _extended(self._stored, entry.origins)
+        self._passed = _extended(self._passed, entry.passed)
         self._unlogged.clear()
 
     def take_back(self, entry: Entry) -> None:
@@ -60,9 +61,9 @@ class Origins:
         self._unlogged = deque([*entry.passed, *self._unlogged], ORIGINS_KEPT)
 
 
-def _extended(known: dict[int, bool], origins: Iterable[int], is_earlier: bool) -> dict[int, bool]:
+def _extended(known: dict[int, None], origins: Iterable[int]) -> dict[int, None]:
     for origin in origins:
-        known.setdefault(origin, is_earlier)
+        known.setdefault(origin)
     if len(known) > 2 * ORIGINS_KEPT:
         return dict(islice(known.items(), len(known) - ORIGINS_KEPT, None))
     return known

@@ -18,7 +18,6 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8, expand_slices
 from pubsub_cluster.coordinator.delivery.durable.grouping import is_uniform, mixed, run_starts
-from pubsub_cluster.coordinator.steps import NeedsStepsError
 from pubsub_cluster.system.memory import release_memory, untouched_zeros
 
 RUN_RATIO = 4  # a run is merged into the one before unless that is this many times as long
@@ -140,8 +139,8 @@ class _Run:
         counts = np.bincount((keys >> self._shift).view(np.int64) - buckets.start, minlength=len(buckets))
         self._starts[buckets.start + 1 : buckets.stop + 1] = first + counts.cumsum()
 
-    def places(self, keys: U8, count_max: float) -> I8:
-        """Return where some keys are, which are ascending and distinct; see `PairTable.find`."""
+    def places(self, keys: U8, count_max: float) -> I8 | None:
+        """Return where some keys are, which are ascending and distinct; see `PairTable.find_few`."""
         own = self.pairs.key
         if self._starts is None or 0 < len(keys) <= SEARCHED_KEYS_MAX <= self.size:
             start = own.searchsorted(keys)
@@ -215,17 +214,26 @@ class PairTable:
         self.size = self.revision = 0
         self.counts: Counter[int] = Counter()
 
-    def find(self, keys: U8, is_wanted: RuleTest | None = None, count_max: float = math.inf) -> Found:
-        """Return the pairs of some keys, which are ascending and distinct; or only those of some rules.
-
-        Raises `NeedsStepsError` if there are more than about `count_max`.
-        """
-        places = [(run.pairs, at) for run in self._runs if len(at := run.places(keys, count_max))]
-        if sum([len(at) for _, at in places]) > count_max:
-            raise NeedsStepsError
+    def find(self, keys: U8, is_wanted: RuleTest | None = None) -> Found:
+        """Return the pairs of some keys, which are ascending and distinct; or only those of some rules."""
+        places = self._places(keys, math.inf) or []
         if is_wanted is not None:
             places = [(run, at[is_wanted(run.rule[at])]) for run, at in places]
         return _found(places)
+
+    def find_few(self, keys: U8, count_max: int) -> Found | None:
+        """As `find`, but return None quickly if there are more than about `count_max`."""
+        places = self._places(keys, count_max)
+        return None if places is None else _found(places)
+
+    def _places(self, keys: U8, count_max: float) -> list[tuple[Pairs, I8]] | None:
+        places = []
+        for run in self._runs:
+            if (at := run.places(keys, count_max)) is None or (count_max := count_max - len(at)) < 0:
+                return None
+            if len(at):
+                places.append((run.pairs, at))
+        return places
 
     def row_counts(self, keys: U8) -> I8:
         """Return the number of each key's pairs, including some that have been removed."""
@@ -317,10 +325,8 @@ def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
     return list(zip(numbers.tolist(), counts.tolist(), strict=True))
 
 
-def _expanded(start: I8, counts: I8, count_max: float) -> I8:
-    if counts.sum() > count_max:
-        raise NeedsStepsError
-    return expand_slices(start, counts)
+def _expanded(start: I8, counts: I8, count_max: float) -> I8 | None:
+    return None if counts.sum() > count_max else expand_slices(start, counts)
 
 
 def _found(places: list[tuple[Pairs, I8]]) -> Found:

@@ -27,6 +27,13 @@ class KeySource(NamedTuple):
     salt: int
 
 
+class Now(NamedTuple):
+    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back."""
+
+    at_us: int
+    latest_us: int
+
+
 class Policies:
     """One *slot* for each queue, and a last one that stands for all others and remembers nothing.
 
@@ -81,11 +88,17 @@ class Policies:
         found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
         return found
 
-    def is_cooling(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
-        """Return which pairs are in a cooldown."""
-        cooldown_us = self.cooldown_us[slots]
-        found: Mask = (pairs.told != 0) & (cooldown_us > 0) & (now_us < pairs.told + cooldown_us)
+    def is_cooling(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
+        """Return which pairs are in a cooldown. One that begins in the future is over: its age is unknown."""
+        cooldown_us, has_begun = self.cooldown_us[slots], (pairs.told != 0) & (pairs.told <= now.latest_us)
+        found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < pairs.told + cooldown_us)
         return found
+
+    def seen_again(self, pairs: Pairs, slots: I8, now: Now) -> I8:
+        """Return `Pairs.seen` after another event; unchanged while it is only rounded up."""
+        seen_max = min(seconds_of(now.latest_us) + TTL_SLACK_S_MAX, SECONDS_MAX)
+        is_current = (pairs.seen >= seconds_of(now.at_us)) & (pairs.seen <= seen_max)
+        return np.where(is_current, pairs.seen, self.seen_now(slots, now.at_us))
 
     def seen_now(self, slots: I8, now_us: int) -> I8:
         """Return `Pairs.seen` for events at this time."""

@@ -19,7 +19,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, with_end
+from pubsub_cluster.coordinator.delivery.durable.grouping import distinct_by_queue, lengths_of, with_end
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_KEY, Decision, Offers, decide
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Digested, digest_changes
@@ -62,13 +62,13 @@ class StormNews:
     entries : list of Entry
         To be written ahead, after `complete`.
     withdrawn : Counter of int
-        The notifications that leave each queue, after `complete`.
+        The notifications that leave each queue: an upper bound after `decide`, exact after `complete`.
     """
 
     def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
         self._matched, self._intake, self._memory, self._budget = matched, intake, memory, budget
         self._policies, self._tenant = memory.policies, tenant_of(matched.publisher)
-        self._origin = origin_of(matched)
+        self._origin, self._now = origin_of(matched), memory.now(matched.matched_at)
         is_resent = memory.origins.is_resent(self._origin)
         self._sources = [] if is_resent else self._policies.sources.get(self._tenant, [])
         # A clearing has no match, but the complement of its index among the cleared events and rows.
@@ -132,17 +132,17 @@ class StormNews:
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        steps = decide(
+        decision = yield from decide(
             partial(memory.table.find, is_wanted=_rules_of(bucket)),
             policies,
             policies.tenant_numbers[self._tenant],
             keys,
             Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots),
-            matched.matched_at,
+            self._now,
             memory.is_waiting,
             lambda gaps: ends_of(gaps._replace(events=events[gaps.events]), matched, self._intake, policies),
         )
-        decision = yield from steps if matched.endings is None else matched.endings.finish(steps)
+        assert decision is not None  # a bucket has no limit of its own
         is_kept = memory.within_limit(decision, self._added)
         for name, queues in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
             self._figures.update({(name, number): count for number, count in counts_by_queue(queues)})
@@ -169,12 +169,15 @@ class StormNews:
         if digested is not None:
             size_bytes += sum(column.nbytes for column in digested) + after.sequence.nbytes
             size_bytes += WITHDRAWAL_SIZE_BYTES * len(digested.earlier)
+            leaves = digested.was_waiting & (after.sequence != decision.before.sequence)
+            self.withdrawn.update(distinct_by_queue(after.queue[leaves], decision.before.sequence[leaves]))
         self._budget.take(size_bytes)
         self._parts.append(_Part(bucket, entry, is_kept, digested))
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
         """Make the `entries`, given the place of each of the news in its queue's share."""
         successors = self._memory.successors(shares, time.monotonic())
+        self.withdrawn.clear()
         for part, following in zip_longest(self._parts, islice(self._parts, 1, None)):
             pairs = part.entry.pairs()
             if part.digested is not None:

@@ -49,7 +49,7 @@ class StormRecord:
     Attributes
     ----------
     counts : Counter of int
-        After `plan`, the notifications of the plain queues that take every owner.
+        After `plan`, the notifications of each queue.
     size_bytes_min : int
         After `plan`, a lower bound of the record's size.
     shares, left_out, news_offsets

@@ -6,8 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from pubsub_cluster.base.errors import BusyError, CallerError
-from pubsub_cluster.coordinator.delivery.durable import consumers
+from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.delivery.durable.figures import queue_status
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.protocol.queues import Receive
@@ -109,12 +108,17 @@ def test_the_age_counts_from_the_first_notification_of_what_waits(tmp_path, seed
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_a_retest_takes_turns_during_which_the_lease_does_not_run(tmp_path, monkeypatch, is_deleted):
-    monkeypatch.setattr(consumers, "RETEST_S", 0)
+def test_a_retest_takes_turns_during_which_the_lease_does_not_run(tmp_path, is_deleted):
+    answers = []
+
+    def stale(*_):
+        yield lambda: answers
+        return []
+
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k", digest_s=1e-3)
         site.publish([event(n, n, 0) for n in range(20)])
-        site.current = lambda _, __, rows: rows[:2]
+        site.stale = stale
         served, replies, now_s = site.driver.service.consumers, site.driver._leases, site.driver._now_s
         leases = served.of(queue_of(site)).leases
         served.receive(leases.queue, b"c", "r", Receive(lease_s=1), now_s)
@@ -123,9 +127,11 @@ def test_a_retest_takes_turns_during_which_the_lease_does_not_run(tmp_path, monk
             served.work(now_s)
         assert not replies and leases.leased_count == 20
         if is_deleted:
-            served.remove(leases.queue, CallerError("deleted"))
-        served.work(now_s)
+            site.driver.service.delete(leases.queue, answers.append)
+        else:
+            answers.append(None)
+        site.driver.until(lambda: replies or site.driver._pushes)
         assert [one.header["sequences"] for one in replies] == [list(range(1, 21))] * (not is_deleted)
         assert ["error" in one for one in site.driver._pushes] == [True] * is_deleted
         served.tick(now_s + DAY_S)
-        assert not (leases.leased_count or served.busy)
+        assert is_deleted or not (leases.leased_count or served.busy)

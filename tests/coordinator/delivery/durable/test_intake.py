@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueInt
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.protocol.queues import QueueSettings
+from tests.support.steps import finished
 
 NAMES = ["a", "ab", "abc", "b", "é", "éa"]
 
@@ -72,7 +73,7 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
         else:
             takes[add(queues, tenant, owner_prefix=prefix)] = {one for one in NAMES if one.startswith(prefix)}
         events = [sorted(draw.sample(range(30), draw.choice([0, 1, 9]))) for _ in range(12)]
-        blocks, shares, *_ = router.route(catalogue.matched(tenant, events)) or ([], [], [])
+        blocks, shares, *_ = finished(router.route(catalogue.matched(tenant, events))) or ([], [], [])
         rows, found = [(block, row) for block in blocks for row in block.rows], {}
         for share in shares:
             places = range(len(rows)) if share.places is None else memoryview(share.places).cast("I")
@@ -110,7 +111,9 @@ def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
     router = QueueIntake(
         queues, lambda _, rows, __: [(b"1" * (10 if row % 6 else 900), None) for row in rows]
     )
-    blocks, shares, left_out, *_ = router.route(Catalogue("default").matched("default", [range(30)]))
+    blocks, shares, left_out, *_ = finished(
+        router.route(Catalogue("default").matched("default", [range(30)]))
+    )
     assert [share.queue for share in left_out] == numbers[:2]
     assert {share.queue for share in shares} == {numbers[2], everyone}
     assert {name for block in blocks for name in block.metadata} == {f"s{row}" for row in range(1, 30, 6)}
@@ -124,7 +127,7 @@ def test_a_record_has_room_for_a_million_owners_with_uuid_names_and_ids(monkeypa
     catalogue.subscription_ids = lambda rows, _=0: (36 * np.arange(len(rows) + 1), b"i" * 36 * len(rows))
     matched = catalogue.matched("default", [range(count)])._replace(events_json=lambda _: [b"1" * 2_000])
     size_bytes = sum(
-        len(outbox_format.encode(one)) for one in QueueIntake(queues, None).route(matched).blocks
+        len(outbox_format.encode(one)) for one in finished(QueueIntake(queues, None).route(matched)).blocks
     )
     assert 72 * count < size_bytes < intake.RECORD_SIZE_BYTES_MAX * count / 1e6 / 2
 
@@ -135,7 +138,9 @@ def test_a_retry_with_other_matches_has_another_digest():
     router = QueueIntake(queues, None)
     subsets = [list(rows) for count in range(3) for rows in itertools.combinations(range(7), count)]
     batches = [events for events in itertools.product(subsets, repeat=2) if any(events)]
-    digests = {router.route(catalogue.matched("default", events)).shares[0].digest for events in batches}
+    digests = {
+        finished(router.route(catalogue.matched("default", events))).shares[0].digest for events in batches
+    }
     assert len(digests) == len(batches)
 
 
@@ -147,6 +152,6 @@ def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_byte
     add(queues := Queues(), "default")
     matched = Catalogue("default", 3_000).matched("default", [[0], range(3_000), [1]])
     matched = matched._replace(events_json=lambda at: [b"1" * event_bytes for _ in at])
-    blocks = QueueIntake(queues, lambda *_: []).route(matched).blocks
+    blocks = finished(QueueIntake(queues, lambda *_: []).route(matched)).blocks
     assert [len(block.rows) for block in blocks] == row_counts
     assert all(block.events.keys() == {row.event_index for row in block.rows} for block in blocks)

@@ -13,6 +13,7 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.protocol.queues import QueueSettings
 from tests.coordinator.delivery.durable.test_outbox import Disk
+from tests.support.steps import finished
 
 
 class Driver:
@@ -151,14 +152,14 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
                 fail(overdue, 0, may_die=sizes[leased[overdue]] == 1)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 16:
-            assert [item.sequence for item in leases.dead_letters(0, 1_000)] == sorted(dead)
+            assert [item.sequence for item in finished(leases.dead_letters(0, 1_000))] == sorted(dead)
             chosen = set(draw.sample(sorted(dead), len(dead) // 2 + len(dead) % 2))
             if draw.random() < 0.5:
-                assert leases.purge(chosen) == len(chosen)
+                assert finished(leases.purge(chosen)) == len(chosen)
                 for one in chosen:
                     remove(one)
             else:
-                assert leases.replay(None if chosen == dead else chosen) == len(chosen)
+                assert finished(leases.replay(None if chosen == dead else chosen)) == len(chosen)
                 dead -= chosen
                 replayed |= chosen
                 for one in chosen:
@@ -204,7 +205,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
         for item in items:
             driver.leases.ack(leased.pop(item.sequence)[0], item.sequence, driver.now_s)
             remove(item.sequence)
-    assert waiting.keys() == dead and driver.leases.purge(None) == len(dead)
+    assert waiting.keys() == dead and finished(driver.leases.purge(None)) == len(dead)
     driver.checkpoint()
     assert not driver.disk.records and driver.outbox.usage == type(driver.outbox.usage)()
 
@@ -240,7 +241,7 @@ def test_only_bad_notifications_become_dead_letters(seed):
                 number, item.sequence, 0, "no", driver.now_s, is_singled_out=len(rejected) == 1
             )
 
-    assert {item.sequence for item in driver.leases.dead_letters(0, 1_000)} == bad
+    assert {item.sequence for item in finished(driver.leases.dead_letters(0, 1_000))} == bad
     assert accepted.keys() == driver.owners.keys() - bad
     troubled = {driver.owners[sequence] for sequence in bad} if digest_s else set()
     assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 5

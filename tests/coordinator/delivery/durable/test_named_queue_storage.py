@@ -20,6 +20,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
 from pubsub_cluster.protocol.blocks import Block, Row
 from tests.coordinator.delivery.durable.test_outbox_losses import execute
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.steps import finished
 
 OWNERS = ("ann", "bob")
 
@@ -225,5 +226,5 @@ def test_replayed_dead_letters_come_once_each_and_in_order(tmp_path):
         outbox.settle("q", "nack", outbox.lease("q"))
         leases = outbox.service.consumers.of(outbox.service.outbox.queues.named("default", "q")).leases
         chosen = [1, 2, 3, 6, 7, 8, 9, 10, 24]
-        assert leases.replay(chosen) == len(chosen) and leases.unindexed()[1:] == (1, 3)
+        assert finished(leases.replay(chosen)) == len(chosen) and leases.unindexed()[1:] == (1, 3)
         assert [item.sequence for item in outbox.lease("q")] == chosen

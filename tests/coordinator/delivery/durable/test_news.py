@@ -7,7 +7,7 @@ import sqlite3
 import time
 import uuid
 from collections import defaultdict
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from zoneinfo import ZoneInfo
 
@@ -21,11 +21,11 @@ from pubsub_cluster.coordinator.delivery.durable.news import pairs, sweep
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
-from pubsub_cluster.coordinator.steps import NeedsStepsError, at_once
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
 from tests.support.news_model import NewsModel, message_of
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.steps import finished
 
 QUEUES = {
     "plain": {},
@@ -59,7 +59,7 @@ class Conditions:
         return rows, [b"%d" % row if row >= 4 and self.exist else None for row in rows]
 
     def first_satisfying(self, conditions, events, start, stop):
-        yield from ()
+        yield None
         return np.array(
             [
                 next((at for at in range(*span) if ends(self.events[events[at]], int(row))), NEVER)
@@ -69,7 +69,9 @@ class Conditions:
 
 
 class Site(Catalogue):
-    """Publishes events that say which rows they match, and stands in for the subscriptions."""
+    """Publishes events that say which rows they match, and stands in for the subscriptions and the clock."""
+
+    is_injected = True
 
     def __init__(self, folder, quotas=None):
         super().__init__("default")
@@ -80,9 +82,7 @@ class Site(Catalogue):
     def restart(self):
         if self.driver is not None:
             self.driver.service.close()
-        self.driver = OutboxDriver(
-            self.folder, self.quotas, rules=self, identities=self, now_us=lambda: self.now_s * 10**6
-        )
+        self.driver = OutboxDriver(self.folder, self.quotas, rules=self, identities=self, clock=self)
         self.memory = self.driver.service.memory
 
     def __enter__(self):
@@ -98,15 +98,15 @@ class Site(Catalogue):
         yield from ()
         return lambda handles: np.zeros(len(handles), bool)
 
-    def current(self, tenant, block, rows):
-        return list(rows)
+    def stale(self, tenant, matches):
+        yield from ()
+        return []
+
+    def certain_us(self):
+        return self.now_s * 10**6
 
     def stage(self, events, batch_id=None):
-        matched = self.publication(events, batch_id)
-        with suppress(NeedsStepsError):
-            return self.driver.service.keep(matched)
-        at_once(matched.endings.ask())
-        return self.driver.service.keep(matched)
+        return finished(self.driver.service.keep(self.publication(events, batch_id)))
 
     def publication(self, events, batch_id=None):
         header, buffers, _ = payload_from_dicts(events)
@@ -294,11 +294,9 @@ def test_a_decision_that_waited_for_a_worker_sees_a_failed_write(tmp_path, monke
         with monkeypatch.context() as patch:
             patch.setattr(outbox_store, "_write", failing)
             site.stage([event(0, "x", 5)])
-            with pytest.raises(NeedsStepsError):
-                site.driver.service.keep(matched)
+            next(steps := site.driver.service.keep(matched))
             site.wait()
-        at_once(matched.endings.ask())
-        site.driver.service.keep(matched)
+        finished(steps)
         assert site.drain("q") == [(2, 5)]
 
 

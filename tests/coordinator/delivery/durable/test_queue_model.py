@@ -198,7 +198,7 @@ class Tenant:
 def test_acceptable_notifications_are_delivered_whatever_others_do(seed, tmp_path, monkeypatch):
     if seed % 2:  # searches then read the disk, and take many turns and requests
         monkeypatch.setattr(chunk_cache, "CACHE_SIZE_BYTES_MAX", 2_000)
-        monkeypatch.setattr(searches, "ROWS_PER_TURN", 2)
+        monkeypatch.setattr(searches, "STEP_ROWS", 2)
         monkeypatch.setattr(searches, "SEARCH_S_MAX", 0.3)
     draw = random.Random(seed)
     tenants = [Tenant(name, draw) for name in TENANTS]

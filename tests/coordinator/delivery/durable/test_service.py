@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
+from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.storage.sqlite_checks import write_state
 from tests.support.collaborators import with_only
 from tests.support.outbox_driver import keep
@@ -52,6 +53,7 @@ class Harness:
         self.service = DurableService(
             self.store,
             bounds,
+            Runner(),
             lambda *_: [],
             self.delivery.pushed,
             self._send,
@@ -79,6 +81,8 @@ class Harness:
         """Run the service and advance time until a condition holds."""
         for _ in range(1_000):
             self.now_s += 0.06
+            self.service.runner.begin_turn(self.now_s)
+            self.service.runner.work()
             self.service.tick(self.now_s)
             while self.service.busy:
                 self.service.work(0.0)

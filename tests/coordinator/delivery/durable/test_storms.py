@@ -18,10 +18,11 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
-from pubsub_cluster.coordinator.steps import NeedsStepsError
+from pubsub_cluster.coordinator.runner import Line
 from pubsub_cluster.protocol.queues import QueueSettings, Receive
 from tests.coordinator.delivery.durable.test_intake import Catalogue
 from tests.coordinator.delivery.durable.test_news import QUEUES, Site, event
+from tests.support.steps import finished
 
 STORM = [event(n, n % 5, *range(n % 3, 12)) for n in range(10)]
 
@@ -49,7 +50,7 @@ def site_with(folder, names, quotas=None):
 
 
 def steps_of(site, events, batch_id=None):
-    return site.driver.service.keep_in_steps(site.publication(events, batch_id))
+    return site.driver.service.keep_storm(site.publication(events, batch_id))
 
 
 def by_owner(site, name):
@@ -173,10 +174,13 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
                 service.outbox.checkpoint_again(
                     Checkpoint([], [], [], [], has_loss=True)
                 )  # looks for orphans
-                others.append(service.keep(Catalogue("acme").matched("acme", [[0]])))
+                others.append(finished(service.keep(Catalogue("acme").matched("acme", [[0]]))))
                 site.driver.until(lambda: neighbour.waiting_count == len(others))
 
+        ended = []  # the storm is stepped by hand, so another task occupies its line
+        service.runner.start(Line("delivery", "default"), iter([lambda: ended]))
         site.driver.run(steps_of(site, STORM), between)
+        ended.append(True)
         site.driver.until(lambda: len(done) == 3)
         reference.publish(STORM)
         site.restart()
@@ -231,9 +235,9 @@ def test_many_queues_or_many_remembered_pairs_make_a_storm_of_few_matches(tmp_pa
     monkeypatch.setattr(memory, "AT_ONCE_PAIRS_MAX", 20)
     with site_with(tmp_path, ["keyed", "digest"]) as site:
         for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
-            with pytest.raises(NeedsStepsError):
-                site.stage(events)
-            site.driver.run(steps_of(site, events))
+            next(steps := site.driver.service.keep(site.publication(events)))
+            assert site.driver.service._storms
+            site.driver.run(steps)
             assert site.memory.table.size == size
 
 
@@ -283,3 +287,35 @@ def test_an_outbox_of_format_4_is_kept_and_then_refused_by_releases_without_stor
     monkeypatch.setattr(outbox_store.outbox_migration, "READABLE_FORMATS", ("1", "2", "3", "4"))
     with pytest.raises(StoreError, match="unsupported format"):
         outbox_store.check_outbox(tmp_path, "full")
+
+
+@pytest.mark.parametrize("name", QUEUES)
+def test_any_full_queue_refuses_a_storm_before_it_is_built(tmp_path, monkeypatch, name):
+    first = [event(n, n % 3, *range(12)) | {"j": n} for n in range(3)]
+    second = [event(n, n % 7, *range(n % 9, 30)) | {"j": n % 5} for n in range(3, 20)]
+    with site_with(tmp_path / "reference", [name]) as site:
+        site.publish(first)
+        site.publish(second)
+        needed = site.driver.service.outbox.queues.named("default", name).waiting_count
+    for backlog_max in (needed, needed // 2):
+        with site_with(tmp_path / str(backlog_max), []) as site:
+            site.driver.create_queue(name, backlog_max=backlog_max, **QUEUES[name])
+            site.publish(first)
+            if backlog_max < needed:
+                monkeypatch.setattr(intake, "build_rows", None)
+            with pytest.raises(BusyError) if backlog_max < needed else contextlib.nullcontext():
+                site.driver.run(steps_of(site, second))
+
+
+def test_a_storm_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatch):
+    events = [one | {"text": "x" * 2_000} for one in STORM]
+    with site_with(tmp_path, ["plain"], OutboxQuotas(all_size_bytes_max=10_000)) as site:
+        site.publish([event(0, 0, 0)])
+        with monkeypatch.context() as patch:
+            for _ in range(2):
+                with pytest.raises(BusyError, match="full"):
+                    site.driver.run(steps_of(site, events, "same"))
+                patch.setattr(intake, "build_rows", None)
+        site.drain("plain")
+        site.driver.run(steps_of(site, events, "same"))
+        assert site.drain("plain")

@@ -1,0 +1,106 @@
+"""Checks a leased digest of a keyed queue against the present subscriptions."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from itertools import compress
+from typing import NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.steps import Steps, slices_of
+from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.protocol.queues import Key
+
+STEP_MATCHES = 2_048
+STEP_SIZE_BYTES = 1 << 20  # of the events whose keys are read
+
+
+class StoredMatch(NamedTuple):
+    """One subscription of a notification. It needs a new test if it was edited after `version`."""
+
+    id: str
+    handle: int
+    version: int
+    event: bytes
+    sequence: int
+
+
+class Rules(Protocol):
+    """What keyed digests need to know; see `RuleFacts`."""
+
+    def keys(self, events: Sequence[bytes], key: Key) -> U8:
+        """Return the hashes of the keys of stored events."""
+
+    def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
+        """Return the matches whose subscriptions are gone, or edited and not matching."""
+
+
+class Retest:
+    """Takes stale subscriptions out of notifications. `store` stages and writes a change of the pairs."""
+
+    def __init__(
+        self,
+        rules: Rules,
+        memory: Memory,
+        store: Callable[[Change, Callable[[StoreError | None], None]], None],
+    ) -> None:
+        self._rules, self._memory, self._store = rules, memory, store
+
+    def run(
+        self, queue: Queue, blocks: Sequence[Block], versions: Sequence[int], sequences: Sequence[int]
+    ) -> Steps[bool]:
+        """Replace rows of the blocks, given each block's version and each row's sequence.
+
+        A row may be left without subscriptions. Return whether any has changed.
+        """
+        defined, numbers, matches, pause_at = (
+            queue.defined,
+            iter(sequences),
+            list[StoredMatch](),
+            STEP_MATCHES,
+        )
+        for block, version in zip(blocks, versions, strict=True):
+            for row, sequence in zip(block.rows, numbers, strict=False):
+                if sequence > defined.moved_through:
+                    # A clearing's event never matched, and a match stays if its clearing may follow.
+                    is_final = defined.settings.notify_cleared or (block.cleared and block.is_cleared(row))
+                    rest = INT64_MAX if is_final else version, block.events[row.event_index], sequence
+                    matches += [
+                        StoredMatch(name, handle, *rest)
+                        for name, handle in zip(row.ids, row.handles, strict=True)
+                    ]
+            if len(matches) >= pause_at:
+                pause_at = len(matches) + STEP_MATCHES
+                yield None
+        if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
+            return False
+        yield from self._forget(queue, stale)
+        left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
+        for block in blocks:
+            for at, (row, sequence) in enumerate(zip(block.rows, numbers, strict=False)):
+                is_kept = [(sequence, handle) not in left_out for handle in row.handles]
+                if not all(is_kept):
+                    handles, ids = tuple(compress(row.handles, is_kept)), tuple(compress(row.ids, is_kept))
+                    block.rows[at] = replace(row, handles=handles, ids=ids)
+                    self._memory.add_figure("withdrawn", queue.number, not ids)
+        return True
+
+    def _forget(self, queue: Queue, stale: Sequence[StoredMatch]) -> Steps[None]:
+        """Their owners were not told, so they must be news if an edit is undone."""
+        for some in slices_of(stale, lambda one: len(one.event), STEP_MATCHES, STEP_SIZE_BYTES):
+            if some[0] is not stale[0]:
+                yield None
+            if (key := queue.defined.settings.key) is None:  # it has changed meanwhile
+                return
+            _, handles, _, events, sequences = zip(*some, strict=True)
+            change = self._memory.forgetting(queue, self._rules.keys(events, key), sequences, handles)
+            if change.after.size:
+                with contextlib.suppress(StoreError):
+                    self._store(change, lambda _: None)

@@ -1,0 +1,191 @@
+"""Runs all work that may take more than one turn of the poll loop.
+
+A *task* is a generator of `Steps`. The tasks of one *line* run in order, and the lines take turns, a step
+each. They share one budget, so a turn does not grow with their number or their size.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from typing import Literal, NamedTuple, TypeAlias
+
+from pubsub_cluster.base.errors import BusyError, PubSubError
+from pubsub_cluster.coordinator.steps import Condition, Steps
+from pubsub_cluster.coordinator.throttle import Throttle
+from pubsub_cluster.coordinator.transport.reply_cache import defect_error
+
+WORK_S = 0.0025  # of a turn, for tasks that go on; a step that has begun is finished
+START_S = 0.02  # of a turn, for new tasks. Most have one step, and their clients are waiting
+SHARE = 2 / 3  # of the loop's time, while others publish
+WAITING_SIZE_BYTES_MAX = 32 << 20  # of one kind and tenant, behind the first of a line
+ENTRY_SIZE_BYTES = 4 << 10
+RETRY_AFTER_S = 0.05
+
+Kind: TypeAlias = Literal["delivery", "queue", "receive", "scan", "sweep", "summaries", "compaction"]
+OnError: TypeAlias = Callable[[PubSubError], None]
+CAUSES: dict[Kind, str] = {
+    "delivery": "queues",
+    "queue": "queues",
+    "receive": "queues",
+    "scan": "scans",
+    "sweep": "timers",
+    "summaries": "timers",
+    "compaction": "index",
+}
+"""What the status names as the cause of a long turn."""
+
+log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class Line(NamedTuple):
+    """Names a line. Only work that no client waits for has no `tenant`."""
+
+    kind: Kind
+    tenant: str = ""
+    name: Hashable = None
+
+
+def check_waiting_size(size_bytes: int) -> None:
+    """Raise `BusyError` if a tenant that has so much waiting may add no more."""
+    if size_bytes > WAITING_SIZE_BYTES_MAX:
+        raise BusyError(
+            "too many bytes of this tenant's earlier requests are waiting",
+            seen=size_bytes,
+            limit=WAITING_SIZE_BYTES_MAX,
+            remedy="Retry after `retry_after_s`.",
+            retry_after_s=RETRY_AFTER_S,
+        )
+
+
+@dataclass(slots=True)
+class _Task:
+    steps: Steps[None]
+    size_bytes: int
+    on_error: OnError | None
+    waits_for: Condition | None = None
+    due_s: float = -math.inf
+
+    def wait_s(self, now_s: float) -> float:
+        return max(self.due_s - now_s, 0.0) if self.waits_for is None or self.waits_for() else math.inf
+
+
+class Runner:
+    """The lines that are not empty.
+
+    Parameters
+    ----------
+    is_in_use : callable
+        Says whether publications are being served; see `Throttle`.
+    did : callable
+        Is told the cause of each step; see `TurnTimer`.
+    """
+
+    def __init__(
+        self,
+        is_in_use: Callable[[float], bool] = lambda _: False,
+        did: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self._lines: dict[Line, deque[_Task]] = {}  # the next to be served first
+        self._size_bytes: Counter[tuple[Kind, str]] = Counter()
+        self._throttle, self._did = Throttle(SHARE, SHARE, is_in_use), did
+        self.begin_turn(time.monotonic())
+
+    def __bool__(self) -> bool:
+        return bool(self._lines)
+
+    def __contains__(self, line: Line) -> bool:
+        return line in self._lines
+
+    def tenants(self) -> set[str]:
+        """Return the tenants that wait for a task."""
+        return {tenant for _, tenant in self._size_bytes if tenant}
+
+    def check_room(self, line: Line) -> None:
+        """Raise `BusyError` if the line's tenant has too much work of this kind waiting."""
+        if self._lines:
+            tasks = self._lines.get(line)
+            check_waiting_size(self._size_bytes[line[:2]] - (tasks[0].size_bytes if tasks else 0))
+
+    def start(
+        self, line: Line, steps: Steps[None], size_bytes: int = 0, on_error: OnError | None = None
+    ) -> None:
+        """Append a task, and take its first step now if its line is free and the turn has time left.
+
+        The task holds `size_bytes` while it waits. If it raises, `on_error` must answer its request. Without
+        that, the exception ends the coordinator: only a restart could tell what state the task has left.
+        """
+        tasks = self._lines.setdefault(line, deque())
+        tasks.append(task := _Task(steps, size_bytes + ENTRY_SIZE_BYTES, on_error))
+        self._size_bytes[line[:2]] += task.size_bytes
+        if len(tasks) == 1 and self._spent_s < START_S:
+            self._step(line)
+
+    def begin_turn(self, now_s: float) -> None:
+        """Renew the budget."""
+        self._turn_s, self._spent_s = now_s, 0.0
+
+    def wait_s(self, now_s: float) -> float:
+        """Return the seconds until `work` has something to do, unless a message comes first."""
+        if not self._lines:
+            return math.inf
+        return max(
+            min([tasks[0].wait_s(now_s) for tasks in self._lines.values()]), self._throttle.rest_s(now_s)
+        )
+
+    def work(self) -> None:
+        """Take steps until the turn's budget is spent; at least one, if any is due."""
+        if not self._lines or self._throttle.rest_s(time.monotonic()) or (line := self._next()) is None:
+            return
+        self._throttle.begin()
+        while line is not None:
+            self._step(line)
+            self._did(CAUSES[line.kind])
+            line = self._next() if self._spent_s < WORK_S else None
+        self._throttle.end()
+
+    def _next(self) -> Line | None:
+        """Return a line that can go on. It goes to the back, with those that were passed over."""
+        lines = self._lines
+        for _ in range(len(lines)):
+            line = next(iter(lines))
+            tasks = lines[line] = lines.pop(line)
+            if not tasks[0].wait_s(self._turn_s):
+                return line
+        return None
+
+    def _step(self, line: Line) -> None:
+        task, spent_s, begin_s = self._lines[line][0], self._spent_s, time.monotonic()
+        try:
+            pause = next(task.steps)
+        except StopIteration:
+            self._remove_first(line)
+        except Exception as error:
+            self._remove_first(line)
+            if task.on_error is None:
+                raise
+            task.on_error(_reported(error, line))
+        else:
+            if pause is None or callable(pause):
+                task.waits_for = pause
+            else:
+                task.waits_for, task.due_s = None, self._turn_s + pause
+        self._spent_s = spent_s + time.monotonic() - begin_s  # includes the tasks that this step has started
+
+    def _remove_first(self, line: Line) -> None:
+        tasks, key = self._lines[line], line[:2]
+        if size_bytes := self._size_bytes.pop(key) - tasks.popleft().size_bytes:
+            self._size_bytes[key] = size_bytes
+        if not tasks:
+            del self._lines[line]
+
+
+def _reported(error: Exception, line: Line) -> PubSubError:
+    if isinstance(error, PubSubError):
+        return error.detached()
+    log.error("a %s task of the tenant %s failed", line.kind, line.tenant, exc_info=error)
+    return defect_error("the request could not be completed", error)
