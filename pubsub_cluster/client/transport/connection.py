@@ -56,6 +56,7 @@ from pubsub_cluster.protocol.multipart import parse_replies
 SILENCE_S = 2.0
 SILENCE_S_MAX = 30.0
 RESENDS_MAX = 3
+ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal took
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
 RELISTENS_IN_FLIGHT_MAX = 256  # well below the sockets' queue limits
 NO_REPLY_REMEDY = (
@@ -98,6 +99,7 @@ class Request(msgspec.Struct, eq=False):
     check_at_s: float
     silence_s: float
     submitted_s: float = 0.0
+    resent_s: float | None = None
     timeout_s: float = 0.0
     may_renew: bool = False
     is_renewed: bool = False
@@ -419,7 +421,11 @@ class Connection:
             resend_at_s = self._pending[request.place.earlier.request_id].resend_at_s or resend_at_s
         # A full queue or a quota has nothing to do with the compilation, so it gets no more time.
         lacks_workers = isinstance(error, BusyError) and error.fields.get("limit_name") != "backlog_max"
-        if resend_at_s >= request.deadline_s and not (request.may_renew and lacks_workers):
+        # A retry that is still unanswered at the deadline would end as a timeout, which names no queue.
+        answer_s = 0.0
+        if request.resent_s is not None and not lacks_workers:
+            answer_s = ANSWER_MARGIN * (now_s - request.resent_s)
+        if resend_at_s + answer_s >= request.deadline_s and not (request.may_renew and lacks_workers):
             return False
         request.resend_at_s, request.refusal = resend_at_s, error
         self._due(resend_at_s)
@@ -481,7 +487,7 @@ class Connection:
         return Instructions(send=self._next_listens(now_s))
 
     def _await_answer(self, request: Request, now_s: float) -> None:
-        request.silent_checks = 0
+        request.silent_checks, request.resent_s = 0, now_s
         request.check_at_s = now_s + request.silence_s
         self._due(request.check_at_s)
 

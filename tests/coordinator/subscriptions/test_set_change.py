@@ -27,6 +27,7 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.scoped_changes import ScopedChanges
 from pubsub_cluster.coordinator.handlers import sets as handler
 from pubsub_cluster.coordinator.handlers.describe import list_page
+from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.storage import change_log
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog
 from pubsub_cluster.coordinator.subscriptions import change_queue, set_change
@@ -388,7 +389,10 @@ def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int |
     registry = loop.registry
     loop.apply(first_rules())
     scheduler: Any = SimpleNamespace(is_mapped=False, release_held=list)
-    compactor = CatalogueCompactor(registry, scheduler, lambda: None, pytest.fail, lambda now_s: False)
+    runner = Runner()
+    compactor = CatalogueCompactor(
+        registry, scheduler, runner, bool, lambda: None, pytest.fail, lambda now_s: False
+    )
     loop.submit(second_rules())
     for turn, _ in enumerate(loop.turns()):
         is_storing = len(registry.catalogue.predicates) > SIZE + 2 * STEP
@@ -398,11 +402,13 @@ def test_a_cutover_at_any_time_keeps_the_set_whole(loop: Loop, first_turn: int |
             counts, numbers = copy_live_rows(old.columns, old.counts(), registry.version, store)
             compactor._move = registry.begin_move(Copy(store, counts, numbers, registry.version))
             scheduler.is_mapped = True
-        compactor.work()
+            runner.start(Line("compaction"), compactor._cut_over(compactor._move))
+        runner.work()
         assert (
             len(registry.live_rows(Scope(loop.tenant))) == registry.live_count in (SIZE, len(second_rules()))
         )
-    compactor.work()
+    while runner:
+        runner.work()
     assert compactor.moves == 1
     loop.assert_log_agrees()
 
