@@ -53,6 +53,7 @@ from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.runner import Runner
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.schema_store import with_stored_schema
 from pubsub_cluster.coordinator.storage.summary_reader import SummaryReader
@@ -120,6 +121,7 @@ class Components:
     def _open(self, transports: Transports) -> None:
         resources = self.resources
         self.access = AccessControl(Accounts(resources.data_dir))
+        self.admin_log = AdminLog(resources.data_dir)
         had_log = (resources.data_dir / STORE_FILE).exists()  # a new one may get a layout folder's changes
         self.store = open_store(self.config, resources.data_dir)
         given_schema = self.config.schema
@@ -195,6 +197,7 @@ class Components:
             clock=self.batches.clock,
             given_schema=given_schema,
             jobs=self._jobs,
+            admin_log=self.admin_log,
             tuner=self.tuner,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,
@@ -207,7 +210,7 @@ class Components:
         outbox = OutboxStore(data_dir, self.config.durability, self.store.was_interrupted)
         if (summary := finish_restore(data_dir, self.store.lineage, outbox, policy.check)) is not None:
             self.access = AccessControl(Accounts(data_dir))
-            report_restore(self._jobs, summary)
+            report_restore(self._jobs, summary, self.admin_log)
         return outbox
 
     def _open_queues(self, outbox: OutboxStore, clock: Clock, is_log_new: bool) -> None:

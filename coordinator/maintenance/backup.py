@@ -27,6 +27,7 @@ from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.maintenance import service_state
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
+from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
 from pubsub_cluster.coordinator.storage.change_log_format import LogState, Row, insert_rows
 from pubsub_cluster.coordinator.storage.log_compaction import LiveChanges, kept_groups
@@ -107,7 +108,7 @@ def write_backup(connection: sqlite3.Connection, task: MaintenanceTask, found: L
 def _check_not_reserved(task: MaintenanceTask) -> None:
     """Refuse a backup under a name that the cluster overwrites or deletes."""
     path, data_dir = Path(task.path).resolve(), Path(task.data_dir).resolve()
-    prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, "coordinator.log")
+    prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, ADMIN_LOG_FILE, "coordinator.log")
     is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
     if is_snapshot or ((is_own or path.name == RESERVE_FILE) and path.parent == data_dir):

@@ -39,6 +39,7 @@ from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, Maintena
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.scheduling.generations import Generation
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
@@ -129,6 +130,7 @@ class MaintenanceService:
     clock: Clock
     given_schema: Schema  # passed at start; the empty schema accepts whatever is stored
     jobs: dict[int, Job]  # outlives the restart that follows a restore
+    admin_log: AdminLog
     tuner: TunerState
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
@@ -243,7 +245,9 @@ class MaintenanceService:
     def submit(
         self, kind: str, request: str, path: Any = None, sample: Any = None, credentials: Any = True
     ) -> Job:
-        """Queue a client's job; a retried request returns the existing job.
+        """Queue a client's job; a retried request, known by its digest, returns the existing job.
+
+        After a restart, only a job that had not taken effect is run again.
 
         Raises
         ------
@@ -277,7 +281,10 @@ class MaintenanceService:
         self.jobs[job.number] = job
         for number in list(self.jobs)[:-JOBS_KEPT]:
             del self.jobs[number]
-        self._waiting.append(job)
+        if (outcome := self.admin_log.result_of(request)) is None:
+            self._waiting.append(job)
+        else:
+            job.state, job.answer, job.error = outcome["state"], outcome["answer"], outcome["error"]
         return job
 
     def job(self, number: Any) -> JobState:
@@ -458,6 +465,8 @@ class MaintenanceService:
                 self._failed(job, error.to_dict(), now_s)
                 return
         job.state = "done"
+        if job.kind in ("backup", "statistics"):
+            self.admin_log.record(job.request, dict(job.facts()))
 
     def _checked(self, report: DamageReport, now_s: float) -> None:
         for example in report.examples:
@@ -494,6 +503,12 @@ class MaintenanceService:
         if job is None:
             return False
         self.store.close()
+        # This stands if a crash comes before `report_restore`. A second restore could undo later changes.
+        unknown = StoreError(
+            "the cluster stopped during the restore",
+            remedy="Check whether it has the backup's subscriptions. If not, restore it again.",
+        )
+        self.admin_log.record(job.request, {"state": "failed", "answer": {}, "error": unknown.to_dict()})
         try:
             exchange(
                 self.resources.data_dir,
@@ -503,6 +518,7 @@ class MaintenanceService:
             )
         except PubSubError as error:
             job.state, job.error = "failed", error.to_dict()
+            self.admin_log.record(job.request, None)
             log.error("restore: %s", error)
         else:
             del job.answer["lineage"]  # `report_restore` completes the job at the next start
@@ -518,7 +534,7 @@ class MaintenanceService:
             self._process = None
 
 
-def report_restore(jobs: dict[int, Job], summary: dict[str, Any]) -> None:
+def report_restore(jobs: dict[int, Job], summary: dict[str, Any], admin_log: AdminLog) -> None:
     """Log the summary of `finish_restore`, and complete the job with it unless a crash has ended that."""
     log.info("a restore added %d queues and %d accounts", summary["queues_added"], summary["accounts"])
     for warning in summary["warnings"]:
@@ -526,6 +542,7 @@ def report_restore(jobs: dict[int, Job], summary: dict[str, Any]) -> None:
     for job in jobs.values():
         if (job.kind, job.state) == ("restore", "running"):
             job.state, job.answer = "done", job.answer | summary
+            admin_log.record(job.request, dict(job.facts()))
 
 
 def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Any
 
 from msgspec import UNSET
@@ -9,6 +10,7 @@ from msgspec.structs import asdict
 
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.access import rules
+from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.handlers.resize import resize
 from pubsub_cluster.coordinator.requests.declaration import Call, Declaration, Effect, Request
 from pubsub_cluster.coordinator.requests.fields import (
@@ -38,9 +40,12 @@ class Tune(Request[replies.Report], frozen=True):
     path: object = None
 
     def handle(self, call: Call) -> replies.Report:
-        return call.parts.tune_handler.answer(
-            call.message.request, self.action, self.name, self.value, self.path
+        answer = partial(
+            call.parts.tune_handler.answer, _digest(call), self.action, self.name, self.value, self.path
         )
+        if self.action in ("show", "now", "import_statistics"):  # these store nothing, or are a job
+            return answer()
+        return call.parts.admin_log.once(_digest(call), answer)
 
 
 @Declaration(
@@ -62,8 +67,13 @@ class Schema(Request[replies.CurrentSchema], frozen=True):
         if is_change is (self.definition is UNSET):
             needs = "needs a" if is_change else "takes no"
             raise ProtocolError(f"`{self.action}` {needs} `definition`", seen=sorted(call.message.header))
-        if is_change:
+
+        def extend() -> dict[str, Any]:
             call.parts.schema_handler.extend(self.action, self.definition)
+            return {}
+
+        if is_change:
+            call.parts.admin_log.once(_digest(call), extend)
         return {"schema": call.parts.registry.schema.to_json()}
 
 
@@ -133,7 +143,9 @@ class Account(Request[replies.Result[dict[str, Any]]], frozen=True):
     settings: object = {}
 
     def handle(self, call: Call) -> replies.Result[dict[str, Any]]:
-        return {"result": call.parts.accounts.answer(asdict(self))}
+        answer = partial(call.parts.accounts.answer, asdict(self))
+        only_reads = self.action == "list" or (self.action == "quota" and not self.settings)
+        return {"result": answer() if only_reads else call.parts.admin_log.once(_digest(call), answer)}
 
 
 @Declaration(Op.STOP, rules.NO_ACCOUNT, Effect.REPEATABLE)
@@ -146,4 +158,8 @@ class Stop(Request[replies.Done], frozen=True):
 
 
 def _start_job(call: Call, **options: object) -> replies.JobStarted:
-    return {"job": call.parts.maintenance.submit(call.message.op, call.message.request, **options).number}
+    return {"job": call.parts.maintenance.submit(call.message.op, _digest(call), **options).number}
+
+
+def _digest(call: Call) -> str:
+    return digest_of(call.who.label, call.who.scope.tenant, call.message.header)

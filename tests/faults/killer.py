@@ -54,7 +54,7 @@ POINTS = {
     ),
     MAINTENANCE: (_MAINTENANCE_POINTS, _MAINTENANCE_POINTS),
     COORDINATOR: (
-        "accounts.write outbox.write outbox.report ring.create "
+        "accounts.write requests.write outbox.write outbox.report ring.create "
         "store.insert store.write store.report catalogue.apply catalogue.append catalogue.remove slab.write "
         "child.send child.message client.send client.message page.read segment.unlink "
         "epoch.built epoch.begin epoch.finish marks.write keeper.spawn keeper.message child.spawn seat.take "
@@ -203,7 +203,7 @@ class Killer:
         with suppress(PubSubError), self.cluster.client(timeout_s=1.0) as client:
             if name in ("child.spawn", "seat.take", "seat.give"):
                 client.resize(*self._draw.choice(SHAPES), wait=False)
-            elif name == "accounts.write":
+            elif name in ("accounts.write", "requests.write"):
                 client.temporary_token(1.0)
             elif name.partition(".")[0] in ("keeper", "packed", "backup"):
                 client.backup(self.cluster.data_dir.parent / "nudged.backup", timeout_s=0.0)

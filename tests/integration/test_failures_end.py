@@ -10,6 +10,7 @@ from pubsub_cluster.coordinator.delivery.durable import intake
 from pubsub_cluster.coordinator.handlers import publish
 from pubsub_cluster.coordinator.transport import reply_cache
 from pubsub_cluster.protocol.health import health
+from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
 from pubsub_cluster.workers.messages import ClearTests, slow_condition
 from tests.simulation.cluster import SimulatedCluster
 
@@ -219,3 +220,45 @@ def test_very_many_matches_are_counted_in_steps_even_if_nobody_is_notified(clust
     client.ping()
     assert cluster.run_until(cluster.parts.runner.tenants, 1)
     assert sent.result().counts.sum() == 500
+
+
+def resendable(cluster, op, **fields):
+    """Return a function that sends the same request each time, and returns its result or that of its job."""
+
+    def ask(op, fields):
+        link = cluster.network.connect()
+        link.request(request_frames(op, "same", fields))
+        assert cluster.run_until(lambda: link.inbox)
+        return parse_message(link.inbox.popleft()).header
+
+    def send():
+        if "job" in (reply := ask(op, fields)):
+            cluster.advance(5)
+            reply = ask(Op.JOB, {"job": reply["job"]})
+            assert reply["state"] == "done", reply
+            return reply["answer"]
+        assert reply["ok"], reply
+        return reply
+
+    return send
+
+
+def test_resent_administration_undoes_nothing_after_a_crash(cluster, tmp_path):
+    client, path = cluster.client(), str(tmp_path / "backup")
+    client.subscribe("n = 1")
+    client.account_add("app", roles=["publisher"])
+    requests = [
+        resendable(cluster, Op.BACKUP, path=path),
+        resendable(cluster, Op.RESTORE, path=path),
+        resendable(cluster, Op.ACCOUNT, action="revoke", name="app"),
+        resendable(cluster, Op.TUNE, action="set", name="self_check_rows", value=5),
+    ]
+    first = [send() for send in requests]
+    client.subscribe("n = 2")
+    client.account_add("app", roles=["publisher"])
+    client.tune_set("self_check_rows", 7)
+    cluster.crash()
+    cluster.start()
+    assert [send() for send in requests] == first
+    assert client.status()["subscriptions"] == 2 and len(client.account_list()) == 1
+    assert client.tune_show()["settings"]["self_check_rows"] == 7

@@ -20,7 +20,8 @@ from tests.support.collaborators import with_only
 
 def new_service() -> MaintenanceService:
     """A service without a real process; `dies` simulates the death of one."""
-    return with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs={})
+    admin_log = SimpleNamespace(result_of=lambda _: None)
+    return with_only(MaintenanceService, admin_log=admin_log, given_schema=EMPTY_SCHEMA, jobs={})
 
 
 def dies(service: MaintenanceService) -> None:
