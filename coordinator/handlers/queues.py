@@ -368,14 +368,16 @@ class QueueHandler:
                 consumed.failed(definition.suspended)
                 extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)
                 log.warning("the queue %s is suspended: %s", queue.name, definition.suspended, extra=extra)
-            result = self._changed(queue, before.secret)
-            answer = partial(respond, result | {"created": False} if action == "put" else result, None)
+            self.accounts.suspend_if_revoked(queue)
             if action == "resume" or has_new_timing:
-                self.durable.reschedule(queue, ends_delays=True, done=answer)
-            else:
-                answer()
+                self.durable.reschedule(queue, ends_delays=True)
+            self._wake(queue)
 
-        self.durable.redefine(queue, definition, done)
+        def answer() -> None:
+            result = self._changed(queue, before.secret)
+            respond(result | {"created": False} if action == "put" else result, None)
+
+        self.durable.redefine(queue, definition, done, answer)
 
     def _changed(self, queue: Queue, known_secret: str | None) -> dict[str, Any]:
         """Return the description of a changed queue, with its secret if that is new."""

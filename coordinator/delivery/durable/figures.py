@@ -89,5 +89,5 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
 
 
 def _oldest_age_s(durable: DurableService, queue: Queue, now_s: float) -> float | None:
-    queued_s = durable.consumers.of(queue).leases.oldest_s()
+    queued_s = durable.consumers.of(queue).leases.ages.oldest_s()
     return None if queued_s is None else round(max(0.0, now_s - queued_s), 3)

@@ -29,9 +29,11 @@ from operator import attrgetter
 
 import msgspec
 
+from pubsub_cluster.coordinator.delivery.durable.ages import Ages
+from pubsub_cluster.coordinator.delivery.durable.dead_letters import still_dead, visit_dead
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Share
+from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Share
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.queues import ATTEMPTS_MAX, RECEIVE_MAX
 
@@ -40,8 +42,7 @@ LEASE_SIZE_BYTES_MAX = 16 << 20
 DIGEST_SIZE_BYTES_MAX = 128 << 20
 REPLAYED_RUN_MAX = 128  # consecutive replayed notifications that are indexed together
 SUCCESSES_PER_SHARED_RETRY = 128  # at most; see `Leases._retries_max`
-STEP_ITEMS = 512  # lanes, shares or dead letters
-SEARCHED_STATES = 4_096  # at a time, for dead letters; that counts as one item
+STEP_ITEMS = 512  # lanes, or the notifications of one
 SAME_TIME_S = 1e-3
 EXPIRED = "the lease expired"
 SKIPPED = "skipped on request"
@@ -64,8 +65,8 @@ class Lane(msgspec.Struct, gc=False):
         Its last failure was reported for that notification only.
     since_s : float
         The earliest time that a notification has taken over from one that it replaces in a digest.
-    tidy_at : int
-        The length of `pending` at which the replaced notifications are taken out.
+    tidy_at, tidied : int
+        The length of `pending` at which replaced notifications are taken out, and from which place on.
     is_early : bool
         Its digest is handed out before it is due, to make room.
     """
@@ -80,6 +81,7 @@ class Lane(msgspec.Struct, gc=False):
     was_singled_out: bool = False
     since_s: float = math.inf
     tidy_at: int = 64
+    tidied: int = 0
     is_early: bool = False
 
 
@@ -121,10 +123,7 @@ class Leases:
         self._leases: dict[int, dict[int, Item]] = {}
         self._deadlines: list[tuple[float, int]] = []
         self._numbers = itertools.count(secrets.randbits(40))  # not those of an earlier run
-        self._oldest = 0  # all below are settled or dead
-        # A heap of the shares below `_timed` that have replaced something. A time may be too early by now.
-        self._successors: list[tuple[float, int]] = []
-        self._timed = 0
+        self.ages = Ages(queue)
         self.indexed = queue.head
         self.is_reviving = False
         self.leased_count = self.failed_count = 0
@@ -161,13 +160,10 @@ class Leases:
     def first_waiting(self, start: int) -> tuple[Share, int] | None:
         """Return the share and sequence of the first notification from `start` on that is deliverable."""
         queue = self.queue
-        for share in queue.shares.since(max(start, queue.head)):
+        for share in queue.shares.waiting_since(start := max(start, queue.head)):
             if share.first > queue.kept:
                 break
-            sequence, states = max(start, queue.head, share.first), share.states
-            while states is not None and sequence <= share.last and states[sequence - share.first] >= DEAD:
-                sequence += 1  # its chunk may be deleted
-            if sequence <= share.last:
+            if (sequence := share.first_waiting(max(start, share.first))) is not None:
                 return share, sequence
         return None
 
@@ -210,15 +206,22 @@ class Leases:
         is_earlier, lane.since_s = since_s < lane.since_s - SAME_TIME_S, min(lane.since_s, since_s)
         is_untidy = len(lane.pending) >= lane.tidy_at
         if (is_earlier or is_untidy) and not (lane.leased or lane.is_ready):
-            kept = lane.pending[lane.start :]
+            del lane.pending[: lane.start]
+            lane.start = 0
             if is_untidy:
-                kept = array("q", filter(self.deliverable, kept))
-                lane.tidy_at = 2 * len(kept) + 64
-            lane.pending, lane.start = kept, 0
+                self._tidy_some(lane)
             if is_earlier:  # as in `_withdraw`, an empty lane stays in the old place
                 moved = self._lanes[lane.owner] = copy.copy(lane)
                 lane.pending = array("q")
                 self._schedule(moved, now_s)
+
+    def _tidy_some(self, lane: Lane) -> None:
+        """Take the replaced notifications out of a stretch of a lane. The stretches outpace its growth."""
+        pending = lane.pending
+        first = lane.tidied if lane.tidied + STEP_ITEMS // 2 < len(pending) else 0
+        kept = array("q", filter(self.deliverable, pending[first : first + STEP_ITEMS]))
+        pending[first : first + STEP_ITEMS] = kept
+        lane.tidied, lane.tidy_at = first + len(kept), len(pending) + STEP_ITEMS // 8
 
     def _enter(self, lane: Lane, due_s: float, now_s: float, attempts_made: int) -> None:
         if due_s > now_s:
@@ -641,7 +644,10 @@ class Leases:
 
     def tidy(self, owner: str, through: int, now_s: float) -> None:
         """Take what has been deleted, up to a sequence, out of an owner's lane."""
-        self._withdraw(owner, lambda one: one <= through and self.deliverable(one) is None, now_s)
+        if (first := self.first_waiting(0)) is None or first[1] > through:  # unless a replay has intervened
+            self._withdraw(owner, through.__ge__, now_s)
+        else:
+            self._withdraw(owner, lambda one: one <= through and self.deliverable(one) is None, now_s)
 
     def _with_shares(self, sequences: Iterable[int]) -> Iterator[tuple[Share, int]]:
         return ((share, one) for one in sequences if (share := self.deliverable(one)) is not None)
@@ -664,13 +670,13 @@ class Leases:
             self._lanes[owner] = lane = Lane(owner, kept, due_s=due_s, since_s=lane.since_s)
             self._schedule(lane, now_s)
 
-    # ---- dead letters, and figures -------------------------------------------------------------
+    # ---- dead letters --------------------------------------------------------------------------
 
     def dead_letters(self, after: int, count_max: int) -> Steps[list[Item]]:
         """Return the oldest dead letters with a sequence above `after`."""
         found: list[int] = []
-        yield from self._visit_dead(None, lambda _, sequence: found.append(sequence), after, count_max)
-        return _page(self._still_dead(found))
+        yield from visit_dead(self.queue, None, lambda _, sequence: found.append(sequence), after, count_max)
+        return _page(still_dead(self.queue, found))
 
     def waiting(self, sequences: Iterable[int]) -> list[Item]:
         """Return those of the notifications that are still waiting, as far as they fit in a reply."""
@@ -680,7 +686,7 @@ class Leases:
         """Queue dead letters again, behind their owners' indexed notifications; return how many."""
         self.is_reviving = True
         try:
-            return (yield from self._visit_dead(sequences, self._revive))
+            return (yield from visit_dead(self.queue, sequences, self._revive))
         finally:
             self.is_reviving = False
 
@@ -692,82 +698,11 @@ class Leases:
         self._outbox.changed(self.queue, share)
         if sequence < self.indexed:
             self._replayed.append(sequence)
-        self._oldest = min(self._oldest, sequence)
-        self._successors, self._timed = [], 0
+        self.ages.revived(share, sequence)
 
     def purge(self, sequences: Iterable[int] | None) -> Steps[int]:
         """Delete dead letters; return how many."""
-        return self._visit_dead(sequences, partial(self._outbox.settle, self.queue))
-
-    def _visit_dead(
-        self,
-        sequences: Iterable[int] | None,
-        visit: Callable[[Share, int], object],
-        after: int = 0,
-        count_max: float = math.inf,
-    ) -> Steps[int]:
-        """Call `visit` for some dead letters or all, in order and at most once each; return how many."""
-        count = work = 0
-        for sequence in self._dead_candidates(after) if sequences is None else sorted(set(sequences)):
-            if (work := work + 1) % STEP_ITEMS == 0:
-                yield None
-            for one in self._still_dead([sequence]):
-                visit(*one)
-                count += 1
-            if count >= count_max:
-                break
-        return count
-
-    def _dead_candidates(self, after: int) -> Iterator[int]:
-        """Yield the dead letters of what is queued now, and a 0 for each stretch that has been searched."""
-        queue, through = self.queue, self.queue.kept
-        for share in queue.shares.since(after + 1):
-            if share.first > through or not queue.dead_count:
-                return
-            for first in range(max(share.first, after + 1), share.last + 1, SEARCHED_STATES):
-                if share.dead_count:
-                    yield from share.dead(first, SEARCHED_STATES).tolist()
-                yield 0
-
-    def _still_dead(self, sequences: Iterable[int]) -> Iterator[tuple[Share, int]]:
-        queue = self.queue
-        for sequence in sequences:
-            found = queue.shares.find(sequence) if sequence >= queue.head else None
-            if found and found.states and DEAD <= found.states[sequence - found.first] != SETTLED:
-                yield found, sequence
-
-    def oldest_s(self) -> float | None:
-        """Return when the oldest notification was queued that is neither settled nor dead.
-
-        One that has replaced another counts from that one, as its digest does.
-        """
-        for share in self.queue.shares.since(self._oldest):
-            if share.first > self.queue.kept:
-                break
-            self._oldest = share.first
-            if share.open_count > share.dead_count:
-                return min(share.record.queued_s, self._oldest_successor_s())
-        return None
-
-    def _oldest_successor_s(self) -> float:
-        queue, heap = self.queue, self._successors
-        if len(heap) > 2 * len(queue.shares):
-            heap[:] = sorted(one for one in heap if queue.shares.find(one[1]))
-        for new in queue.shares.since(self._timed) if queue.is_keyed_digest else ():
-            if new.first > queue.kept:
-                break
-            self._timed = new.last + 1
-            if new.held_s is not None:
-                heapq.heappush(heap, (new.earliest_s(queue.head), new.last))
-        while heap:
-            known_s, last = heap[0]
-            if (share := queue.shares.find(last)) is None:
-                heapq.heappop(heap)
-            elif (since_s := share.earliest_s(queue.head)) > known_s:
-                heapq.heapreplace(heap, (since_s, last))
-            else:
-                return since_s
-        return math.inf
+        return visit_dead(self.queue, sequences, partial(self._outbox.settle, self.queue))
 
 
 class _Sizes:

@@ -34,6 +34,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     StoredShare,
     Thinned,
 )
+from pubsub_cluster.coordinator.steps import Steps
 
 KNOWN_SHARES_MAX = 200_000
 """Recent shares remembered from before a restart, to deduplicate retried publications."""
@@ -79,6 +80,7 @@ class Outbox:
         self._records: OrderedDict[int, OutboxRecord] = OrderedDict()  # the oldest first
         self._known: dict[tuple[str, str, int | None], set[tuple[int, int]]] = {}  # queues and digests
         self._next_record = self._next_queue = 1
+        self._redefined: set[Queue] = set()  # until `apply_limits` has ended
         # What the next checkpoint has to cover:
         self._moved: set[Queue] = set()
         self._changed: dict[Share, Queue] = {}
@@ -184,10 +186,24 @@ class Outbox:
         return queue
 
     def redefine(self, queue: Queue, definition: Definition) -> None:
-        """Replace a named queue's definition, and apply its limit."""
+        """Replace a named queue's definition. `apply_limits` must follow."""
         with self._recounted(queue):
             self.queues.redefine(queue, definition)
-        self._keep_within_bounds(queue)
+        self._redefined.add(queue)
+
+    def apply_limits(self, queue: Queue) -> Steps[None]:
+        """Apply a redefined queue's ``on_full`` and ``backlog_max`` to what it holds."""
+        if queue.shares and queue.shares.oldest.is_refusing != queue.refuses:
+            for count, share in enumerate(queue.shares, 1):
+                self.usage.set_refusing(queue, share, queue.refuses)
+                if count % STEP_SHARES == 0:
+                    yield None
+        count, most = 0, queue.defined.settings.backlog_max
+        while queue.waiting_count > most and not queue.refuses:
+            self._give_up(queue, min(queue.shares.oldest.last + 1, queue.head + queue.waiting_count - most))
+            if (count := count + 1) % STEP_SHARES == 0:
+                yield None
+        self._redefined.discard(queue)
 
     def mark_bound(self, receiver: Queue) -> None:
         """Note that an account bound to its owner uses a receiver, which makes it personal."""
@@ -201,14 +217,13 @@ class Outbox:
         """Take a queue out of the totals while its kind changes."""
         size_bytes = queue.size_bytes
         self.usage.add_bytes(queue, -size_bytes)
-        for share in queue.shares:
-            self.usage.add_share(queue, share, -1)
+        queue.tenant_backlog.count -= queue.held_count
         queue.tenant_backlog.holders.pop(queue, None)
         yield
         queue.tenant_backlog = self.queues.backlog_of(queue.tenant, queue.is_personal)
         self.usage.add_bytes(queue, size_bytes)
-        for share in queue.shares:
-            self.usage.add_share(queue, share, 1)
+        queue.tenant_backlog.count += queue.held_count
+        queue.tenant_backlog.holders[queue] = None
 
     def forget(self, queue: Queue) -> bytes | None:
         """Remove a queue, and return its connection. Call `free_some` while it is in `Queues.deleted`."""
@@ -384,6 +399,8 @@ class Outbox:
             share.open_count -= 1
             queue.waiting_count -= 1
             queue.tenant_backlog.count -= 1
+            if share.dead_count:
+                queue.shares.recounted(share)
         return True
 
     def settle_all(self, queue: Queue, share: Share, sequences: Sequence[int]) -> int:
@@ -398,6 +415,7 @@ class Outbox:
         self._changed[share] = queue
         if share.dead_count:
             share.settle_waiting()
+            queue.shares.recounted(share)
             queue.waiting_count -= count
             queue.tenant_backlog.count -= count
         else:
@@ -409,6 +427,7 @@ class Outbox:
         """Count a change in the number of a share's dead letters."""
         share.dead_count += count
         queue.dead_count += count
+        queue.shares.recounted(share)
 
     # ---- losses --------------------------------------------------------------------------------
 
@@ -456,7 +475,7 @@ class Outbox:
             most = self.bounds.notifications_max
             while queue.size_bytes > self.bounds.size_bytes_max and queue.shares.oldest.last < queue.kept:
                 self._give_up(queue, queue.shares.oldest.last + 1)
-        elif queue.refuses:
+        elif queue.refuses or queue in self._redefined:
             return
         else:
             most = queue.definition.settings.backlog_max
@@ -605,8 +624,8 @@ class Outbox:
         freed_bytes = sum(record.chunk_sizes[at] - size for at, size in sizes.items())
         self.usage.size_bytes -= freed_bytes
         if record.refusing_count:
-            refusing = next(queue for one in record.shares if (queue := self.queues[one]).refuses)
-            self.usage.add_pinned(refusing.tenant_backlog, -freed_bytes)
+            refusing = self.queues[next(one for one, share in record.shares.items() if share.is_refusing)]
+            self.usage.add_pinned(refusing.refusing_backlog, -freed_bytes)
         for at, size in sizes.items():
             record.chunk_sizes[at] = size
         size_bytes = sum(record.chunk_sizes)

@@ -168,6 +168,7 @@ class Queue:
     takes_bulk: bool = False
     is_bound: bool = False
     tenant_backlog: Backlog = field(default_factory=Backlog)
+    refusing_backlog: Backlog = field(default_factory=Backlog)  # its `tenant_backlog` while it refuses
 
     @property
     def tenant(self) -> str:
@@ -330,6 +331,7 @@ class Queues:
         """Add a queue of a new number and a new name."""
         self._by_number[queue.number] = queue
         queue.tenant_backlog = self.backlog_of(queue.tenant, queue.is_personal)
+        queue.refusing_backlog = self.backlog_of(queue.tenant)
         self._by_name[queue.tenant, queue.owner, queue.name] = queue
         _add(self._by_tenant, queue.tenant, queue)
         self._count_named(queue, 1)

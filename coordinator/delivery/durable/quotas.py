@@ -135,11 +135,16 @@ class Usage:
 
     def add_share(self, queue: Queue, share: Share, sign: int) -> None:
         """Count a share that a queue gains, with a `sign` of 1, or loses, with -1."""
-        backlog, record = queue.tenant_backlog, share.record
+        backlog = queue.tenant_backlog
         self.share_count += sign
         backlog.count += sign * share.open_count
         backlog.holders[queue] = None
-        if queue.refuses:
+        self.set_refusing(queue, share, sign > 0 and queue.refuses)
+
+    def set_refusing(self, queue: Queue, share: Share, is_refusing: bool) -> None:
+        """Count a share as one that cannot be dropped, or stop that."""
+        if sign := is_refusing - share.is_refusing:
+            share.is_refusing, backlog, record = is_refusing, queue.refusing_backlog, share.record
             self.refusing_shares += sign
             backlog.refusing_shares += sign
             record.refusing_count += sign

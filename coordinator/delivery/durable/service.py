@@ -174,6 +174,9 @@ class DurableService:
         self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
         if not self.memory.restore(store.pair_entries()):
             log.warning("what queues remember of keys is damaged: things that match are news once more")
+        for queue in self.outbox.queues:
+            if queue.definition is not None and queue.shares:
+                self.consumers.of(queue).leases.ages.note_successors()
         self.sweeper = Sweeper(
             self.memory,
             runner,
@@ -294,17 +297,27 @@ class DurableService:
             raise
         return queue
 
-    def redefine(self, queue: Queue, definition: Definition, done: Done) -> None:
-        """Replace a named queue's definition once the new one is stored."""
+    def redefine(self, queue: Queue, definition: Definition, done: Done, then: Callable[[], None]) -> None:
+        """Replace a named queue's definition once the new one is stored, and call `done`.
+
+        Unless that has failed, call `then` once the new limits hold. No other change may come before that.
+        """
 
         def finish(error: StoreError | None) -> None:
-            if error is None:
-                if definition.settings.key != queue.defined.settings.key:
-                    self.memory.recent.pop(queue.number, None)
-                self.outbox.redefine(queue, definition)
-                if not queue.filters and queue.number in self.memory.table.counts:
-                    self.sweeper.request()
-            done(error)
+            if error is not None:
+                done(error)
+                return
+            if definition.settings.key != queue.defined.settings.key:
+                self.memory.recent.pop(queue.number, None)
+            self.outbox.redefine(queue, definition)
+            if not queue.filters and queue.number in self.memory.table.counts:
+                self.sweeper.request()
+            done(None)
+            self.runner.start(line_of(queue), apply_limits())
+
+        def apply_limits() -> Steps[None]:
+            yield from self.outbox.apply_limits(queue)
+            then()
 
         self._submit_for(queue, definition, finish)
 
@@ -338,7 +351,7 @@ class DurableService:
 
         self._submit_for(queue, RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
 
-    def reschedule(self, queue: Queue, ends_delays: bool, done: Callable[[], None] = lambda: None) -> None:
+    def reschedule(self, queue: Queue, ends_delays: bool) -> None:
         """Apply the present time of digests to all that a queue holds back; see `Leases.reschedule`."""
 
         def steps(leases: Leases) -> Steps[None]:
@@ -346,7 +359,6 @@ class DurableService:
             if queue in self.outbox.queues:
                 self.consumers.wake(queue)
                 self.on_backlog(queue)
-            done()
 
         self.runner.start(line_of(queue), steps(self.consumers.of(queue).leases))
 
@@ -549,7 +561,7 @@ class DurableService:
             del self._last_built[tenant]
             if news.entries:
                 self.consumers.paused_tenants.add(tenant)
-                self.memory.log_weight += sum(one.pair_count + len(one.withdrawals) for one in news.entries)
+                self.memory.log_weight += news.log_weight
                 yield from writer.add_pairs(news.entries)
             yield from self._commit_storm(
                 StoredRecord(header, [writer.first], news.last_entry(writer.nonce)), now_s
@@ -627,6 +639,7 @@ class DurableService:
                     continue
                 consumed = self.consumers.of(queue)
                 consumed.queued.add(count, now_s)
+                consumed.leases.ages.note_successors()
                 if 0 < consumed.last_refused.added_count <= count:
                     consumed.last_refused = Refused()
                 self.consumers.wake(queue)

@@ -17,6 +17,7 @@ from pubsub_cluster.base.arrays import I8
 DEAD = 0x8000
 """Flag in `Share.states` beside the number of attempts."""
 SETTLED = 0xFFFF
+SEARCHED_STATES = 4_096  # at a time
 _last = attrgetter("last")
 
 
@@ -72,6 +73,8 @@ class Share:
         Of dead letters, by sequence.
     held_s : bytes or None
         For each notification, as float64, how long the one that it replaces had been held for a digest.
+    is_refusing : bool
+        It is counted as a refusing queue's. That follows a change of the queue's ``on_full`` in steps.
     """
 
     record: OutboxRecord
@@ -84,6 +87,7 @@ class Share:
     states: array[int] | None = None
     errors: dict[int, str] | None = None
     held_s: bytes | None = None
+    is_refusing: bool = False
 
     def since_s(self, sequence: int) -> float:
         """Return since when a notification counts as queued, on the monotonic clock."""
@@ -137,6 +141,16 @@ class Share:
         states = np.frombuffer(self.own_states(), np.uint16)[first - self.first :][:count_max]
         return np.flatnonzero((states >= DEAD) & (states != SETTLED)) + first
 
+    def first_waiting(self, start: int) -> int | None:
+        """Return the first sequence from one of its own on that is neither settled nor dead."""
+        if self.states is None or self.states[start - self.first] < DEAD:
+            return start
+        states = np.frombuffer(self.states, np.uint16)
+        for at in range(start - self.first, len(states), SEARCHED_STATES):
+            if len(found := np.flatnonzero(states[at : at + SEARCHED_STATES] < DEAD)):
+                return self.first + at + int(found[0])
+        return None
+
     def settle_waiting(self) -> None:
         """Mark all notifications as settled, except the dead letters."""
         states = np.frombuffer(self.own_states(), np.uint16)
@@ -165,10 +179,13 @@ class Share:
 class ShareLog:
     """A queue's open shares in sequence order. Closed ones are removed in bulk, for amortised O(1)."""
 
-    __slots__ = ("_count", "_front", "_shares")
+    __slots__ = ("_count", "_front", "_has_waiting", "_shares")
 
     def __init__(self) -> None:
         self._shares: list[Share] = []
+        self._has_waiting = (
+            bytearray()
+        )  # 0 for a share of only dead letters, so that a search skips it quickly
         self._front = self._count = 0
 
     def __len__(self) -> int:
@@ -191,6 +208,21 @@ class ShareLog:
                 yield shares[at]
             at += 1
 
+    def waiting_since(self, sequence: int) -> Iterator[Share]:
+        """As `since`, without the shares that have only dead letters. None may be closed meanwhile."""
+        at = bisect_left(self._shares, sequence, self._front, key=_last)
+        while (at := self._has_waiting.find(1, at)) >= 0:
+            if (share := self._shares[at]).open_count > share.dead_count:
+                yield share
+            else:
+                self._has_waiting[at] = 0
+            at += 1
+
+    def recounted(self, share: Share) -> None:
+        """Take note that the counts of an open share with dead letters, or that had some, have changed."""
+        at = bisect_left(self._shares, share.last, self._front, key=_last)
+        self._has_waiting[at] = share.open_count > share.dead_count
+
     def find(self, sequence: int) -> Share | None:
         """Return the open share that has a sequence."""
         at = bisect_left(self._shares, sequence, self._front, key=_last)
@@ -200,6 +232,7 @@ class ShareLog:
     def append(self, share: Share) -> None:
         """Add a share, which must follow all others."""
         self._shares.append(share)
+        self._has_waiting.append(share.open_count > share.dead_count)
         self._count += 1
 
     def one_closed(self) -> None:
@@ -208,7 +241,9 @@ class ShareLog:
         self._count -= 1
         while len(shares) > self._front and not shares[-1].open_count:  # its sequences may be used again
             shares.pop()
+            self._has_waiting.pop()
         while self._front < len(shares) and not shares[self._front].open_count:
             self._front += 1
         if len(shares) > 2 * self._count:
             self._shares, self._front = [one for one in shares if one.open_count], 0
+            self._has_waiting = bytearray([one.open_count > one.dead_count for one in self._shares])

@@ -19,6 +19,7 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredShare
 from pubsub_cluster.protocol.queues import QueueSettings
 from tests.support.outbox_driver import OutboxDriver
+from tests.support.steps import finished
 
 SIZE_BYTES = 10  # of one notification
 
@@ -147,6 +148,7 @@ def test_running_totals_equal_a_recount(seed):
             case 0:
                 settings = replace(queue.defined.settings, on_full=draw.choice(modes))
                 outbox.redefine(queue, replace(queue.defined, settings=settings))
+                finished(outbox.apply_limits(queue))
             case 1:
                 outbox.forget(queue)
             case 2 | 3 | 4:

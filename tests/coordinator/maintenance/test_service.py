@@ -135,6 +135,7 @@ def test_invalid_path_or_number_is_refused() -> None:
 def test_task_requested_before_a_restore_runs_after_it() -> None:
     jobs: dict[int, Job] = {}
     before = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
+    before.admin_log = new_service().admin_log
     job = before.submit("backup", "r1", "/a/file")
     after = with_only(MaintenanceService, given_schema=EMPTY_SCHEMA, jobs=jobs)
     assert list(after._waiting) == [job]

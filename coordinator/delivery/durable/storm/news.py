@@ -78,6 +78,7 @@ class StormNews:
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new pairs by queue
         self.entries: list[Entry] = []
+        self.log_weight = 0  # of the entries; see `Memory`
         self.withdrawn: Counter[int] = Counter()
 
     def __len__(self) -> int:
@@ -185,6 +186,7 @@ class StormNews:
                 successors.add(pairs, part.digested, offsets)
             part.entry.columns = encode_columns(pairs.take(part.is_kept))
             self.entries.append(part.entry)
+            self.log_weight += part.entry.pair_count
             yield None
             # One notification may have subscriptions in several buckets of its key.
             if following is None or following.bucket.items != part.bucket.items:
@@ -192,6 +194,7 @@ class StormNews:
                 while some := list(islice(withdrawals, STEP_WITHDRAWALS)):
                     self.entries.append(Entry(encode_columns(NO_PAIRS), withdrawals=some))
                     self.withdrawn.update(one.queue for one in some)
+                    self.log_weight += len(some)
                     yield None
         successors.finish()
 

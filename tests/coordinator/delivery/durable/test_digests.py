@@ -104,7 +104,7 @@ def test_the_age_counts_from_the_first_notification_of_what_waits(tmp_path, seed
                 else:
                     since_s.pop(one["k"], None)
             expected = pytest.approx(min(since_s.values(), default=None), abs=1e-6)
-            assert site.driver.service.consumers.of(queue).leases.oldest_s() == expected
+            assert site.driver.service.consumers.of(queue).leases.ages.oldest_s() == expected
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])

@@ -192,9 +192,9 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
         )
         assert driver.leases.leased_count == len(leased)
         assert (
-            driver.leases.oldest_s() is None
+            driver.leases.ages.oldest_s() is None
             if not alive
-            else driver.leases.oldest_s() <= queued_s[min(alive)]
+            else driver.leases.ages.oldest_s() <= queued_s[min(alive)]
         )
 
     for sequence in list(leased):
