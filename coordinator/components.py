@@ -397,7 +397,7 @@ class Components:
             "no_room": self.resources.own_counters()["changes_without_room"],
             "retained_lost": self.retained.lost,
             "unresponsive_children": self.watchdog.kill_count,
-            "failed_batches": self.publishing.failed_count,
+            "batches_failed": self.resources.own_counters()["batches_failed"],
             "long_turns": self.turn.long_count,
         }
 

@@ -74,6 +74,7 @@ COORDINATOR_COUNTERS = (
     "tuner_restarts",
     "generations",
     "changes_without_room",
+    "batches_failed",
 )
 _lives = itertools.count(1)  # incarnations in this process; a restore starts a new one
 WORKER_COUNTERS = ("tasks", "events", "busy_us", "fallback_events")

@@ -74,7 +74,6 @@ class PublishHandler:
         limits = self.resources.config.limits
         self._intake = Intake(limits, self.batches.clock)
         self.publish_queue = PublishQueue(limits.batch_size_bytes_max)
-        self.failed_count = 0  # through the cluster's own fault
         self._unanswered: dict[Key, Publication] = {}
         self._unsent: list[tuple[bytes, str, Reply]] = []
         self._order = PublisherOrder(lambda key: self.reply_cache.has_succeeded(key))
@@ -349,7 +348,7 @@ class PublishHandler:
             if reply.error is not None:
                 ledger.refused += 1
                 ledger.refusals.add("batches", reply.error.code, reply.error.condition)
-                self.failed_count += type(reply.error) is ClusterError
+                self.resources.count.add("batches_failed", type(reply.error) is ClusterError)
                 # A retry may cure any other error. This one would only kill more workers.
                 keep = isinstance(reply.error, PoisonBatchError)
                 if "after" in reply.error.fields:  # refused for another's fault, and soon sent again

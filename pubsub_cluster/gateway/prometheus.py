@@ -86,6 +86,7 @@ METRICS = (
             ("batches_accepted", "Batches accepted"),
             ("batches_answered", "Batches answered with their matches"),
             ("batches_refused", "Batches refused after they were accepted"),
+            ("batches_failed", "Batches that failed inside the cluster"),
             ("events_matched", "Events matched"),
             ("events_refused", "Events refused as invalid"),
             ("matches", "Pairs of an event and a subscription that it satisfies"),

@@ -24,7 +24,7 @@ INCIDENTS = {
     "no_room": "changes refused because shared memory or the catalogue is full",
     "retained_lost": "retained events lost",
     "unresponsive_children": "unresponsive processes killed",
-    "failed_batches": "batches that failed inside the cluster",
+    "batches_failed": "batches that failed inside the cluster",
     "long_turns": "long turns of the coordinator, which held up all clients",
 }
 """What each key of the status's ``incidents`` counts."""

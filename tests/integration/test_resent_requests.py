@@ -18,7 +18,7 @@ from tests.support.clusters import WAIT_S_MAX, wait_until
 
 pytestmark = pytest.mark.cluster
 NOT_STORED = {Op.UNLISTEN, Op.RESIZE, Op.STOP}  # they concern a connection or the running processes
-JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY}  # the reply has only a number, and a client reports a lost job
+JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY}  # `test_failures_end.py` resends these
 TYPES = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
 SCHEMA = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": TYPES})
 
@@ -103,9 +103,11 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(tmp_path, monkeyp
         client.listen("eve", durable="forgotten").close()
         client.queue_put("deleted", owners=["nobody"])
         client.queue_skip("purged", [2])
+        client.account_revoke("kim")
+        client.quota("acme", subscriptions=6)
         expected = state()
         for op, frames in sent:
-            assert ask(frames).get("ok") or op is Op.SCHEMA, op
+            assert ask(frames).get("ok"), op
             assert state() == expected, op
 
         kill_and_start()  # which ends the lease of the resent `receive`
