@@ -10,7 +10,7 @@ import functools
 import operator
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any
 
 import msgspec
@@ -22,7 +22,6 @@ from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.documents import DECODERS
-from pubsub_cluster.language.event_tree import flattened, members_at, tree_of_document
 from pubsub_cluster.language.expression import Path
 from pubsub_cluster.language.schema import EMPTY_SCHEMA
 from pubsub_cluster.language.syntax.text_cursor import Cursor
@@ -167,12 +166,41 @@ def _name_of(path: Path) -> str:
 
 
 def _only_value(event: Any, path: Path) -> Any:
-    if len(path) == 1:  # several times faster without a tree
-        values = list(_values(event, str(path[0])))
-    else:
-        members = members_at(tree_of_document(event, lambda _, value: value), path, None)
-        values = [one for one in flattened(members) if one is not None and not isinstance(one, dict)]
+    found = _values(event, str(path[0])) if len(path) == 1 else _values_by_position(event, _steps_of(path), 0)
+    values = list(islice(found, 2))
     return values[0] if len(values) == 1 else None
+
+
+@functools.lru_cache(1_024)
+def _steps_of(path: Path) -> Path:
+    """Split the names of a path at their dots."""
+    steps: list[str | int] = []
+    for step in path:
+        steps += step.split(".") if isinstance(step, str) else [step]
+    return tuple(steps)
+
+
+def _values_by_position(value: Any, steps: Path, at: int) -> Iterator[Any]:
+    """Yield what `event_tree.values_at` finds at ``steps[at:]``, without the cost of the whole tree."""
+    while at < len(steps) and isinstance(position := steps[at], int):
+        array = value if isinstance(value, list) else [value]
+        if position >= len(array):
+            return
+        value, at = array[position], at + 1
+    if isinstance(value, list):
+        for one in value:
+            yield from _values_by_position(one, steps, at)
+    elif isinstance(value, dict):
+        name = None
+        for after, step in enumerate(steps[at:], at + 1):
+            if isinstance(step, str):
+                name = step if name is None else f"{name}.{step}"
+                if name in value:
+                    yield from _values_by_position(value[name], steps, after)
+            elif step:  # a dot in a name stands for one object, which has only the position 0
+                return
+    elif value is not None and at == len(steps):
+        yield value
 
 
 def _values(value: Any, path: str) -> Iterator[Any]:

@@ -5,7 +5,8 @@ import random
 
 import pytest
 
-from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.coordinator.events.event_keys import _only_value, event_keys
+from pubsub_cluster.language.event_tree import tree_of_document, values_at
 from pubsub_cluster.language.events import flatten_event
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.text_form import parse_text
@@ -81,3 +82,50 @@ def test_a_compound_key_needs_and_distinguishes_all_parts():
     events = [{"a": a, "b": b} for a in VALUES for b in VALUES]
     *whole, without_b, without_a = keys(payload_from_dicts([*events, {"a": 1}, {"b": 1}]), ("a", "b"))
     assert len(set(whole) - {0}) == len(events) and without_a == without_b == 0
+
+
+def random_name(draw):
+    return ".".join(draw.choices(["a", "b", ""], [12, 4, 1], k=draw.choice([1, 1, 1, 2, 3]))) or "a"
+
+
+def random_object(draw, depth):
+    return {random_name(draw): random_member(draw, depth) for _ in range(draw.randrange(5))}
+
+
+def random_member(draw, depth):
+    if not depth or draw.random() < 0.3:
+        return draw.choice([None, *VALUES])
+    if draw.random() < 0.5:
+        return [random_member(draw, depth - 1) for _ in range(draw.randrange(4))]
+    return random_object(draw, depth - 1)
+
+
+def test_a_path_with_positions_finds_what_the_tree_has():
+    draw, found_count = random.Random(1), 0
+    events = [random_object(draw, 4) for _ in range(100)]
+    trees, payloads = [tree_of_document(one, lambda _, value: value) for one in events], encodings(events)
+    for _ in range(150):
+        path = []
+        for _ in range(draw.choice([1, 1, 2])):
+            path += [random_name(draw), *draw.choices([0, 0, 0, 1, 2], k=draw.choice([1, 1, 2]))]
+        path += [random_name(draw)] * draw.randrange(2)
+        text = "".join(f"[{step}]" if isinstance(step, int) else f".`{step}`" for step in path)[1:]
+        expected = keys(payload_from_dicts([{"k": values_at(tree, tuple(path), None)} for tree in trees]))
+        found_count += sum(map(bool, expected))
+        for payload in payloads:
+            assert keys(payload, text) == expected, text
+            assert keys(payload, text, refused={0})[1:] == expected[1:], text  # the general decoder
+    assert found_count > 500
+
+
+class Untouchable(list):
+    def __iter__(self):
+        raise AssertionError("this part of the event cannot change the key")
+
+
+@pytest.mark.parametrize(
+    ("path", "value"), [(("disks", 1, "id"), 8), (("disks.id", 0), None), (("disks.id",), None)]
+)
+def test_only_the_path_is_read_and_only_up_to_a_second_value(path, value):
+    event = {"disks": [{"id": 7}, {"id": 8, "parts": Untouchable()}, Untouchable()], "more": Untouchable()}
+    assert _only_value(event, path) == value
