@@ -11,7 +11,7 @@ import difflib
 import json
 import tomllib
 from collections.abc import Iterable
-from dataclasses import fields
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -76,6 +76,7 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
     from pubsub_cluster.coordinator.config import ClusterConfig, shards_and_replicas
 
     given = {name: value for name, value in settings.items() if value is not None}
+    has_default_size = given.keys().isdisjoint((WORKERS_KEY, "shards", "replicas"))
     given["shards"], given["replicas"] = shards_and_replicas(
         given.pop(WORKERS_KEY, None), given.get("shards"), given.get("replicas")
     )
@@ -89,7 +90,27 @@ def cluster_config(settings: dict[str, Any], base_dir: Path | None = None) -> Cl
         given["limits"] = Limits(**given["limits"])
     if "schema" in given:
         given["schema"] = _given_schema(given["schema"], base_dir or Path.cwd())
-    return ClusterConfig(**given)
+    config = ClusterConfig(**given)
+    while has_default_size and config.replicas > 1 and config.replicas > batches_in_flight_max(config):
+        config = replace(config, replicas=config.replicas - 1)
+    return config
+
+
+def batches_in_flight_max(config: ClusterConfig) -> int:
+    """Return `slab_chunks` as a start would fit it into ``/dev/shm`` now; 0 if the buffers do not fit.
+
+    A batch occupies one worker of each shard, so no more replicas than this can work at once.
+    """
+    from pubsub_cluster.coordinator.buffer_sizes import fit_buffers
+    from pubsub_cluster.shm.segments.lease import abandoned_bytes
+    from pubsub_cluster.shm.segments.segment import free_shared_bytes
+
+    if (free_bytes := free_shared_bytes()) is None:
+        return config.slab_chunks
+    try:
+        return fit_buffers(config, free_bytes + abandoned_bytes()).slab_chunks
+    except (StartError, OSError):  # `start` and `doctor` report it
+        return 0
 
 
 def _given_schema(value: Any, base_dir: Path) -> Schema:

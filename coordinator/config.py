@@ -16,10 +16,14 @@ from pubsub_cluster.protocol.paths import records_endpoint
 from pubsub_cluster.protocol.webhook_policy import AddressPolicy
 from pubsub_cluster.system.cpus import usable_cpu_count
 from pubsub_cluster.system.entry_points import engine_plugin
+from pubsub_cluster.system.memory_limit import usable_memory_bytes
 from pubsub_cluster.workers.messages import BATCH_DEADLINE_S
 
 TASKS_PER_WORKER_MAX = 2
 WORKERS_MAX = 256
+DEFAULT_WORKERS_MAX = 8  # the coordinator's one thread rarely keeps more busy
+# A worker takes about a quarter of this. The rest is for the subscriptions, index builds and routing.
+MEMORY_PER_DEFAULT_WORKER_BYTES = 512 << 20
 EVENTS_PER_BATCH_CEILING = 1 << 20  # the shard merge packs (event, handle) into 64 bits
 MINIMUMS: dict[str, float] = {
     "slab_chunks": 2,
@@ -311,11 +315,16 @@ def _check_listen(endpoint: str) -> None:
         raise StartError(error.condition, seen=error.seen, limit="tcp://host:port") from None
 
 
+def default_worker_count() -> int:
+    """Return how many matching processes suit the CPUs and the memory that this process may use."""
+    by_memory = usable_memory_bytes() // MEMORY_PER_DEFAULT_WORKER_BYTES
+    return max(1, min(usable_cpu_count(), by_memory, DEFAULT_WORKERS_MAX))
+
+
 def shards_and_replicas(workers: int | None, shards: int | None, replicas: int | None) -> tuple[int, int]:
     """Complete the two numbers from what was given; ``workers = shards * replicas``.
 
-    Without any, there is one shard for each CPU that this process may use, up to two, and one replica for
-    each of the pairs: a batch is then matched by two workers at once, and all CPUs are used.
+    Without any, `default_worker_count` is divided between two shards, so that two workers match each batch.
 
     Raises
     ------
@@ -324,9 +333,9 @@ def shards_and_replicas(workers: int | None, shards: int | None, replicas: int |
     """
     if workers is None:
         if shards is None and replicas is None:
-            cpu_count = min(usable_cpu_count(), WORKERS_MAX)
-            shards = min(2, cpu_count)
-            replicas = max(1, cpu_count // shards)
+            count = default_worker_count()
+            shards = min(2, count)
+            replicas = count // shards
         return shards or 1, replicas or 1
     if shards is None and replicas is None:
         return (2, workers // 2) if workers % 2 == 0 and workers >= 2 else (workers, 1)

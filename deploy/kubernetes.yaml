@@ -58,7 +58,7 @@ spec:
               containerPort: 8080
           resources:
             requests: { cpu: "2", memory: 4Gi }
-            limits: { cpu: "2", memory: 4Gi } # the CPU limit sets the number of workers
+            limits: { cpu: "2", memory: 4Gi } # the limits set the number of workers
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

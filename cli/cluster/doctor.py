@@ -24,8 +24,8 @@ from pubsub_cluster.cli.common import EXIT_ERROR, data_option, emit_json, json_o
 def doctor(config_file: Path | None, as_json: bool, **options: Any) -> None:
     """Check that this machine can run a cluster.
 
-    Checks shared memory, CPUs, pinning, packages, extras, directories, stored data and Java. Each result is
-    ok, warning or missing, with a remedy. The exit code is 1 only if a cluster cannot start.
+    Checks memory, shared memory, CPUs, pinning, packages, extras, directories, stored data and Java. Each
+    result is ok, warning or missing, with a remedy. The exit code is 1 only if a cluster cannot start.
 
     \b
     Example:

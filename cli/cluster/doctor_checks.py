@@ -34,6 +34,8 @@ MISSING = "missing"
 
 SHM_FOLDER = Path("/dev/shm")
 SHM_FREE_BYTES_GOOD = 1 << 30
+# What a cluster with hardly any subscriptions takes: without its workers, and for each of them.
+CLUSTER_BYTES_MIN, WORKER_BYTES_MIN = 100 << 20, 70 << 20
 FILES_GOOD = 1024
 SQLITE_WAL_RESET_FIX = (3, 51, 3)
 PYTHON_MIN = (3, 11)
@@ -157,13 +159,24 @@ def check_shared_memory(config: ClusterConfig, folder: Path = SHM_FOLDER) -> Fin
 
 
 def check_cpus(config: ClusterConfig) -> Finding:
-    """Check the available CPUs, by affinity and by quota."""
+    """Check the number of workers against the CPUs, the memory and the batches in flight."""
+    from pubsub_cluster.cli.config_file import batches_in_flight_max
+    from pubsub_cluster.system.memory_limit import usable_memory_bytes
+
     allowed = len(os.sched_getaffinity(0))
     quota = cpu_quota()
     seen = f"{allowed} of {os.cpu_count()} allowed"
     if quota is not None:
         seen += f", quota {quota:g}"
     seen += f", {counted(config.workers, 'worker')}"
+    needed_bytes, usable_bytes = CLUSTER_BYTES_MIN + config.workers * WORKER_BYTES_MIN, usable_memory_bytes()
+    if needed_bytes > usable_bytes:
+        seen += f": the cluster needs about {size(needed_bytes)} of memory, and may use {size(usable_bytes)}"
+        return Finding("cpus", WARNING, seen, "Give it more memory, or start with fewer workers: --workers.")
+    if 0 < (batch_count := batches_in_flight_max(config)) < config.replicas:
+        seen += f": only {config.shards * batch_count} can match at once, with slab_chunks={batch_count}"
+        remedy = "Start with fewer workers, or raise slab_chunks and make room for it in /dev/shm."
+        return Finding("cpus", WARNING, seen, remedy)
     remedy = "Give the container more CPU, or start with fewer workers: --workers."
     if quota is not None and quota < config.workers:
         return Finding("cpus", WARNING, seen + ": the quota will throttle the workers", remedy)

@@ -129,7 +129,7 @@ def start(
 ) -> None:
     """Start a cluster; Ctrl-C stops it.
 
-    By default there are two shards (one on a single CPU) and one replica for every two available CPUs.
+    By default there are up to 8 workers in two shards: at most one for each CPU and each 512 MiB of memory.
 
     \b
     Example:

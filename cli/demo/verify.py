@@ -20,10 +20,10 @@ from numpy.typing import NDArray
 
 from pubsub_cluster.benchmarks.flights.alerts import Alert
 from pubsub_cluster.benchmarks.flights.dataset import Flights
+from pubsub_cluster.coordinator.config import default_worker_count
 from pubsub_cluster.language.reference.naive import NaiveMatcher
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.syntax.json_form import expression_from_json
-from pubsub_cluster.system.cpus import usable_cpu_count
 
 SAMPLED_FLIGHTS = 500
 SAMPLED_ALERTS = 4_000
@@ -109,7 +109,7 @@ def verify(
     on_task : callable
         Called with the (flight, alert) pairs decided by a finished task and the mismatches so far.
     process_count : int, optional
-        Processes of the pool; by default one for each CPU that may be used.
+        Processes of the pool; by default as many as suit the CPUs and the memory.
     """
     rng = np.random.default_rng([seed, 1])
     sampled = rng.choice(len(flights), min(SAMPLED_FLIGHTS, len(flights)), replace=False).tolist()
@@ -123,7 +123,7 @@ def verify(
     pair_count = 0
     shared = (flights.schema(), sample, [alerts[idx].expr for idx in sample])
     with ProcessPoolExecutor(
-        process_count or usable_cpu_count(),
+        process_count or default_worker_count(),
         mp_context=multiprocessing.get_context("spawn"),
         initializer=_prepare,
         initargs=shared,

@@ -94,15 +94,6 @@ def test_inconsistent_worker_counts_are_refused(given: tuple[int | None, int | N
         shards_and_replicas(*given)
 
 
-def test_defaults_come_from_the_allowed_cpus(monkeypatch: pytest.MonkeyPatch) -> None:
-    import os
-
-    monkeypatch.setattr("pubsub_cluster.system.cpus.cpu_quota", lambda: None)
-    for cpu_count, expected in ((384, (2, 128)), (1, (1, 1)), (2, (2, 1)), (5, (2, 2)), (8, (2, 4))):
-        monkeypatch.setattr(os, "sched_getaffinity", lambda _, n=cpu_count: set(range(n)))
-        assert shards_and_replicas(None, None, None) == expected
-
-
 def test_invalid_schema_error_names_file_and_attribute(tmp_path: Path) -> None:
     path = tmp_path / "schema.json"
     path.write_text('{"attributes": [{"name": "price", "domain": "int"}]}')

@@ -15,9 +15,9 @@ V1 = {"cpu/cpu.cfs_quota_us": "400000\n", "cpu/cpu.cfs_period_us": "100000\n"}
     [
         ("0::/", {"cpu.max": "50000 100000\n"}, 0.5, (1, 1)),
         ("0::/a/b", {"a/cpu.max": "150000 100000", "a/b/cpu.max": "800000 100000"}, 1.5, (2, 1)),
-        ("0::/a", {"a/cpu.max": "max 100000", "b/cpu.max": "100000 100000"}, None, (2, 32)),
+        ("0::/a", {"a/cpu.max": "max 100000", "b/cpu.max": "100000 100000"}, None, (2, 4)),
         ("3:cpuset:/\n2:cpu,cpuacct:/docker/1", V1, 4, (2, 2)),
-        ("1:cpu:/", {**V1, "cpu/cpu.cfs_quota_us": "-1"}, None, (2, 32)),
+        ("1:cpu:/", {**V1, "cpu/cpu.cfs_quota_us": "-1"}, None, (2, 4)),
     ],
 )
 def test_defaults_follow_the_quota(membership, files, quota, workers, tmp_path, monkeypatch):
@@ -27,6 +27,7 @@ def test_defaults_follow_the_quota(membership, files, quota, workers, tmp_path, 
     monkeypatch.setattr(cpus, "CGROUP_ROOT", tmp_path)
     monkeypatch.setattr(cpus, "CGROUP_MEMBERSHIP", tmp_path / "membership")
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)))
+    monkeypatch.setattr("pubsub_cluster.coordinator.config.usable_memory_bytes", lambda: 1 << 40)
     assert cpus.cpu_quota() == quota
     assert shards_and_replicas(None, None, None) == workers
     assert len(cpus.pinnable_cpus()) == (0 if quota else 64)
