@@ -140,9 +140,26 @@ def child_environment() -> dict[str, str]:
     Otherwise ``-m`` would let files in the working directory shadow modules.
     """
     environment = dict(os.environ, PYTHONSAFEPATH="1")
-    root = str(Path(__file__).parents[__name__.count(".")])  # the folder that contains the package
     named = environment.get("PYTHONPATH", "").split(os.pathsep)
     named = [name for name in named if name]  # an empty entry means the working directory
-    environment["PYTHONPATH"] = os.pathsep.join([root, *named])
+    environment["PYTHONPATH"] = os.pathsep.join(dict.fromkeys(_import_path(named)))
     environment |= dict.fromkeys(THREAD_COUNTS, "1")
     return environment
+
+
+def _import_path(named: list[str]) -> list[str]:
+    """Add the folder that contains the package to the entries of PYTHONPATH.
+
+    That folder is usually ``site-packages``. What precedes it here must precede it in the child, or an old
+    backport in it, such as ``enum34``, would hide the standard library.
+    """
+    package = Path(__file__).parents[__name__.count(".") - 1]
+    root, standard = os.path.abspath(package.parent), os.path.abspath(Path(threading.__file__).parent)
+    own = [os.path.abspath(entry) for entry in sys.path if entry]
+    ahead = own[: own.index(root)] if root in own else []
+    if standard in ahead:
+        path = [*named, *ahead[ahead.index(standard) :], root]
+        copies = (Path(entry, package.name, "__init__.py") for entry in path[: path.index(root)])
+        if not any(map(os.path.exists, copies)):  # the child must not find another version first
+            return path
+    return [root, *named]

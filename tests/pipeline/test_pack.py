@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import tarfile
+from importlib import metadata
 from pathlib import Path
 
 import pytest
@@ -95,3 +96,12 @@ def test_kernels_for_another_target_are_not_packed(monkeypatch: pytest.MonkeyPat
     assert archive._compiled_kernels({"NUMBA_CPU_NAME": "generic"}) == []
     with pytest.raises(StartError, match="could not be compiled for x86-64-v4"):
         archive._compiled_kernels({"NUMBA_CPU_NAME": "x86-64-v4"})
+
+
+def test_backports_of_the_standard_library_are_not_packed(tmp_path: Path) -> None:
+    names = ["dataclasses.py", "enum/__init__.py", "mine/enum.py", "old.dist-info/RECORD"]
+    for name in names:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("".join(f"{one},,\n" for one in names))
+    library = metadata.Distribution.at(tmp_path / "old.dist-info")
+    assert [str(name) for name, _ in distributions._library_files(library)] == names[2:]

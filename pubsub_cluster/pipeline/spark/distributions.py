@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import sys
 from collections.abc import Iterable, Iterator
 from importlib import metadata
 from importlib.util import cache_from_source, find_spec
@@ -92,6 +93,8 @@ def _library_files(library: metadata.Distribution) -> Iterator[tuple[PurePosixPa
             remedy="Install it with pip in a virtual environment, without --editable.",
         )
     for file in library.files or ():
+        if file.parts[0].removesuffix(".py") in sys.stdlib_module_names:
+            continue  # an old backport; the archive is on PYTHONPATH, where it would hide the real module
         is_script = file.parts[0] == ".."
         if not is_script and "__pycache__" not in file.parts and (path := Path(file.locate())).is_file():
             yield PurePosixPath(file), path
