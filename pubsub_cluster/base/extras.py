@@ -13,15 +13,15 @@ import shutil
 import sys
 
 REQUIRED = (
-    "numpy>=2.0",
+    "numpy>=1.26",
     "numba>=0.68,<0.69",
-    "pyzmq>=26",
-    "psutil>=6",
+    "pyzmq>=25.1",
+    "psutil>=5.9",
     "orjson>=3.10",
     "click>=8.1",
-    "rich>=15",
+    "rich>=13.7",
     "prometheus-client>=0.20",
-    "msgspec>=0.19",
+    "msgspec>=0.21",
     "google-re2>=1.1",
     "pystemmer>=3.1",
     "aiohttp>=3.12,<3.15",

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.arrays import bit_counts
 from pubsub_cluster.pipeline.storage.shipping import Selection
 from tests.pipeline.folders import write_folder
 from tests.pipeline.rectangles import rectangle_batches
@@ -95,7 +96,7 @@ def test_worker_steps_agree_with_local_group_forming(
     rows = [batch for batch in kept_batches(batches, GRID, kept.cell)]
     bits = kept_members(pa.Table.from_batches(rows, OWNER_CELLS), len(kept.cell))
     here = cell_members(interests.cells, GRID, kept.cell)
-    assert np.bitwise_count(bits).sum(axis=1).tolist() == np.bitwise_count(here).sum(axis=1).tolist()
+    assert bit_counts(bits).tolist() == bit_counts(here).tolist()
     formed = form("forgy", kept.weight, bits, options.group_count)
     local = form_groups(interests, GRID, weight, float(weight.sum()) or 1.0, options)
     assert formed.group.tolist() == local.groups.formed.group.tolist()

@@ -27,7 +27,7 @@ from typing import Literal, NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U8, bit_counts
 
 PASSES_MAX = 100
 """Pass limit of Forgy k-means. The paper has one too but does not give its value."""
@@ -91,11 +91,6 @@ def expected_waste(weight: F8, reach: F8, size: I8) -> F8:
 def _waste(measure: Measure, weight: F8, reach: F8, size: I8) -> F8:
     """Return the waste under `measure`; distances are differences of it."""
     return expected_waste(weight, reach, size) if measure == "mean" else weight * size - reach
-
-
-def _count(sets: U8) -> I8:
-    counts: I8 = np.bitwise_count(sets).sum(axis=-1, dtype=np.int64)
-    return counts
 
 
 def forgy(
@@ -170,10 +165,10 @@ class _KMeansState:
 
     def __init__(self, weight: F8, bits: U8, founded: I4, measure: Measure, is_growing: bool) -> None:
         self._weight, self._bits, self._measure = weight, bits, measure
-        self._reach = weight * _count(bits)
+        self._reach = weight * bit_counts(bits)
         count = int(founded.max()) + 1
         self._members = group_members(bits[: len(founded)], founded)
-        self._size = _count(self._members)
+        self._size = bit_counts(self._members)
         self._group_weight: F8 = np.bincount(founded, weight[: len(founded)], count).astype(np.float64)
         self._group_reach: F8 = np.bincount(founded, self._reach[: len(founded)], count).astype(np.float64)
         self.group = np.full(len(weight), -1, np.int32)
@@ -195,7 +190,7 @@ class _KMeansState:
 
     def _distances(self, cells: I8) -> F8:
         """Return the distances of cells from all groups as they are: float64[cells, n]."""
-        joint = _count(self._members | self._bits[cells][:, None])
+        joint = bit_counts(self._members | self._bits[cells][:, None])
         return self._increase(cells[:, None], joint, self._size, self._group_weight, self._group_reach)
 
     def _increase(self, cells: I8, joint: I8, size: I8, weight: F8, reach: F8) -> F8:
@@ -213,8 +208,8 @@ class _KMeansState:
         distances = self._distances(one)[0]
         distances[own] = self._increase(
             one,
-            _count(members | self._bits[one]),
-            _count(members),
+            bit_counts(members | self._bits[one]),
+            bit_counts(members),
             self._group_weight[own : own + 1] - self._weight[cell],
             self._group_reach[own : own + 1] - self._reach[cell],
         )[0]
@@ -229,7 +224,7 @@ class _KMeansState:
         for number in touched - {-1}:
             cells = np.flatnonzero(self.group == number)
             self._members[number] = np.bitwise_or.reduce(self._bits[cells], axis=0)
-            self._size[number] = _count(self._members[number])
+            self._size[number] = bit_counts(self._members[number])
             self._group_weight[number] = self._weight[cells].sum()
             self._group_reach[number] = self._reach[cells].sum()
 
@@ -242,7 +237,7 @@ def _pair_distances(measure: Measure, number: int, weight: F8, reach: F8, bits: 
     """
     waste = _waste(measure, weight, reach, size)
     before = np.maximum(waste, waste[number]) if measure == "mean" else waste + waste[number]
-    union = size[number] + size - _count(bits & bits[number])
+    union = size[number] + size - bit_counts(bits & bits[number])
     found: F8 = _waste(measure, weight + weight[number], reach + reach[number], union) - before
     return found
 
@@ -264,7 +259,7 @@ class _Pairs:
     def __init__(self, weight: F8, bits: U8, measure: Measure) -> None:
         self._measure = measure
         self._bits, self._weight = bits.copy(), weight.copy()
-        self._size = _count(bits)
+        self._size = bit_counts(bits)
         self._reach = weight * self._size
         self._is_there = np.ones(len(weight), np.bool_)
         self.first_of = np.arange(len(weight), dtype=np.int32)
@@ -292,7 +287,7 @@ class _Pairs:
         first = int(np.argmin(self._distance))
         second = int(self._partner[first])
         self._bits[first] |= self._bits[second]
-        self._size[first] = _count(self._bits[first])
+        self._size[first] = bit_counts(self._bits[first])
         self._weight[first] += self._weight[second]
         self._reach[first] += self._reach[second]
         self._is_there[second] = False
@@ -317,7 +312,7 @@ def spanning_tree(weight: F8, bits: U8, group_count: int, measure: Measure = "to
     order, so the tree is unique and Prim's algorithm can find it in linear memory.
     """
     count = len(weight)
-    size = _count(bits)
+    size = bit_counts(bits)
     reach = weight * size
     best, parent = np.full(count, np.inf), np.full(count, -1)
     is_out = np.ones(count, np.bool_)

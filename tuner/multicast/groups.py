@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import F8, I4, I8, U8
+from pubsub_cluster.base.arrays import F8, I4, I8, U8, bit_counts
 from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.tuner.multicast.clustering import (
     MEASURES,
@@ -218,7 +218,7 @@ def form_groups(
     bits = cell_members(interests.cells, grid, kept.cell)
     formed = form(options.method, kept.weight, bits, options.group_count, options.measure)
     members = group_members(bits, formed.group)
-    sizes = np.bitwise_count(members).sum(axis=1, dtype=np.int64)
+    sizes = bit_counts(members)
     return FormedGroups(describe_groups(grid, kept, formed, sizes, event_count), interests.owners, members)
 
 

@@ -210,7 +210,7 @@ def clauses_by_table(table_of: npt.NDArray[Any], table_count: int) -> list[I4]:
     blocks = [slice(first, first + BLOCK_CLAUSES_MAX) for first in range(0, len(table_of), BLOCK_CLAUSES_MAX)]
     counts = np.zeros((len(blocks), table_count + 2), np.int64)
     for number, block in enumerate(blocks):
-        counts[number] = np.bincount(table_of[block] - np.int32(NEVER), minlength=table_count + 2)
+        counts[number] = np.bincount(table_of[block].astype(np.int32) - NEVER, minlength=table_count + 2)
     pieces = [np.empty(count, np.int32) for count in counts.sum(axis=0).tolist()]
     start = (np.cumsum(counts, axis=0) - counts).tolist()
     for number, block in enumerate(blocks):

@@ -23,7 +23,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql import functions as F
 from pyspark.sql import types as T
 
-from pubsub_cluster.base.arrays import F8, I8
+from pubsub_cluster.base.arrays import F8, I8, bit_counts
 from pubsub_cluster.base.errors import CallerError, LimitError
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.pipeline.groups.cells import (
@@ -323,7 +323,7 @@ def _form(
         )
     bits = kept_members(collect_arrow(of_kept.select("cells")), len(kept.cell))
     formed = form(options.method, kept.weight, bits, options.group_count, options.measure)
-    return formed, np.bitwise_count(group_members(bits, formed.group)).sum(axis=1, dtype=np.int64)
+    return formed, bit_counts(group_members(bits, formed.group))
 
 
 def _picked(table: DataFrame, names: Sequence[str]) -> DataFrame:

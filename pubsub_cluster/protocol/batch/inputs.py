@@ -53,7 +53,8 @@ def is_frame(batch: Any) -> bool:
 def _is_columns(batch: Mapping[str, Any]) -> bool:
     """Tell columns from one event. An array beside a scalar counts as columns, and is then refused."""
     values = batch.values()
-    if any(hasattr(one, "__array__") and getattr(one, "ndim", 1) for one in values):
+    # Some arrays of pandas 1 have no `__array__`, and those of Arrow have no `ndim`.
+    if any(getattr(one, "ndim", 1) for one in values if hasattr(one, "__array__") or hasattr(one, "isna")):
         return True
     return all(isinstance(one, Sequence) and not isinstance(one, str | bytes) for one in values)
 

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pubsub_cluster.base.arrays import bit_counts
 from pubsub_cluster.tuner.multicast import clustering as group_forming
 from pubsub_cluster.tuner.multicast.clustering import (
     Measure,
@@ -45,11 +46,9 @@ def test_the_corrected_recursion_is_the_expected_waste(cells: list[PlainCell]) -
     """RIABOV-23; the closed form that scores groups agrees too."""
     assert waste_by_recursion(cells) == waste_by_definition(cells)
     weight, bits = arrays_of(cells)
-    size = np.bitwise_count(bits).sum(axis=1)
+    size = bit_counts(bits)
     union = group_members(bits, np.zeros(len(cells), np.int32))
-    found = expected_waste(
-        weight.sum(keepdims=True), (weight * size).sum(keepdims=True), np.bitwise_count(union).sum(axis=1)
-    )
+    found = expected_waste(weight.sum(keepdims=True), (weight * size).sum(keepdims=True), bit_counts(union))
     assert found.tolist() == [float(waste_by_definition(cells))]
 
 
