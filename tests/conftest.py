@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
+from click.testing import CliRunner
 from hypothesis import settings
 
 from pubsub_cluster import Cluster
@@ -68,6 +69,8 @@ def pytest_configure(config: pytest.Config) -> None:
         return connect(self, **{"timeout_s": CLIENT_TIMEOUT_S, **options})
 
     Cluster.client = with_long_timeout
+    if hasattr(CliRunner(), "mix_stderr"):  # Click 8.1 keeps the two streams apart only on request
+        CliRunner.__init__ = functools.partialmethod(CliRunner.__init__, mix_stderr=False)
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None) and "PYTHONPYCACHEPREFIX" not in os.environ:
         # Without bytecode, each cluster process spends a quarter of a second compiling modules.
         folder = tempfile.mkdtemp(prefix="psc-bytecode-")
