@@ -12,7 +12,7 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -48,6 +48,7 @@ PURPOSE_OF_EXTRA = {
     "demo": "the flights demo",
 }
 COMMAND_TIMEOUT_S = 20.0
+VERSION_REMEDY = "If another program needs these versions, use a separate environment. Otherwise:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,10 +123,12 @@ def check_python() -> Finding:
 
 
 def check_packages() -> Finding:
-    """Check that the runtime dependencies are installed."""
+    """Check that the runtime dependencies are installed, in supported versions."""
     versions = _versions(REQUIRED)
     if absent := _absent(versions):
         return Finding("packages", MISSING, f"not installed: {absent}", install_command(*REQUIRED))
+    if unsupported := _unsupported(REQUIRED):
+        return Finding("packages", WARNING, unsupported, f"{VERSION_REMEDY} {install_command(*REQUIRED)}")
     return Finding("packages", OK, _listed(versions))
 
 
@@ -338,6 +341,9 @@ def check_extra(extra: str) -> Finding:
     if absent := _absent(versions):
         detail = f"not installed: {absent}; for {PURPOSE_OF_EXTRA[extra]}"
         return Finding(extra, MISSING, detail, install_advice(extra), required=False)
+    if unsupported := _unsupported(EXTRAS[extra]):
+        remedy = f"{VERSION_REMEDY} {install_command(*EXTRAS[extra])}"
+        return Finding(extra, WARNING, unsupported, remedy, required=False)
     return Finding(extra, OK, _listed(versions), required=False)
 
 
@@ -358,6 +364,20 @@ def _versions(requirements: Iterable[str]) -> dict[str, str | None]:
     """Return the installed version of each requirement by its name; None if it is absent."""
     names = [re.split("[<>=]", requirement)[0] for requirement in requirements]
     return {name: _version(name) for name in names}
+
+
+def _unsupported(requirements: Sequence[str]) -> str:
+    """Describe the versions outside our ranges. Installing another program can leave such versions."""
+    return ", ".join(
+        f"{name} {version} is not {sign}{bound}"
+        for requirement, (name, version) in zip(requirements, _versions(requirements).items(), strict=True)
+        for sign, bound in re.findall(r"(>=|<)([\d.]+)", requirement)
+        if version and (_numbers(version) < _numbers(bound)) != (sign == "<")
+    )
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(one) for one in re.findall(r"\d+", version)]
 
 
 def _absent(versions: dict[str, str | None]) -> str:

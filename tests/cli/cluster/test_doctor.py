@@ -147,12 +147,12 @@ def test_doctor_and_start_need_the_same_number_of_open_files(tmp_path, monkeypat
 
 
 def test_missing_extra_is_optional_and_names_its_packages(monkeypatch):
-    monkeypatch.setattr(checks, "_version", lambda name: None if name == "uvloop" else "1.0")
+    monkeypatch.setattr(checks, "_version", lambda name: None if name == "uvloop" else "9.0")
     finding = checks.check_extra("http")
     assert (finding.state, finding.required) == ("missing", False)
     assert finding.detail == "not installed: uvloop; for HTTP and the web console"
     assert finding.remedy == install_advice("http")
-    assert checks.check_extra("kafka").detail == "confluent-kafka 1.0"
+    assert checks.check_extra("kafka").detail == "confluent-kafka 9.0"
 
 
 def test_missing_dependency_prevents_a_start(monkeypatch):
@@ -160,3 +160,24 @@ def test_missing_dependency_prevents_a_start(monkeypatch):
     finding = checks.check_packages()
     assert finding.detail == "not installed: aiohttp" and "'aiohttp>=" in finding.remedy
     assert not checks.can_start([finding])
+
+
+@pytest.mark.parametrize(
+    ("package", "version", "state"),
+    [
+        ("fastapi", "0.136.3", "warning"),
+        ("fastapi", "0.99", "warning"),
+        ("fastapi", "1.0rc1", "ok"),
+        ("uvicorn", "0.59.0", "warning"),
+        ("numpy", "1.25.2", "warning"),
+        ("numpy", "1.26.0+local", "ok"),
+    ],
+)
+def test_an_unsupported_version_is_a_warning(
+    package: str, version: str, state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installed = checks._version
+    monkeypatch.setattr(checks, "_version", lambda name: version if name == package else installed(name))
+    finding = checks.check_packages() if package == "numpy" else checks.check_extra("http")
+    assert finding.state == state
+    assert (f"{package} {version} is not" in finding.detail) == (state == "warning")
