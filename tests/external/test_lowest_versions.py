@@ -25,6 +25,7 @@ TESTS = (
     "gateway/test_prometheus.py",
     "integration/test_alerts.py",
     "protocol/batch",
+    "readers/test_files.py",
     "tuner/multicast/test_groups.py",
     "vectors",
 )

@@ -137,7 +137,7 @@ def _typed(array: Any, column: Column, cells: CellReader) -> Any:
     if len(data):
         first = data.take(offsets[:-1], mode="clip")
         if any((first == ord(sign)).any() for sign in GUARD_STARTS):
-            _require(not pc.match_substring_regex(array, r"""^(="|'[-+=@\pN])""").true_count)
+            _require(not pc.any(pc.match_substring_regex(array, r"""^(="|'[-+=@\pN])""")).as_py())
     if column.kind is Kind.STRING:
         _require(not cells.dates.formats)
         return array
@@ -153,7 +153,7 @@ def _typed(array: Any, column: Column, cells: CellReader) -> Any:
         return array.cast(pa.bool_())
     if column.kind is not Kind.UNKNOWN:
         _require(not cells.dates.formats)
-        if pc.match_substring_regex(array, r"^\d{4}-").false_count:
+        if not pc.all(pc.match_substring_regex(array, r"^\d{4}-"), min_count=0).as_py():
             return _numbers(array, column, cells)
     return array
 

@@ -92,7 +92,8 @@ def _may_have_nan(array: Any) -> bool:
     for inner in ("values", "dictionary"):
         if hasattr(array, inner):
             return _may_have_nan(getattr(array, inner))
-    return bool(pa.types.is_floating(array.type) and pc.is_nan(array).true_count)
+    # `true_count` of this result crashes the process in pyarrow 15.
+    return bool(pa.types.is_floating(array.type) and pc.any(pc.is_nan(array)).as_py())
 
 
 def _has_nan(value: Any) -> bool:
