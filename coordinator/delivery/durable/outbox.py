@@ -245,9 +245,9 @@ class Outbox:
 
     # ---- publications --------------------------------------------------------------------------
 
-    def knows(self, publisher: str, batch_id: str, fingerprint: int) -> bool:
-        """Return whether a publication was stored before the start."""
-        return (publisher, batch_id, fingerprint) in self._known
+    def queues_with(self, publisher: str, batch_id: str, fingerprint: int) -> set[int]:
+        """Return the queues for which a publication was stored before the start."""
+        return {number for number, _ in self._known.get((publisher, batch_id, fingerprint), ())}
 
     def without_known(self, header: RecordHeader) -> RecordHeader:
         """Remove the shares that were stored before a restart, if this is a retried publication."""

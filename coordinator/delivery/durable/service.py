@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import accumulate, chain, islice
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -98,6 +98,14 @@ class Identities(Protocol):
 
     def removed(self) -> Generator[None, None, RemovedTest]:
         """Make a test for removed subscriptions, in steps."""
+
+
+class _Built(NamedTuple):
+    """What identifies a storm, its notifications by queue, and its size."""
+
+    content: object
+    counts: list[tuple[int, int]]
+    size_bytes: int
 
 
 class DurableService:
@@ -187,9 +195,7 @@ class DurableService:
         )
         self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
         self._storms: dict[str, Budget] = {}  # by tenant
-        self._last_built: dict[
-            str, tuple[object, int]
-        ] = {}  # by tenant: a storm that was refused, and its size
+        self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
         self._when_shown: dict[int, Done] = {}  # by the record of a storm
         self._after_checkpoint: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
@@ -541,12 +547,14 @@ class DurableService:
         outbox, news = self.outbox, StormNews(matched, self._intake, self.memory, budget)
         record = StormRecord(matched, self._intake, news, budget)
         yield from record.plan()
-        # The plan's size lacks the events and texts, but an earlier attempt has the whole size.
         tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
-        built, size_bytes = self._last_built.get(tenant, (None, 0))
-        if not outbox.knows(*matched[:3]):  # or a batch that waits for room would be written with each retry
-            size_bytes = size_bytes if built == content else record.size_bytes_min
-            self._check_room((+record.counts).items(), size_bytes, news.withdrawn)
+        # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
+        # knows the size with events and texts, and whether a resent batch has the same matches as before.
+        if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
+            self._check_room(refused.counts, refused.size_bytes, news.withdrawn)
+        known = outbox.queues_with(*matched[:3])
+        counts = [one for one in (+record.counts).items() if one[0] not in known]
+        self._check_room(counts, record.size_bytes_min, news.withdrawn)
         yield from record.build(writer.add)
         yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
         header = RecordHeader(
@@ -556,9 +564,9 @@ class DurableService:
         yield from news.complete(header.shares, record.news_offsets)
         if is_stored := bool(header.shares or news.entries):
             counts = [(one.queue, one.count) for one in header.shares]
-            self._last_built[tenant] = content, writer.size_bytes
+            self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
             self._check_room(counts, writer.size_bytes, news.withdrawn)
-            del self._last_built[tenant]
+            del self._refused_storms[tenant]
             if news.entries:
                 self.consumers.paused_tenants.add(tenant)
                 self.memory.log_weight += news.log_weight
