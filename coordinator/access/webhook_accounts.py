@@ -73,7 +73,7 @@ class WebhookAccounts:
         if defined is None or not queue.is_open or defined.suspended or not self._is_revoked(defined):
             return
         reason = f"the account `{defined.url_account}` that chose its URL no longer exists"
-        self._durable.outbox.queues.redefine(queue, replace(defined, suspended=reason))
+        self._durable.outbox.redefine(queue, replace(defined, suspended=reason))
         self._feed.touch(queue)
         self._unstored.add(queue)
         extra = event("queue_suspended", tenant=queue.tenant, queue=queue.name)

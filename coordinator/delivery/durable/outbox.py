@@ -186,10 +186,12 @@ class Outbox:
         return queue
 
     def redefine(self, queue: Queue, definition: Definition) -> None:
-        """Replace a named queue's definition. `apply_limits` must follow."""
+        """Replace a named queue's definition. If its limits differ, `apply_limits` must follow."""
+        limits = attrgetter("on_full", "backlog_max")
+        if limits(definition.settings) != limits(queue.defined.settings):
+            self._redefined.add(queue)
         with self._recounted(queue):
             self.queues.redefine(queue, definition)
-        self._redefined.add(queue)
 
     def apply_limits(self, queue: Queue) -> Steps[None]:
         """Apply a redefined queue's ``on_full`` and ``backlog_max`` to what it holds."""
