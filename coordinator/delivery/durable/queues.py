@@ -61,7 +61,7 @@ class Definition(msgspec.Struct, frozen=True):
     key_changes : int
         How often the setting ``key`` has changed. What was remembered before a change must not count again.
     is_bound : bool
-        An account that is bound to `sole_owner` has made or changed it.
+        An account that is bound to `sole_owner` has made or changed it. Unset if 0.2.0 or earlier stored it.
     moved_through : int
         The last sequence from before the outbox was moved to another change log, whose handles differ.
     has_foreign_pairs : bool
@@ -81,7 +81,7 @@ class Definition(msgspec.Struct, frozen=True):
     secret_account: str | None = None
     last_command: LastCommand | None = None
     key_changes: int = 0
-    is_bound: bool = False
+    is_bound: bool | msgspec.UnsetType = msgspec.UNSET
     moved_through: int = 0
     has_foreign_pairs: bool = False
 
@@ -208,7 +208,7 @@ class Queue:
         """Whether it is one owner's own, and so loses notifications rather than get a publication refused."""
         if self.definition is None:
             return self.is_bound
-        return self.definition.is_bound and not self.refuses
+        return self.definition.is_bound is True and not self.refuses
 
     @property
     def held_count(self) -> int:
