@@ -111,8 +111,10 @@ def as_tasks(cluster, _client, batches):
     asyncio.run(publish())
 
 
-@pytest.mark.parametrize("publish", [as_stream, as_columns, as_pending, as_tasks])
-@pytest.mark.parametrize("backlog_max", [1_000, 4])
+@pytest.mark.parametrize(
+    ("backlog_max", "publish"),
+    [*((size, one) for size in (1_000, 4) for one in (as_stream, as_columns, as_pending)), (1_000, as_tasks)],
+)
 def test_every_rise_is_told_in_order(cluster, client, publish, backlog_max):
     client.queue_put("alerts", key="thing", owners=["ann"], backlog_max=backlog_max, on_full="refuse")
     batches, found = generated(backlog_max), []

@@ -418,7 +418,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         else:
             publication = await self._publication(batch, answer, ids, batch_id, at, valid_until)
             request = await self._session.send(_PUBLISH, publication.fields, publication.buffers)
-            reply = await self._session.wait(request)
+            reply = await self._session.wait(_awaited(request))
             matches = matches_from_reply(reply, publication.answer, ids, publication.refused)
         return report_refused(matches, strict) if matches.refused else matches
 
@@ -573,8 +573,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             for payload in split_batch(batch, *await self._catalogue.batch_limits()):
                 part_id = f"{batch_id}#{len(parts)}" if parts and batch_id is not None else batch_id
                 publication = await self._publication(payload, answer, ids, part_id, at, valid_until)
-                reply = await self._session.ask(_PUBLISH, publication.fields, publication.buffers)
-                parts.append(_matches(reply, publication))
+                request = await self._session.send(_PUBLISH, publication.fields, publication.buffers)
+                parts.append(_matches(await self._session.wait(_awaited(request)), publication))
         except PubSubError as error:
             error.fields["published_count"] = sum(map(len, parts))
             raise
@@ -697,6 +697,12 @@ def _raised(result: Subscription | PubSubError) -> Subscription:
     if isinstance(result, PubSubError):
         raise result
     return result
+
+
+def _awaited(request: Request) -> Request:
+    if request.place is not None:
+        request.place.is_awaited = True
+    return request
 
 
 def _matches(message: Message, publication: Publication) -> Matches:

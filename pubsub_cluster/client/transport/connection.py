@@ -395,6 +395,8 @@ class Connection:
         if isinstance(error, BusyError):
             is_queue_full = error.fields.get("limit_name") == "backlog_max"
             can_wait = not is_queue_full or (self.waits_for_full_queue and not request.can_shrink)
+            if is_queue_full:
+                self._order.let_pass(request.place)
         if request.place is not None and is_out_of_order(error):
             can_wait = not request.place.is_stranded
             if request.refusal is None:  # it must not fail for another's fault because the caller was away

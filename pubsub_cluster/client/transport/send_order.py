@@ -19,7 +19,8 @@ class Place:
     """A publish request's place among the unanswered ones; `header` is its header without ``after``.
 
     In a stream, `needs` is the batch before it. If that fails, this one stays behind it, so that their sender
-    can publish both again in order.
+    can publish both again in order. `is_awaited` says that its caller waits for the answer, so that any later
+    batch is another caller's.
     """
 
     request_id: str
@@ -29,6 +30,7 @@ class Place:
     earlier: Place | None = None
     later: Place | None = None
     has_failed: bool = False
+    is_awaited: bool = False
 
     @property
     def is_stranded(self) -> bool:
@@ -65,6 +67,15 @@ class SendOrder:
             self.last = place.earlier
         place.earlier = place.later = place.needs = None
         place.has_failed = has_failed
+
+    def let_pass(self, place: Place | None) -> None:
+        """Let other callers overtake an awaited request that must wait for room, if it is the first.
+
+        The awaited ones behind it leave the order too. One at a time, each would cost the others a retry.
+        """
+        while place is not None and place.is_awaited and place.earlier is None:
+            first, place = place, place.later
+            self.remove(first, has_failed=False)
 
 
 def is_out_of_order(error: PubSubError) -> bool:
