@@ -11,6 +11,7 @@ import numpy as np
 from pubsub_cluster.base.arrays import I8, U1, U2, expand_slices
 from pubsub_cluster.base.deadline import check_deadline
 from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.language.strings.spellings import JOINED_POINT, SPLIT_POINT
 from pubsub_cluster.language.strings.words import (
     APOSTROPHES,
     CLASSIFIED_MAX,
@@ -95,6 +96,10 @@ def rewritten(rows: TextRows, reading: Reading) -> TextRows:
             return rows
         rows = _compact(rows)
         return _replaced(rows, _beyond_ascii(rows), rows, reading.text)
+    if reading.whole_numbers:  # it shares the other reading's entries in the table of words
+        rows = rewritten(rows, reading._replace(whole_numbers=False))
+        joined = rows.data.tobytes().replace(SPLIT_POINT.encode(), JOINED_POINT.encode())
+        return rows._replace(data=np.frombuffer(joined, np.uint8))
     spaced = _spaced(rows, reading)
     if not reading.joins:
         return spaced

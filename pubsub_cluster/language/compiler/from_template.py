@@ -189,7 +189,7 @@ def _with_repeated_phrases(
 def _stand_in(kind: str, stand_ins: list[Any]) -> Any:
     """Add and return a constant that no rule has. A number is valid as degrees and as a distance."""
     number = 20.0123456789 + len(stand_ins) / 997
-    text = f"stand-in {number}"
+    text = f"stand-in {number}x"  # a search rewrites an excluded phrase that ends with a digit
     stand_ins.append({"number": number, "negative": -number, "text": text, "list": (text,)}[kind])
     return stand_ins[-1]
 

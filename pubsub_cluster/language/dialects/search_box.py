@@ -15,14 +15,22 @@ import msgspec
 from pubsub_cluster.base.errors import ExpressionError
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.language.dialects.search_query import Group, Query, Words, parse_query
-from pubsub_cluster.language.dialects.search_tokens import MINUS, QUOTES, has_word, tidied
+from pubsub_cluster.language.dialects.search_tokens import (
+    CURRENCIES,
+    MINUS,
+    QUOTES,
+    as_excluded,
+    has_word,
+    tidied,
+)
 from pubsub_cluster.language.dialects.trees import all_of, any_of
 from pubsub_cluster.language.expression import Atom, Expression, Not, Operator
 from pubsub_cluster.language.names import check_name
 from pubsub_cluster.language.strings.stems import check_language
 
+_NEGATIVE_NUMBER = rf"[{MINUS}][{CURRENCIES}]?\.?[\d¼-¾]"  # as in "sleeping bag (-10°C)"
 # A quote opens a phrase only at the start of a term, so the one in `27" monitor` does not.
-_BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?=[{MINUS}]|\+?[{QUOTES}])"
+_BRACKETS = rf"\+?[)\]}}]*+[(\[{{\uff08]++(?!{_NEGATIVE_NUMBER})(?=[{MINUS}]|\+?[{QUOTES}])"
 _TERM = re.compile(
     rf"(?:{_BRACKETS})?([{MINUS}]*+)(?:{_BRACKETS})?"
     rf"(?:\+?[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}]|(?:\+(?=[^\W\d]))?(\S*+))"
@@ -137,7 +145,7 @@ def term_groups(text: str) -> list[tuple[Term, ...]]:
         elif not (is_or and phrase == "OR"):  # without two neighbours, only "or" is a word
             if not is_joined:
                 groups.append([])
-            groups[-1].append((is_excluded, phrase))
+            groups[-1].append((is_excluded, as_excluded(phrase) if is_excluded else phrase))
             is_joined = False
     return list(dict.fromkeys(tuple(dict.fromkeys(group)) for group in groups))
 

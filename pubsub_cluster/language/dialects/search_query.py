@@ -11,7 +11,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.limits import NEAR_TERMS_MAX, NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX
-from pubsub_cluster.language.dialects.search_tokens import Doubt, Doubts, Token, has_word, tokens_of
+from pubsub_cluster.language.dialects.search_tokens import (
+    Doubt,
+    Doubts,
+    Token,
+    as_excluded,
+    has_word,
+    tokens_of,
+)
 
 BRACKETS_MAX = 16
 """Deeper ones are ignored. Each adds up to five levels to a rule, which must stay within its limit."""
@@ -44,7 +51,17 @@ def parse_query(text: str, fields: Sequence[str]) -> tuple[Query, Doubts]:
     if len(text) <= WORD_PATTERN_LENGTH_MAX and not _NOT_PLAIN.search(text):  # most searches
         return _group("AND", map(Words, text.split())), doubts
     tokens = _repaired(_balanced(tokens_of(text, fields, doubts), doubts), doubts)
-    return _Parser(tokens, doubts).sequence(None), doubts
+    return _with_exclusions(_Parser(tokens, doubts).sequence(None), False), doubts
+
+
+def _with_exclusions(query: Query, is_excluded: bool) -> Query:
+    """Apply `as_excluded` to the phrases of whole words that are under an odd number of NOTs."""
+    if isinstance(query, Group):
+        is_excluded ^= query.operator == "NOT"
+        return Group(query.operator, tuple([_with_exclusions(one, is_excluded) for one in query.operands]))
+    if not is_excluded or "*" in query.pattern or "~" in query.pattern:
+        return query
+    return Words(as_excluded(query.pattern), query.field)
 
 
 def with_patterns(query: Query, replace: Callable[[str], str]) -> Query:

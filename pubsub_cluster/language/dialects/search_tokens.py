@@ -10,10 +10,12 @@ from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.limits import NEAR_WORDS_MAX, WORD_PATTERN_LENGTH_MAX
 from pubsub_cluster.language.strings.reading import Reading
+from pubsub_cluster.language.strings.spellings import NUMBER_END
 from pubsub_cluster.language.strings.words import visible
 
 QUOTES = '"“”„«»「」\uff02'
 MINUS = "-\u2013\u2212\uff0d"
+CURRENCIES = "$¢-¥\u20a0-\u20cf\uffe5"
 NEARNESS = r"(?i:w|near)/\d++|NEAR"
 FIELD = r"[^\W\d][\w.-]*+:(?![\s/]|$)"
 NEAR_WORDS = 10
@@ -21,6 +23,7 @@ NEAR_WORDS = 10
 
 _COMMA = re.compile(r"[;、\uff1b]|(?<!\d)[,\uff0c]|[,\uff0c](?!\d)")  # "bike,red" is no phrase
 _SURROGATE = re.compile("[\ud800-\udfff]")
+_LAST_DIGIT = re.compile(r"\d[\W_]*+$")
 _PICTURES = ("So", "Cn")  # emoji, including those that are newer than this Python
 _WORDS = Reading(by_words=True, ignore_accents=True)
 
@@ -29,6 +32,11 @@ _ESCAPE = re.compile(r'\\([-+&|!(){}\[\]^"~*?:\\/ ])')
 _BOOST = re.compile(r"\^[\d.]++(?![^~])")  # it only ranks
 # A minus right after a bracket or a quote is a hyphen: (re)-use, "smart"-watch.
 _SIGN = re.compile(rf"\s*+[\[{{]*+(?:(?<![){QUOTES}])([{MINUS}]++|!(?!!))|\+(?=[\w({QUOTES}]))?")
+# Brackets group here, so (-6) excludes. An amount that has them to itself is negative: (-2.5), (-10 °C).
+_SIGN_OF_AMOUNT = re.compile(
+    rf"(?<=[(\[{{])[{MINUS}](?=(?:[{CURRENCIES}]\d|\d*+[.,]\d|\d++ ?[%°℃℉\uff05{CURRENCIES}])"
+    rf"[\w.,]*+(?: ?[%°℃℉\uff05{CURRENCIES}]\w?)?[)\]}}])"
+)
 _BODY = re.compile(
     rf"[\[{{]*+[{QUOTES}]([^{QUOTES}]*+)[{QUOTES}](\*?)(?:\^[\d.]++)?(?:~(\d*+)(?:\.\d++)?)?"
     rf"|([()]|\|++|&&|(?:AND|OR|NOT)(?=[{QUOTES}])|(?:(?!&&)[^\s()|])*)"
@@ -88,9 +96,15 @@ def has_word(phrase: str) -> bool:
     return any(char.isalnum() or unicodedata.category(char) in _PICTURES for char in words)
 
 
+def as_excluded(phrase: str) -> str:
+    """Return the phrase to exclude: ``6`` finds "6.1 inch", but ``-6`` must not hide it."""
+    return phrase + NUMBER_END if _LAST_DIGIT.search(phrase) else phrase
+
+
 def tokens_of(text: str, fields: Sequence[str], doubts: Doubts) -> Iterator[Token]:
     """Yield the tokens of a text in the full syntax, and add to `doubts`."""
     text = _ESCAPE.sub(_unescaped, tidied(text).translate(_NARROW))
+    text = _SIGN_OF_AMOUNT.sub("", text)
     names = {name.lower(): name for name in fields} | {name: name for name in fields}
     at, follows_not = 0, False
     while at < len(text):

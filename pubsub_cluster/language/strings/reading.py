@@ -23,6 +23,7 @@ from pubsub_cluster.language.predicate import Predicate
 from pubsub_cluster.language.strings.accents import unaccented, unaccented_like, unaccented_regex
 from pubsub_cluster.language.strings.spellings import (
     LEGAL_SIGNS,
+    NUMBER_END,
     at_hyphens,
     parts_of,
     pieces_of,
@@ -30,6 +31,7 @@ from pubsub_cluster.language.strings.spellings import (
     unaccented_word,
     with_split_numbers,
     with_split_thousands,
+    with_whole_numbers,
     without_apostrophes,
 )
 from pubsub_cluster.language.strings.stems import lowered, stem
@@ -52,6 +54,7 @@ class Reading(NamedTuple):
     compounds: bool = False
     # A stem may be shorter than a word's beginning, so a pattern with both kinds reads "panels/panel".
     keeps_endings: bool = False
+    whole_numbers: bool = False
 
     @property
     def joins(self) -> bool:
@@ -70,7 +73,8 @@ class Reading(NamedTuple):
 
     def words(self, spaced: str) -> str:
         """Return spaced words as they are searched. Two spaces keep a phrase within one version."""
-        return "".join(self._versions(spaced))
+        words = "".join(self._versions(spaced))
+        return with_whole_numbers(words) if self.whole_numbers else words
 
     def phrases(self, phrase: str) -> tuple[str, ...]:
         """Return the substrings that stand for a phrase; raises `ExpressionError` if it has no word."""
@@ -83,6 +87,8 @@ class Reading(NamedTuple):
             )
         if "," in versions[0]:
             versions = tuple(dict.fromkeys([*versions, *map(with_split_thousands, versions)]))
+        if self.whole_numbers:
+            versions = tuple(map(with_whole_numbers, versions))
         if GAP not in versions[0]:
             return versions
         return tuple([each for version in versions for each in with_optional_gaps(version)])
@@ -200,10 +206,12 @@ def reading_for(operator: str, pattern: str, ignore_accents: bool, stemmed: str 
         # Beginnings need no stems, and need the language only for the capitals of "i" with and without a dot.
         if keeps_endings and ignore_accents and _ONLY_BEGINNINGS.fullmatch(pattern):
             stemmed, keeps_endings = None, False
-        return _reading(True, ignore_accents, stemmed, True, keeps_endings)
+        return _reading(True, ignore_accents, stemmed, True, keeps_endings, pattern.endswith(NUMBER_END))
     reading = _reading(operator == "contains words", ignore_accents, stemmed)
     if reading.by_words and _LEGAL_SIGN.search(pattern) and reading.text(pattern).isspace():
         return _reading(True, False, None)
+    if reading.by_words and reading.joins and pattern.endswith(NUMBER_END):
+        return reading._replace(whole_numbers=True)
     return reading
 
 

@@ -11,6 +11,11 @@ from pubsub_cluster.language.strings.words import APOSTROPHES, HYPHENS, NUMBER_S
 LEGAL_SIGNS = "©®℗℠™"
 """They are left out, so that "LEGO® Star Wars" has the phrase "LEGO Star Wars"."""
 
+NUMBER_END = "\u2016"
+"""At the end of a phrase: it must not end within a number. Otherwise it is a separator like any other."""
+SPLIT_POINT, JOINED_POINT = " ,", ",,"
+"""They have the same length, so that a batch's texts keep their offsets."""
+
 _PLAIN_APOSTROPHE = str.maketrans(dict.fromkeys(f"{APOSTROPHES}\u02bc", "'"))
 # French and Italian words that lose their vowel. UAX #29 suggests this break as its rule WB5a.
 _ELISION = re.compile(
@@ -107,6 +112,11 @@ def with_split_numbers(words: str) -> str:
     Thousands stay together, so "1.500,25" becomes "1,500 ,25".
     """
     return _NUMBER.sub(_split_number, words) if _NUMBER_SEPARATOR.search(words) else words
+
+
+def with_whole_numbers(words: str) -> str:
+    """Join the numbers that `with_split_numbers` has split, so that "17.4" no longer has the word "17"."""
+    return words.replace(SPLIT_POINT, JOINED_POINT)
 
 
 def with_split_thousands(phrase: str) -> str:

@@ -25,7 +25,7 @@ from pubsub_cluster.language.strings.reading import (
     Reading,
     reading_of,
 )
-from pubsub_cluster.language.strings.spellings import with_split_thousands
+from pubsub_cluster.language.strings.spellings import with_split_thousands, with_whole_numbers
 from pubsub_cluster.language.strings.words import (
     GAP,
     OPTIONAL_GAPS_MAX,
@@ -163,6 +163,8 @@ def _spellings(phrase: str, reading: Reading) -> list[str]:
     may_mix = math.prod(map(float, map(len, distinct))) * 2**gap_count <= MIXED_SPELLINGS_MAX
     found = [f" {''.join(one)}" for one in (product(*distinct) if may_mix else zip(*words, strict=True))]
     found += list(map(with_split_thousands, found))
+    if reading.whole_numbers:
+        found = list(map(with_whole_numbers, found))
     return [each for one in dict.fromkeys(found) if one != " " for each in with_optional_gaps(one)]
 
 

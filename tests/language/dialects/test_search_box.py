@@ -5,9 +5,10 @@ from random import Random
 
 import pytest
 
-from pubsub_cluster import Engine, ExpressionError, LimitError, attr, read_subscriptions, search
+from pubsub_cluster import Engine, ExpressionError, LimitError, attr, point, read_subscriptions, search
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
 from pubsub_cluster.gateway.console.expression_text import editable, parse
+from pubsub_cluster.language.compiler.from_template import SIGHTINGS
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.syntax.python_form import to_expression, to_json
 from tests.support.searches import FIELDS, random_listing, random_search
@@ -48,6 +49,7 @@ def finds(rule, event):
         ("bike,red 1,5", "1,5 red bike", "red bike 1 5"),
         ("e-bike", "E bike", "bike e"),
         ('("data engineer" OR "ml scientist") remote', "Remote ML scientist", "remote engineer, data"),
+        ("freezer (-18)", "Freezer, -18", "Freezer"),
         ("bike (-kids)", "bike", "kids bike"),
         ('bike -("for parts")', "bike parts for you", "bike for parts"),
         ("bike NOT kids*", "kids bike, not used", "bike"),
@@ -58,6 +60,56 @@ def finds(rule, event):
 def test_what_a_text_finds(text, found, missed):
     rule = search(text, fields=["title"])
     assert finds(rule, {"title": found}) and not finds(rule, {"title": missed, "other": found})
+
+
+@pytest.mark.parametrize("syntax", ["simple", "full"])
+@pytest.mark.parametrize("stemmed", [None, "english"])
+@pytest.mark.parametrize(
+    ("text", "found", "missed"),
+    [
+        ("iphone -6", "iPhone 15, 6.1 inch", "iPhone 6, 4.7 inch"),
+        ("iphone -6", "iPhone 15, 6,1in", "6.1 inch, unlike the iPhone 6."),
+        ("golf -2", "Golf 7 2.0 TDI", "Golf 2 2.0"),
+        ("playstation -4", "PlayStation 5, rated 4.8", "PlayStation 4"),
+        ('ios 17 -"ios 17.4"', "iOS 17.4.1", "iOS 17.4"),
+        ("app -v2!", "app v2.1", "app V2"),
+        ("shoes -42", "shoes 42,5", "shoes 40,42,44"),
+        ("x -\u0666", "x \u0666\u066b\u0662", "x \u0666"),
+        ("6 -6", "6.1", "6"),
+        ("sleeping bag (-10°C)", "Sleeping bag (-10°C), down", "Sleeping bag, summer"),
+        ("bag [\u201310 °C]", "bag -10 °C", "bag 5 °C"),
+        ("contact lenses (-2.5)", "Contact lenses (-2.5)", "Contact lenses"),
+        ("lenses (-.75)", "Lenses -.75", "Lenses"),
+        ("sale (-50%)", "Sale (-50%)", "Sale"),
+        ("sale \uff08-$5\uff09", "Sale -$5", "Sale"),
+        ("sale -(-50%)", "Sale", "Sale (-50%)"),
+    ],
+)
+def test_a_minus_before_a_number(text, found, missed, stemmed, syntax):
+    engine, rule = Engine(), search(text, ["title", "text"], stemmed, syntax=syntax)
+    holds = compile_expression(rule.expression)
+    assert holds({"title": [found]}) and not holds({"title": [missed]})
+    for _ in range(SIGHTINGS + 1):  # the last ones are compiled from a template
+        engine.subscribe(rule)
+    engine.subscribe(rule | point("lat", "lon").within(meters=5, lat=1, lon=2))  # a check
+    for _ in ("without an index", "with one"):
+        assert len(engine.match({"title": found})) == SIGHTINGS + 2 and not engine.match({"title": missed})
+        engine.rebuild()
+
+
+@pytest.mark.parametrize(
+    ("text", "found", "missed"),
+    [
+        ("iphone NOT (6 OR 7)", "iPhone 6.1", "iPhone 7"),
+        ("iphone (-6 -7)", "iPhone 6.1", "iPhone 6"),
+        ("iphone AND (-6)", "iPhone", "iPhone 6"),
+        ("-(ios -17)", "iOS 17.4", "iOS 16"),
+        ("iphone -6*", "iPhone 7", "iPhone 6.1"),
+    ],
+)
+def test_excluded_numbers_in_groups(text, found, missed):
+    rule = search(text, syntax="full")
+    assert finds(rule, {"title": found}) and not finds(rule, {"title": missed})
 
 
 @pytest.mark.parametrize("text", ["", " ", "-", '""', '-"..."', "OR", "& | !", "™", "\u0301", "\ud800", "\0"])

@@ -42,6 +42,7 @@ def rewritten_texts(texts, how):
         Reading(True, False, "english"),
         Reading(True, compounds=True),
         Reading(True, True, "french", compounds=True, keeps_endings=True),
+        Reading(True, True, whole_numbers=True),
     ],
     ids=str,
 )
