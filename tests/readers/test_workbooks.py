@@ -199,12 +199,27 @@ def test_a_few_text_cells_do_not_retype_stored_numbers() -> None:
         (["17", "18", 19], range(2), True),
         ([*map(str, range(600)), 19], range(600), True),
         ([10115, "01067", 80331], [], True),
+        ([88123, 5512, 771234, "00417"], [3], True),
+        (["0417", 88123, 12], [], True),
+        ([4930123456, 4940123, "+4930123457"], [], True),
+        (["17", "18", "19"], [2], False),
     ],
 )
 def test_a_column_of_codes_is_text(cells: list[Any], text_rows: Iterable[int], is_noted: bool) -> None:
     read = column_of(cells, text_rows)
     assert [event["value"] for event in read.events] == list(map(str, cells))
     assert ("was read as text" in read.notes) == is_noted
+
+
+@pytest.mark.parametrize("odd", ["7.25", "-3", "60"])
+def test_one_text_cell_does_not_retype_exported_prices(odd: str) -> None:
+    read = column_of(["150.50", "151.50", odd], [2])
+    assert [event["value"] for event in read.events] == [150.5, 151.5, float(odd)]
+    assert f"{odd!r} on line 4" in read.notes
+
+
+def test_a_code_does_not_retype_stored_fractions() -> None:
+    assert [event["value"] for event in column_of([1.5, 20, "0417"], []).events] == [1.5, 20, "0417"]
 
 
 def test_texts_that_become_one_number_are_noted() -> None:

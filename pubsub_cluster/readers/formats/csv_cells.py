@@ -124,7 +124,7 @@ class CellReader:
         numbers = [cell for cell in sample if marks_of(cell)]
         if self.dates.formats and any(map(self.dates.iso, sample)):
             column.kind = Kind.DATE
-        elif _are_codes(numbers):
+        elif _are_codes(numbers, self.stores_numbers):
             column.kind = Kind.TEXT
             self._note_codes(column, numbers)
         elif len(numbers) >= half:
@@ -305,18 +305,20 @@ def _is_code(cell: str) -> bool:
     return type(cell) is TextCell or (type(cell) is not NumberCell and _CODE.fullmatch(cell) is not None)
 
 
-def _are_codes(numbers: list[str]) -> bool:
+def _are_codes(numbers: list[str], stores_numbers: bool) -> bool:
     """Return whether cells that look like numbers are text, such as postal codes or versions.
 
-    One such cell decides, unless the file stores others as numbers. They are then text if most are, or if
-    all have the same width: a spreadsheet stores 10115 as a number, and 01067 as text.
+    In CSV, one such cell decides. In a workbook it may be an accident, so a minority decides only if it looks
+    like codes: a spreadsheet stores 5512 as a number, and 00417 as text.
     """
     marked = list(filter(_is_code, numbers))
-    if not marked or not any(type(cell) is NumberCell for cell in numbers):
+    if not marked or not stores_numbers or 2 * len(marked) > len(numbers):
         return bool(marked)
-    width = len(marked[0])
-    is_fixed = width >= _CODE_WIDTH_MIN and all(len(cell) == width and cell.isdecimal() for cell in numbers)
-    return 2 * len(marked) > len(numbers) or (is_fixed and any(map(_CODE.fullmatch, marked)))
+    codes = list(filter(_CODE.fullmatch, marked))
+    whole_count = sum(cell.lstrip("+").isdecimal() for cell in numbers)
+    if any(type(cell) is NumberCell for cell in numbers):
+        return whole_count == len(numbers) and any(len(cell) >= _CODE_WIDTH_MIN for cell in codes)
+    return bool(codes) or (2 * whole_count >= len(numbers) and any(map(str.isdecimal, marked)))
 
 
 def _bare(cell: str) -> str:
