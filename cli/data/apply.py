@@ -37,7 +37,8 @@ class RuleFiles:
     without_rules : list of Place
         The files that declare nothing, although they may once have.
     doubts : dict of str to str
-        See `SubscriptionReader.doubts`.
+    settings : dict of str to list of dict
+        Both as in `SubscriptionReader`.
     """
 
     def __init__(
@@ -59,7 +60,7 @@ class RuleFiles:
         self.rules = [rule for _, _, rule in self._entries]
         used = reader.other_paths | {block.path for block, _, _ in self._entries}
         self.without_rules = [place for path, place in reader.rule_files.items() if path not in used]
-        self.doubts = reader.doubts
+        self.doubts, self.settings = reader.doubts, reader.settings
 
     def _note(self, found: Note) -> None:
         from pubsub_cluster.readers import BadLine
@@ -202,8 +203,11 @@ def _apply(
     client: Client, name: str, files: RuleFiles, owner: str | None, flags: dict[str, bool]
 ) -> Plan | None:
     """Return the plan, or None after adding the refused rules to `files`."""
+    from pubsub_cluster.api.file_items import FileItems
+
+    rules = FileItems(files.rules, [], lambda: None, files.settings)
     try:
-        return client.apply(name, files.rules, owner=owner, queues=files.queues, **flags)
+        return client.apply(name, rules, owner=owner, queues=files.queues, **flags)
     except CallerError as error:
         if "removed_count" in error.fields and sys.stdin.isatty():
             many = counted(error.fields["removed_count"], "subscription")

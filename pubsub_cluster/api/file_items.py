@@ -18,6 +18,8 @@ class FileItems(Generator[dict[str, Any], None, None]):
         first.
     include_disabled : callable
         Makes it yield the disabled rules of AWS exports too, as paused.
+    settings : dict of str to list of dict
+        By path, the lines of each file that was skipped as settings. `Client.apply` removes none of them.
     """
 
     def __init__(
@@ -25,9 +27,10 @@ class FileItems(Generator[dict[str, Any], None, None]):
         items: Iterable[dict[str, Any]],
         incomplete: list[CallerError],
         include_disabled: Callable[[], None],
+        settings: dict[str, list[dict[str, Any]]],
     ) -> None:
         self._items = items if isinstance(items, Generator) else (item for item in items)
-        self.incomplete, self.include_disabled = incomplete, include_disabled
+        self.incomplete, self.include_disabled, self.settings = incomplete, include_disabled, settings
 
     def __iter__(self) -> Generator[dict[str, Any], None, None]:
         return self._items

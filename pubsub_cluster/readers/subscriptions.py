@@ -47,6 +47,7 @@ from pubsub_cluster.readers.rules.other_files import (
     FORMATS_REMEDY,
     DoubtfulFileError,
     NoRulesError,
+    SettingsError,
     Tried,
     refuse_other_file,
 )
@@ -96,6 +97,8 @@ class SubscriptionReader(Reader):
         Those of them that declare something else, such as a queue, a schedule or a bucket.
     doubts : dict of str to str
         By path, what each skipped file is that may be a rule file with an error.
+    settings : dict of str to list of dict
+        By path, the lines of each file that was skipped as settings, read as rules.
     """
 
     def __init__(
@@ -116,11 +119,13 @@ class SubscriptionReader(Reader):
             check_dialect(dialect)
         self._dialect, self._on_queue, self._keeps_sets = dialect, on_queue, keeps_sets
         self._include_disabled = include_disabled
+        self._owner: str | None = None
         self._faulty_paths: set[str] = set()
         self._inventory = cdk.Inventory()
         self.rule_files: dict[str, Place] = {}
         self.other_paths: set[str] = set()
         self.doubts: dict[str, str] = {}
+        self.settings: dict[str, list[dict[str, Any]]] = {}
         self.last_numbers: dict[str, int] = {}  # of the last record read, by path
         self._is_for_events = event_options is not None
         self._own_parameters = Parameters((event_options or options or ReadOptions()).parameters)
@@ -138,6 +143,7 @@ class SubscriptionReader(Reader):
         With an `id_prefix`, an item without an id gets a stable one. The prefix is followed by `content_id`
         or, for the only rule of a JSON or YAML file, by the file's path within its input, without the suffix.
         """
+        self._owner = owner
         entries = without_disabled_copies(self._entries(owner, as_it_is), self._on_note)
         return entries if id_prefix is None else self._with_ids(entries, id_prefix)
 
@@ -299,6 +305,8 @@ class SubscriptionReader(Reader):
     def _on_failure(self, place: Place, failure: PubSubError | UnsupportedFormatError) -> None:
         if not place.is_named and cdk.is_asset(place.folder + place.name):
             return
+        if isinstance(failure, SettingsError):
+            self.settings[place.path] = [{"owner": self._owner} | rule for rule in failure.rules]
         if isinstance(failure, UnsupportedFormatError):
             holds = what_it_holds(place.name, failure)
             if holds is Holds.RULES:
@@ -406,4 +414,5 @@ def read_subscriptions(
         dialect=dialect,
         include_disabled=include_disabled,
     )
-    return FileItems((item for _, _, item in reader.items(owner)), incomplete, reader.include_disabled)
+    items = (item for _, _, item in reader.items(owner))
+    return FileItems(items, incomplete, reader.include_disabled, reader.settings)

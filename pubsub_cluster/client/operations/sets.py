@@ -72,7 +72,26 @@ class SetCalls(PreviewCalls, QueueCalls):
         definition = await self._compute(partial(Definition, check_label(name, "set"), rules, owner))
         if isinstance(rules, FileItems) and rules.incomplete:
             raise rules.incomplete[0]
+        if isinstance(rules, FileItems) and rules.settings:
+            await self._check_settings(definition, rules.settings, owner)
         return await self._apply(definition, queues, dry_run, allow_empty, adopt)
+
+    async def _check_settings(
+        self, definition: Definition, settings: dict[str, list[dict[str, Any]]], owner: str | None
+    ) -> None:
+        """Refuse to remove a rule that is still a line of a file that was skipped as settings."""
+        removed = (await self._digests(definition.name)).keys() - definition.rules.keys()
+        for path, lines in settings.items() if removed else ():
+            # An id from this call depends on the owner, and one from the command does not.
+            both = [*({"expr": line.get("expr")} for line in lines), *lines]
+            ids = {id for one in {None, owner} for id in Definition(definition.name, both, one).rules}
+            if found := removed & ids:
+                raise CallerError(
+                    f"nothing was applied, because {path} was skipped as settings, but has a rule of the set",
+                    seen=min(found),
+                    remedy="If it holds rules, give it the ending .txt or name it directly. Otherwise, apply "
+                    "once without this file, which removes them.",
+                )
 
     async def _apply(
         self,

@@ -69,6 +69,14 @@ class NoRulesError(UnsupportedFormatError):
     """A file is known to hold no subscriptions."""
 
 
+class SettingsError(NoRulesError):
+    """A file is taken for settings. `rules` are what its start would give as a rule file."""
+
+    def __init__(self, remedy: str, tried: Iterator[Tried]) -> None:
+        super().__init__(_CONFIGURATION, remedy)
+        self.rules = [item for _, item in tried if item is not None]
+
+
 class DoubtfulFileError(UnsupportedFormatError):
     """A file seems to hold no subscriptions, but a rule file that was damaged may look the same."""
 
@@ -118,13 +126,13 @@ def refuse_other_file(source: Source, dialect: str | None, trial: Trial) -> None
     rule_count, refused_count = counts[_Record.RULE], counts[_Record.REFUSED]
     valid_count = rule_count + counts[_Record.SETTING]
     line = next((number for number, record in records if record is _Record.REFUSED), 0)
+    may_be_settings = what == _CONFIGURATION and valid_count and not rule_count and not source.is_named
+    if may_be_settings and (is_known or _SETTINGS_NAME.fullmatch(source.name)):
+        raise SettingsError(remedy, trial(head, dialect))
     if is_known and not source.is_named:
         if rule_count and not refused_count:
             return
         raise _doubt(what, line, remedy) if rule_count and has_own_rules() else NoRulesError(what, remedy)
-    may_be_settings = what == _CONFIGURATION and valid_count and not rule_count and not source.is_named
-    if may_be_settings and _SETTINGS_NAME.fullmatch(source.name):
-        raise NoRulesError(what, remedy)
     if not refused_count and (valid_count or (source.is_named and not is_known)):
         if may_be_settings:  # reading them and skipping them may both be wrong
             source.note(

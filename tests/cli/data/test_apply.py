@@ -155,6 +155,31 @@ def test_a_rule_is_edited_beside_a_template_and_settings(run, client, tmp_path):
     assert client.sets() == {"s": 1} and not matching(client, env="prod", total=150)
 
 
+@pytest.mark.filterwarnings("ignore:.*skipped")
+@pytest.mark.parametrize("name", ["deployment.cfg", "application.properties"])
+@pytest.mark.parametrize("by", ["command", "reader's owner", "call's owner"])
+def test_a_rule_is_not_removed_because_its_file_passes_for_settings(run, client, tmp_path, name, by):
+    def apply(*paths):
+        if by == "reader's owner":
+            return client.apply("s", read_subscriptions(paths, owner="ann"))
+        if by == "call's owner":
+            return client.apply("s", read_subscriptions(paths), owner="ann")
+        return run("apply", *paths, "--name", "s", "--owner", "ann")
+
+    (tmp_path / "orders.cfg").write_text("total > 100\n")
+    (tmp_path / name).write_text('status = "failed"\n')
+    apply(*tmp_path.iterdir())
+    if by == "command":
+        assert name in run("apply", tmp_path, "--name", "s", exit_code=1).stderr
+    else:
+        with pytest.raises(CallerError, match=name):
+            apply(tmp_path)
+    assert client.sets() == {"s": 2}
+    (tmp_path / "orders.cfg").write_text('total > 200\nstatus = "failed"\n')
+    apply(tmp_path)
+    assert matching(client, status="failed") and not matching(client, total=150)
+
+
 def test_a_program_keeps_a_disabled_rule_paused(run, client, cluster, where, tmp_path):
     async def deploy():
         async with AsyncClient(cluster.data_dir, tenant=where[-1]) as other:
