@@ -59,6 +59,7 @@ RESENDS_MAX = 3
 ANSWER_MARGIN = 2  # the last retry has so many times as long as its refusal took
 RECONNECT_PAUSE_S_MIN, RECONNECT_PAUSE_S_MAX = 0.05, 0.5
 RELISTENS_IN_FLIGHT_MAX = 256  # well below the sockets' queue limits
+_LIMITS_OF_ONE_QUEUE = ("backlog_max", "durable_all_bytes_max", "shares_max")
 NO_REPLY_REMEDY = (
     "Is the cluster running? Check with `pubsub-cluster status` and the same --data. If it is only slow, "
     "increase timeout_s (--timeout on the command line)."
@@ -395,7 +396,7 @@ class Connection:
         if isinstance(error, BusyError):
             is_queue_full = error.fields.get("limit_name") == "backlog_max"
             can_wait = not is_queue_full or (self.waits_for_full_queue and not request.can_shrink)
-            if is_queue_full:
+            if error.fields.get("limit_name") in _LIMITS_OF_ONE_QUEUE:
                 self._order.let_pass(request.place)
         if request.place is not None and is_out_of_order(error):
             can_wait = not request.place.is_stranded

@@ -316,3 +316,12 @@ def test_a_request_outlasts_a_storm_of_its_tenant(is_refused, storm_s, caplog):
         now_s = connection.wake_at_s() or now_s
         sent = connection.tick(now_s).send
     assert 9 <= now_s - min(storm_s, 300) <= 20 and not caplog.records
+
+
+@pytest.mark.parametrize("limit_name", ["backlog_max", "durable_all_bytes_max", "shares_max", None])
+def test_only_a_full_queue_takes_an_awaited_batch_out_of_the_order(limit_name: str | None) -> None:
+    connection = connected()
+    request, _ = connection.submit(Op.PUBLISH, {"batch_id": "a"}, [], 0.0, 60.0)
+    request.place.is_awaited = True
+    connection.receive(error_frames(request.request_id, BusyError("no", limit_name=limit_name)), 0.1)
+    assert not request.finished and connection.is_publishing == (limit_name is None)
