@@ -11,6 +11,7 @@
 #   make test-typescript      only the TypeScript client, in Node and Chromium
 #   make typescript-types     regenerate the TypeScript client's types from the OpenAPI document
 #   make test-released        the public tests of the previous release, from git history, against today's code
+#   make compare-released     only its first step: the matches of that release and of today's code
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
 #   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
@@ -87,9 +88,12 @@ test-integration: $(VENV)/.installed-dev chromium $(NODE_MODULES)
 	$(PIP) $(addprefix --constraint=,$(CONSTRAINTS)) --editable '.[integration]'
 	$(BIN)/python -m pytest -m integration --timeout 900 tests/external $(PYTEST_FLAGS)
 
-.PHONY: test-released
-RELEASE ?= 89f4a9a0
-test-released: $(VENV)/.installed-dev
+.PHONY: test-released compare-released
+RELEASE ?= 64a89c13
+compare-released: $(VENV)/.installed-dev
+	$(BIN)/python tests/compatibility/compare_answers.py $(RELEASE)
+
+test-released: compare-released
 	$(BIN)/python tests/compatibility/run_released.py $(RELEASE) -n 3 $(PYTEST_FLAGS)
 
 .PHONY: kafka-faults bench-kafka

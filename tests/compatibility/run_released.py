@@ -55,14 +55,19 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
 
 
-def extract(commit: str, folder: Path) -> None:
-    """Write the public tests of a commit into `folder`."""
-    archive = subprocess.run(["git", "archive", commit, *TAKEN], cwd=ROOT, stdout=subprocess.PIPE)
+def check_out(commit: str, paths: tuple[str, ...], folder: Path) -> None:
+    """Write some paths of a commit into `folder`."""
+    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, stdout=subprocess.PIPE)
     if archive.returncode:
         raise SystemExit(f"git cannot read commit {commit}. In a shallow clone, run `git fetch --unshallow`.")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         files.extractall(folder)
+
+
+def extract(commit: str, folder: Path) -> None:
+    """Write the public tests of a commit into `folder`."""
+    check_out(commit, TAKEN, folder)
     for name in OF_TODAY:
         shutil.copy(ROOT / name, folder / name)
     api = HERE / "releases" / f"{release(commit)['record']}.api.txt"
