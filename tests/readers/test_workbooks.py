@@ -218,6 +218,11 @@ def test_one_text_cell_does_not_retype_exported_prices(odd: str) -> None:
     assert f"{odd!r} on line 4" in read.notes
 
 
+def test_one_text_cell_does_not_retype_truth_values() -> None:
+    read = column_of([True, False, "7.25"], [2])
+    assert [event["value"] for event in read.events] == [True, False, "7.25"] and "line 4" in read.notes
+
+
 def test_a_code_does_not_retype_stored_fractions() -> None:
     assert [event["value"] for event in column_of([1.5, 20, "0417"], []).events] == [1.5, 20, "0417"]
 

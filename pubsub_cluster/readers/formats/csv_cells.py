@@ -122,16 +122,17 @@ class CellReader:
             return
         half = len(sample) / 2
         numbers = [cell for cell in sample if marks_of(cell)]
+        are_booleans = sum(cell.lower() in BOOLEANS for cell in sample) > half
         if self.dates.formats and any(map(self.dates.iso, sample)):
             column.kind = Kind.DATE
-        elif _are_codes(numbers, self.stores_numbers):
+        elif _are_codes(numbers, self.stores_numbers) and not (are_booleans and self.stores_numbers):
             column.kind = Kind.TEXT
             self._note_codes(column, numbers)
         elif len(numbers) >= half:
             column.kind = Kind.NUMBER
             column.decimal = column.decimal or self._mark_of(numbers)
             self._note_numbers(column, numbers)
-        elif sum(cell.lower() in BOOLEANS for cell in sample) > half:
+        elif are_booleans:
             column.kind = Kind.BOOLEAN
         else:
             column.kind = Kind.TEXT
