@@ -133,7 +133,7 @@ def _is_test(statement: ast.stmt) -> bool:
 
 
 def _is_internal_module(name: str) -> bool:
-    return name.startswith(f"{PACKAGE}.") or name.partition(".")[0] == "benchmarks"
+    return name.startswith(f"{PACKAGE}.") or name.partition(".")[0] in ("benchmarks", "docgen")
 
 
 def _one_name_each(statement: ast.stmt) -> Iterator[ast.stmt]:

@@ -33,6 +33,8 @@ def test_internal_helper(): internal()
 def test_internal_fixture(writer): pass
 def test_internal_import():
     from pubsub_cluster.tuner import builder
+def test_generator_of_pages():
+    from docgen import commands
 def test_patch(monkeypatch): monkeypatch.setattr("pubsub_cluster.tuner.builder.PARTITION_COUNT", 1)
 """,
 }
