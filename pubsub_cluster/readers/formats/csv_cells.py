@@ -123,9 +123,11 @@ class CellReader:
         half = len(sample) / 2
         numbers = [cell for cell in sample if marks_of(cell)]
         are_booleans = sum(cell.lower() in BOOLEANS for cell in sample) > half
+        if are_booleans and self.stores_numbers:  # a stray 7.25 is no code, even if it is formatted as Text
+            numbers = [cell for cell in numbers if cell.lstrip("+").isdecimal()]
         if self.dates.formats and any(map(self.dates.iso, sample)):
             column.kind = Kind.DATE
-        elif _are_codes(numbers, self.stores_numbers) and not (are_booleans and self.stores_numbers):
+        elif _are_codes(numbers, self.stores_numbers):
             column.kind = Kind.TEXT
             self._note_codes(column, numbers)
         elif len(numbers) >= half:
