@@ -201,6 +201,7 @@ class DurableService:
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
+        self._failure: StoreError | None = None  # while later records have yet to fail with it
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
         self._is_checkpointing = self._shrinking = self._thinning = False
@@ -396,7 +397,7 @@ class DurableService:
         LimitError
             The record is too large.
         StoreError
-            A storm could not be written.
+            A storm, or an earlier record, could not be written.
         """
         if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
             return 0
@@ -404,6 +405,9 @@ class DurableService:
             yield from self.keep_storm(matched)
             return 0
         routed, plan = small
+        if self._failure is not None and (plan is not None or routed.blocks):
+            # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
+            raise copy.copy(self._failure)
         if not routed.blocks and (plan is None or plan.decision is NO_DECISION):
             if plan is not None:
                 self.memory.origins.pass_over(plan.origin)
@@ -654,6 +658,7 @@ class DurableService:
                 if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
                     self.on_backlog(queue)
         else:
+            self._failure = error if self._outstanding else None
             self.memory.failed(number)
             self.outbox.failed(number)
             self.cache.forget(number)

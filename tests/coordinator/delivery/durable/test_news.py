@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
 from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, Endings
@@ -395,3 +396,15 @@ def test_a_daily_time_comes_once_a_day_all_year(zone, at):
     local = [datetime.datetime.fromtimestamp(one, ZoneInfo(zone)) for one in instants[1:]]
     assert len({one.date() for one in local}) == 366 == (local[-1].date() - local[0].date()).days + 1
     assert sum(one.time() != datetime.time.fromisoformat(at) for one in local) <= 1
+
+
+def test_nothing_succeeds_while_a_batch_is_taken_back_but_not_yet_refused(tmp_path, monkeypatch):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        monkeypatch.setattr(site.driver.store, "put", lambda _: None)
+        other, alarm = site.stage([event(0, "y", 0)]), site.stage([event(1, "x", 0)])
+        site.driver.service._on_record(other, StoreError("no room"))
+        with pytest.raises(StoreError, match="no room"):
+            site.stage([event(2, "x")])
+        site.driver.service._on_record(alarm, StoreError("no room"))
+        assert site.stage([event(1, "x", 0)])
