@@ -69,7 +69,7 @@ class SimulatedCluster:
             given = settings.get("shards"), settings.get("replicas")
             settings["shards"], settings["replicas"] = shards_and_replicas(workers, *given)
         self.data_dir = None if data_dir is None else Path(data_dir)
-        self._seed, self._has_tuner, self._settings = seed, has_tuner, settings
+        self._seed, self.has_tuner, self._settings = seed, has_tuner, settings
         self.clock = VirtualClock(seed)
         self.network, self.disk = Network(self.clock), Disk(self.clock)
         self.workers = children.WorkerFaults(self.clock)
@@ -177,7 +177,7 @@ class SimulatedCluster:
     def _new_child(self, key, send):
         arguments = self.clock, next(self._pids), send
         kinds = {
-            TUNER: children.Tuner if self._has_tuner else children.Child,
+            TUNER: children.Tuner if self.has_tuner else children.Child,
             COMPILER: children.Compiler,
             RETAINER: children.Retainer,
             WEBHOOKS: children.Child,

@@ -53,7 +53,7 @@ class Link:
         self.route = route
         self.is_lost = network.frontend is None
         self.inbox = deque()
-        self.on_message = self.inbox.append
+        self.on_change = lambda: None
         self.requested_s = self.replied_s = 0.0
 
     def request(self, frames):
@@ -67,11 +67,16 @@ class Link:
         if not clock.chance(network.loss_rate):
             delay_s = network.late_s if clock.chance(network.late_rate) else network.latency_s
             self.replied_s = max(self.replied_s, clock.now_s + clock.about(delay_s))
-            clock.at(self.replied_s, self.on_message, frames)
+            clock.at(self.replied_s, self._arrive, frames)
+
+    def _arrive(self, frames):
+        self.inbox.append(frames)
+        self.on_change()
 
     def close(self):
         self.is_lost = True
         self._network.links.pop(self.route, None)
+        self.on_change()
 
 
 class MemoryFrontend(frontend.Frontend):

@@ -1,0 +1,71 @@
+"""Tiny values for the coordinator's constants, so that a few events reach the code for millions."""
+
+import functools
+import importlib
+import sys
+
+TINY = {
+    "delivery.durable.chunk_cache": {"CACHE_SIZE_BYTES_MAX": (4_000, 30_000), "READ_CHUNKS_MAX": (1, 4)},
+    "delivery.durable.consumers": {"INDEXED_PER_TURN": (3, 20)},
+    "delivery.durable.intake": {
+        "AT_ONCE_MATCHES_MAX": (4, 20),
+        "CHUNK_SIZE_BYTES": (100, 600),
+        "SPLIT_ROWS": (2,),
+    },
+    "delivery.durable.leases": {"REPLAYED_RUN_MAX": (2,)},
+    "delivery.durable.news.memory": {
+        "AT_ONCE_PAIRS_MAX": (8,),
+        "AT_ONCE_GAPS_MAX": (4,),
+        "REPLAYED_PAIRS": (40,),
+    },
+    "delivery.durable.news.pairs": {"RUN_LENGTH_MIN": (4,), "STEP_PAIRS": (8,)},
+    "delivery.durable.news.sweep": {
+        "SLICE_PAIRS": (8,),
+        "INTERVAL_S": (0.5,),
+        "PAUSE_S": (0.1,),
+        "LOG_WEIGHT_MIN": (200,),
+    },
+    "delivery.durable.outbox_store": {"FREE_PAGES_KEPT": (0,), "PAGES_PER_SHRINK": (2,)},
+    "delivery.durable.searches": {"ROWS_PER_TURN": (30,)},
+    "delivery.durable.service": {"OUTSTANDING_MAX": (2, 4)},
+    "delivery.durable.storm.buckets": {"STEP_MATCHES": (8, 32)},
+    "delivery.durable.storm.news": {"STEP_WITHDRAWALS": (2,)},
+    "delivery.durable.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
+    "events.batches": {"LIVE_MATCHES_MAX": (16,), "COUNTED_MATCHES_MAX": (40,)},
+    "events.clear_when": {"TASK_EVENTS": (4,)},
+    "events.publish_queue": {"SMALL_EVENTS_MAX": (3,), "WAITING_MAX": (8,)},
+    "identities": {"SLICE_ROWS": (8,)},
+    "subscriptions.rule_texts": {"CACHE_SIZE_BYTES_MAX": (2_000,), "STEP_SIZE_BYTES": (1_000,)},
+    "transport.reply_cache": {"REPLIES_MAX": (4,)},
+}
+SHARED = ("STEP_MATCHES", "BUSY_RETRY_AFTER_S")
+"""Changed also in the modules that import them."""
+TINY_SHARE = 0.6
+PACE = {
+    # Fewer turns are spent on waiting and on hopeless retries.
+    ("client.session", "SILENCE_S"): 0.15,
+    ("coordinator.events.publish_queue", "BUSY_RETRY_AFTER_S"): 0.05,
+}
+
+
+def shrink(patch, random):
+    """Make a random choice of the limits tiny; return their names."""
+    chosen = {
+        (f"coordinator.{module}", name): random.choice(values)
+        for module, limits in TINY.items()
+        for name, values in limits.items()
+        if random.random() < TINY_SHARE
+    }
+    for (module, name), value in (PACE | chosen).items():
+        for holder in _holders(module, name):
+            patch.setattr(holder, name, value)
+    return {name for _, name in chosen}
+
+
+@functools.cache
+def _holders(module, name):
+    home = importlib.import_module(f"pubsub_cluster.{module}")
+    if name not in SHARED:
+        return [home]
+    modules = [one for key, one in sys.modules.items() if key.startswith("pubsub_cluster.coordinator")]
+    return [one for one in modules if vars(one).get(name) is getattr(home, name)]

@@ -1,0 +1,132 @@
+"""What a queue must store of a batch: the manual's table of transitions, for one pair at a time.
+
+Two things depend on moments that a client cannot see: whether a cooldown has just ended, and whether a digest
+has just been leased. So a pair has a set of possible states, and what is stored must fit one of them.
+"""
+
+import itertools
+import re
+from collections import defaultdict
+from typing import NamedTuple
+
+from pubsub_cluster.base.tenants import tenant_of, unqualified
+from tests.support.news_model import ACTIONS, END, MATCH, MATCH_IN_COOLDOWN
+
+STEP_BACK_S = 1.0  # a cooldown that began further in the future is over
+
+
+class Rule(NamedTuple):
+    """``v > above``, which an event with ``v < clears_below`` ends."""
+
+    tenant: str
+    owner: str
+    expression: bytes
+    above: int
+    clears_below: float
+    is_enabled: bool
+
+    def matches(self, event):
+        return self.is_enabled and event["v"] > self.above
+
+
+class Catalogue:
+    """The rules, by handle, at each committed version."""
+
+    def __init__(self):
+        self.at = {0: {}}
+        self.version = 0
+
+    def apply(self, change):
+        rules = self.at[change.version] = dict(self.at[self.version])
+        self.version = change.version
+        if change.expression is None:
+            del rules[change.handle]
+            return
+        above, below = (
+            int(re.search(rb"\d+", text)[0]) for text in (change.expression, change.clear_when or b"99")
+        )
+        names = tenant_of(change.subscription_id), unqualified(change.owner)
+        rules[change.handle] = Rule(*names, change.expression, above, below, change.enabled)
+
+    def since(self, version, handle):
+        """Return each form that a rule has had from a version on; None once it is removed."""
+        return {rules.get(handle) for number, rules in self.at.items() if number >= version}
+
+
+class Span(NamedTuple):
+    """The lowest and highest readings of the wall clock during some time, and its steps before and after."""
+
+    low_s: float
+    high_s: float
+    steps_before: int
+    steps_after: int
+
+
+class Pair(NamedTuple):
+    expression: bytes | None = None
+    state: str = "normal"
+    told: Span | None = None
+
+
+class Outcome(NamedTuple):
+    """`messages` are event numbers, each with whether it clears. `actions` are those of the manual."""
+
+    pair: Pair
+    messages: tuple
+    actions: tuple
+
+
+class KeyedModel:
+    def __init__(self, cooldown_s=0, repeat=False, notify_cleared=False, digest_s=0, digest_at=None, **_):
+        self._cooldown_s, self._repeats, self._notifies = cooldown_s, repeat, notify_cleared
+        self.replaces = bool(digest_s or digest_at) and not notify_cleared
+        self.pairs = defaultdict(lambda: {Pair()})  # by key and handle
+
+    def outcomes(self, pairs, rule, events, now):
+        """Return all that the events of one key in one batch may do to a pair."""
+        return {
+            self._run(pair, rule, events, now, is_cooling)
+            for pair in pairs
+            for is_cooling in self._may_be_cooling(pair.told, now)
+        }
+
+    def _may_be_cooling(self, told, now):
+        if (
+            told is None
+            or now.low_s >= told.high_s + self._cooldown_s
+            or now.high_s < told.low_s - STEP_BACK_S
+        ):
+            return [False]
+        is_steady = told.steps_before == now.steps_after
+        return [True] if is_steady and now.high_s < told.low_s + self._cooldown_s else [False, True]
+
+    def _run(self, pair, rule, events, now, is_cooling):
+        (expression, state, told), messages, actions = pair, [], []
+        for event in events:
+            if rule.matches(event):
+                if expression != rule.expression:
+                    expression, state, told, is_cooling = rule.expression, "normal", None, False
+                column = MATCH_IN_COOLDOWN if is_cooling else MATCH
+            elif event["v"] < rule.clears_below if rule.is_enabled else not self._notifies:
+                column = END
+            else:
+                continue
+            for action in ACTIONS[state][column]:
+                actions.append(action)
+                if action == "report" or (action == "repeat" and self._repeats):
+                    state, is_cooling = "waiting" if self.replaces else "reported", self._cooldown_s > 0
+                    told = now if is_cooling else None
+                    messages = [*([] if self.replaces else messages), (event["n"], False)]
+                elif action == "replace":
+                    messages = [(event["n"], False)]
+                elif action == "withdraw":
+                    state, told, is_cooling, messages = "normal", None, False, []
+                elif action == "clear":
+                    state = "normal"
+                    messages += [(event["n"], True)] * self._notifies
+        return Outcome(Pair(expression, state, told), tuple(messages), tuple(actions))
+
+
+def by_key(events):
+    ordered = sorted(events, key=lambda event: event["room"])
+    return {room: list(own) for room, own in itertools.groupby(ordered, lambda event: event["room"])}

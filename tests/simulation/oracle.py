@@ -1,0 +1,259 @@
+"""Watches the requests, tasks, commits and replies of a run, and checks the invariants of safety.
+
+A batch *counts* when its record is committed, or else at its first good reply. Each publisher has keys of its
+own, so the order between publishers does not matter.
+"""
+
+import logging
+import math
+import re
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import msgspec
+
+from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
+from pubsub_cluster.language.reference import naive
+from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.protocol.multipart import parse_replies
+from pubsub_cluster.shm.files.change_groups import decode_changes
+from pubsub_cluster.workers.tasks import payload_of
+from tests.simulation.model import Catalogue, Span
+from tests.simulation.queues import Notification, Violation, require
+
+_decode_block = msgspec.msgpack.Decoder(Block).decode
+
+
+class Attempt(NamedTuple):
+    """A request as one life of the coordinator has taken it, with the version of the rules that it sees."""
+
+    life: int
+    arrived_s: float
+    version: int
+
+
+@dataclass(eq=False)
+class Batch:
+    id: str
+    tenant: str
+    events: list = field(repr=False)
+    earlier: object = field(repr=False)  # its publisher's previous batch
+    attempts: list = field(default_factory=list)
+    arrival: Attempt | None = None  # while it is unanswered
+    counted: Attempt | None = None
+    is_remembered: bool = False  # keyed queues must recognise it even after a crash
+    has_chunks: bool = False  # written since its arrival
+    answered_s: float = math.inf
+
+
+class Oracle(logging.Handler):
+    """The coordinator would catch a hook's exception, so it is kept in `failures`."""
+
+    def __init__(self, cluster, evicts_replies, trace):
+        super().__init__()
+        self._cluster, self._clock, self._evicts_replies, self.trace = (
+            cluster,
+            cluster.clock,
+            evicts_replies,
+            trace,
+        )
+        self.catalogue = Catalogue()
+        self.queues, self.batches = {}, {}  # by name, and by id
+        self.gone = set()  # owners who have left
+        self.failures = []
+        self.seen = Counter()  # requests, and situations that a run should reach
+        self.refusals = []  # of batches: the life, and the reason
+        self.life = 0
+        self.are_tests_reliable = True
+        self.offsets = [(0.0, self._clock.wall_offset_s)]  # of the wall clock, each from a time on
+        self._confirmed_version = 0
+        self._names = {}  # of queues, by number
+        self._chunks = defaultdict(dict)  # written ahead, by record
+        self._publishes, self._receives = {}, {}  # by request
+        self._leases = set()
+        network, disk = cluster.network, cluster.disk
+        network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
+        disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
+        cluster.workers.on_task = self._kept(self._on_task)
+        self._watch_rules()
+
+    def _kept(self, hook):
+        def kept(*arguments):
+            try:
+                hook(*arguments)
+            except Exception as error:
+                self.failures.append(error)
+
+        return kept
+
+    def _watch_rules(self):
+        atom_test = naive._atom_test
+
+        def watched_atom_test(*arguments):
+            def watched(values):
+                if self._clock.is_in_turn:
+                    self.failures.append(Violation("no rule runs in the poll loop", values))
+                return test(values)
+
+            test = atom_test(*arguments)
+            return watched
+
+        self._cluster.patch.setattr(naive, "_atom_test", watched_atom_test)
+
+    def emit(self, record):
+        self.trace("log", record.getMessage())
+        if record.exc_info:
+            self.failures.append(Violation("no exception is logged", self.format(record)))
+
+    def span_since(self, start_s):
+        now_s = self._clock.now_s
+        first = max(at for at, (from_s, _) in enumerate(self.offsets) if from_s <= start_s)
+        offsets = [offset_s for _, offset_s in self.offsets[first:]]
+        return Span(start_s + min(offsets), now_s + max(offsets), first, len(self.offsets) - 1)
+
+    def queues_of(self, tenant):
+        return [one for one in self.queues.values() if one.tenant == tenant]
+
+    def _on_request(self, identity, request):
+        self.trace("request", request.header)
+        self.seen[request.op] += 1
+        now = Attempt(self.life, self._clock.now_s, self._confirmed_version)
+        if request.op == "publish":
+            if (batch := self.batches.get(request.header.batch_id)) is not None:
+                self._publishes[request.request] = batch
+                if batch.arrival is None or batch.arrival.life != self.life:
+                    batch.arrival, batch.has_chunks = now, False
+        elif request.op == "receive":
+            self._receives.setdefault(
+                (self.life, request.request), (self.queues[request.header["name"]], now)
+            )
+        elif "action" in request.header:
+            self.seen[f"{request.op} {request.header['action']}"] += 1
+
+    def _on_task(self, task, slab):
+        names = set(re.findall(rb'"batch":"([^"]+)"', bytes(payload_of(task, slab)[1][-1])))
+        self.trace("task", type(task.source).__name__, task.version, sorted(names))
+        for name in names:
+            batch = self.batches[name.decode()]
+            if batch.arrival is not None:  # otherwise another shard has failed it
+                batch.attempts.append(batch.arrival._replace(version=task.version))
+
+    def _on_changes(self, rows):
+        for row in rows:
+            for change in decode_changes(row.body, self._cluster.data_dir):
+                self.trace("change", change)
+                self.catalogue.apply(change)
+
+    def _on_reply(self, identity, frames):
+        for reply in parse_replies(frames):
+            header = reply.header
+            self.trace("reply", header)
+            error = header.get("error") or {}
+            require("This is a bug" not in str(error), "no request meets a defect", error)
+            if (batch := self._publishes.get(reply.request)) is not None:
+                self._on_published(batch, header, error)
+            elif "results" in header and "version" in header:
+                self._confirmed_version = max(self._confirmed_version, header["version"])
+            elif header.get("receipts") and header["receipts"][0] not in self._leases:
+                self._leases.add(header["receipts"][0])
+                queue, asked = self._receives[self.life, reply.request]
+                queue.leased(items_of(reply), asked, self.are_tests_reliable)
+
+    def _on_published(self, batch, header, error):
+        if error.get("condition") == "the cluster is stopping":
+            return  # it may answer a resend, while the batch itself goes on
+        if error.get("limit_name") == "backlog_max":
+            self.seen["full queue"] += 1
+            self.refusals.append((self.life, "full queue"))
+            require(not batch.has_chunks, "a refused storm writes nothing", batch, error)
+        elif error.get("code") == "store_failed":
+            self.seen["failed write"] += 1
+            self.refusals.append((self.life, "failed write"))
+        elif not error:
+            require(not header["refused"], "valid events are accepted", header)
+            batch.answered_s = min(batch.answered_s, self._clock.now_s)
+            if batch.counted is None:
+                self._count(batch, {}, changes_pairs=False)
+        batch.arrival, batch.has_chunks = None, False
+
+    def _on_jobs(self, jobs):
+        self.trace("commit", [type(job).__name__ for job in jobs])
+        for job in jobs:
+            if isinstance(job, AddQueue):
+                self._names[job.queue.number] = job.queue.name
+            elif isinstance(job, AddChunks) and job.chunks:
+                self.seen["storm"] += 1
+                self._chunks[job.record].update(enumerate(job.chunks, job.first))
+                if (batch := self.batches.get(_decode_block(job.chunks[0]).batch_id)) is not None:
+                    batch.has_chunks = True
+            elif (
+                isinstance(job, StoredRecord) and (batch := self.batches.get(job.header.batch_id)) is not None
+            ):
+                changes_pairs = bool(job.pairs and (job.pairs.pair_count or job.pairs.completes))
+                self._count(batch, self._notifications(batch, job), changes_pairs)
+
+    def _notifications(self, batch, record):
+        header, attempt, found = record.header, batch.attempts[-1], {}
+        chunks = self._chunks.pop(header.number, {}) | dict(enumerate(record.chunks))
+        blocks = [_decode_block(chunks[at]) for at in range(len(header.chunk_ends))]
+        rows = [
+            (row.owner, row.handles, batch.events[row.event_index], block.is_cleared(row))
+            for block in blocks
+            for row in block.rows
+        ]
+        now = self.span_since(attempt.arrived_s)
+        for share in header.shares:
+            own = rows if share.places is None else [rows[at] for at in memoryview(share.places).cast("I")]
+            if (queue := self.queues.get(self._names[share.queue])) is not None:
+                require(queue.tenant == batch.tenant, "tenants are apart", queue, batch)
+                require(
+                    self.gone.isdisjoint(row[0] for row in own), "nothing waits for a leaver", queue, batch
+                )
+                found[queue] = [
+                    Notification(at, *row, attempt.version, now) for at, row in enumerate(own, share.first)
+                ]
+                self.trace("stored", queue.name, share.first, own)
+        return found
+
+    def _count(self, batch, stored, changes_pairs):
+        queues, attempt, earlier = self.queues_of(batch.tenant), batch.attempts[-1], batch.earlier
+        keyed = [one for one in queues if one.model]
+        has_effect = changes_pairs or any(one in stored for one in keyed)
+        self.trace("counts", batch.id, attempt, has_effect)
+        if batch.counted is not None:
+            self.seen["repeated batch"] += 1
+            is_same_life = batch.counted.life == self.life
+            require(
+                not (has_effect and (is_same_life or batch.is_remembered)), "a resent batch is no news", batch
+            )
+            require(self._evicts_replies or not is_same_life, "a resent batch is stored once", batch)
+            queues = [one for one in queues if (has_effect if one.model else one in stored)]
+        elif keyed and earlier is not None:
+            require(earlier.counted is not None, "a publisher's order is kept", batch, earlier)
+            require(
+                earlier.counted.version <= attempt.version,
+                "a later batch sees no older rules",
+                batch,
+                earlier,
+            )
+        for queue in queues:
+            self._checked(queue, batch, stored.get(queue, []), has_effect)()
+        batch.counted = attempt if has_effect else batch.counted or attempt
+        while has_effect and batch is not None and batch.counted.life == self.life:
+            batch.is_remembered, batch = True, batch.earlier
+
+    def _checked(self, queue, batch, notifications, has_effect):
+        *others, last = batch.attempts
+        try:
+            return queue.count(batch, last, self.span_since(last.arrived_s), notifications)
+        except Violation as violation:
+            # A batch that changed nothing may have counted just before a crash, without a record or a reply.
+            for attempt in others if queue.model and not has_effect else ():
+                try:
+                    if attempt.life != last.life:
+                        return queue.count(batch, attempt, self.span_since(attempt.arrived_s), [])
+                except Violation:
+                    continue
+            raise violation

@@ -1,0 +1,128 @@
+"""What must hold once the faults have stopped, and what the verdict must say until then."""
+
+import contextlib
+import sqlite3
+
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.protocol.health import health
+from tests.simulation.actors import pause
+from tests.simulation.queues import require
+from tests.simulation.users import LEASE_S
+
+RECOVERY_S = 90.0
+VERDICT_S = 1.3  # incidents are sampled once a second
+DAY_S, DIGEST_AT_S = 86_400, 9 * 3_600
+REASONS = {"full queue": "full queue", "failed write": "writes"}
+
+
+async def watch_verdict(world):
+    """Check that the verdict soon names the reason of the first refused batch."""
+    oracle = world.oracle
+    while not oracle.refusals:
+        if not await world.next_burst():
+            return
+    life, kind = oracle.refusals[-1]
+    await pause(VERDICT_S)
+    if life == oracle.life:
+        problems = health(world.cluster.parts.status()).problems
+        require(any(REASONS[kind] in one for one in problems), "the verdict says why", kind, problems)
+
+
+def recover(world, users, consumers):
+    _finish(world, consumers, "requests are answered")
+    _drain_until_done(world, users, "retried requests succeed")
+    _drain_until_done(
+        world, world.begin(one.publish(1) for one in world.publishers), "new batches are accepted"
+    )
+    world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
+    _check_arrivals(world, _is_due)
+    world.cluster.advance(2 * DAY_S, idle_turns=3)
+    _check_arrivals(world, lambda *_: True)
+    with world.cluster.client() as client:
+        _check_space(world, client)
+        if world.random.random() < 0.05:
+            _check_backup(world, client)
+    world.wait_for([])
+
+
+def _finish(world, actors, invariant, timeout_s=RECOVERY_S):
+    if not world.wait_for(actors, timeout_s):
+        stuck = [one.coroutine.__qualname__ for one in actors if not one.is_done]
+        errors = [one.last_error for one in world.publishers]
+        require(False, invariant, stuck, errors, health(world.cluster.parts.status()))
+
+
+def _drain(world):
+    _finish(world, world.begin(one.drain() for one in world.consumers), "queues can be drained")
+
+
+def _drain_until_done(world, actors, invariant):
+    end_s = world.clock.now_s + RECOVERY_S
+    while not world.wait_for(actors, 0.5) and world.clock.now_s < end_s:
+        _drain(world)
+    _finish(world, actors, invariant, 0.0)
+
+
+def _is_due(queue, first, wall_s):
+    """Return whether an owner's first missing notification is due, even if it waits behind an earlier one."""
+    if "digest_at" not in queue.settings:
+        return True
+    earlier = [
+        one for one in queue.stored.values() if one.owner == first.owner and one.sequence <= first.sequence
+    ]
+    latest_s = max(one.stored.high_s for one in earlier)
+    return wall_s > latest_s + (DIGEST_AT_S - latest_s) % DAY_S
+
+
+def _check_arrivals(world, is_due):
+    wall_s = world.clock.wall_s
+    _drain(world)
+    for queue in world.oracle.queues.values():
+        missing = queue.missing()
+        if missing and queue.drops:
+            with world.cluster.client(tenant=queue.tenant) as client:
+                dropped = client.queue_get(queue.name)["dropped"]
+            require(len(missing) <= dropped, "dropped notifications are counted", queue, dropped, missing)
+            continue
+        invariant = "digests arrive when due" if queue.is_digest else "every notification arrives"
+        for first in {one.owner: one for one in reversed(missing)}.values():
+            require(not is_due(queue, first, wall_s), invariant, queue, first)
+
+
+def _check_space(world, client):
+    cluster = world.cluster
+    client.queue_delete("hook")
+    client.forget("a1-default", "phone")
+    tables = ("records", "chunks", "progress")
+    with contextlib.closing(sqlite3.connect(cluster.data_dir / OUTBOX_FILE)) as connection:
+        for _ in range(30):  # a sweep has short-lived records
+            cluster.advance(0.1)
+            left = {name: connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in tables}
+            if not any(left.values()):
+                break
+    status = client.status()
+    left |= {name: status["delivery_queues"][name] for name in ("backlog", "leased", "size_bytes")}
+    left |= status["queues"] | {
+        "batches": status["batches_open"],
+        "slab": cluster.config.slab_chunks - status["chunks_free"],
+    }
+    require(not any(left.values()), "space returns", left)
+    require(health(status).verdict == "healthy", "the verdict recovers", health(status))
+    catalogue = world.oracle.catalogue
+    require(status["subscriptions"] == len(catalogue.at[catalogue.version]), "committed rules are in force")
+
+
+def _check_backup(world, client):
+    """This comes last: a restore begins new versions, and `verify` loads kernels only in its first run."""
+
+    def rules():
+        return list(client.subscriptions())
+
+    before, path = rules(), world.cluster.data_dir / "backup"
+    client.backup(path)
+    client.subscribe("v > 0")
+    client.restore(path)
+    require(rules() == before, "a restore brings back the rules", before)
+    verified = client.verify()
+    require(not verified["differences"], "the stored data is intact", verified)
+    client.stop_cluster()

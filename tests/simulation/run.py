@@ -1,0 +1,71 @@
+"""Runs seeded simulations: ``python -m tests.simulation.run --seeds 10000 --processes 2``."""
+
+import argparse
+import contextlib
+import gc
+import multiprocessing
+import random
+import time
+import traceback
+from collections import Counter, defaultdict
+from functools import partial
+
+from tests.simulation.queues import Violation
+from tests.simulation.world import run_seed
+
+SEEDS_SHOWN = 10
+
+
+def command_for(seed):
+    return f"python -m tests.simulation.run --seed {seed} --seeds 1 --trace"
+
+
+def _outcome(seed, trace):
+    """Return the seed, its counts, and the name and description of its failure."""
+    try:
+        return seed, run_seed(seed, trace), None
+    except Violation as violation:
+        return seed, {}, (violation.args[0], "\n  ".join(map(str, violation.args)))
+    except Exception as error:
+        return seed, {}, (type(error).__name__, traceback.format_exc(limit=-6))
+    finally:
+        gc.collect()
+
+
+def main(argv=None):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seeds", type=int, default=100, help="how many to run")
+    parser.add_argument(
+        "--seed", type=int, default=random.randrange(1 << 32), help="the first; random by default"
+    )
+    parser.add_argument("--processes", type=int, default=1)
+    parser.add_argument("--trace", action="store_true", help="print every request, task, commit and reply")
+    options = parser.parse_args(argv)
+    seeds, started_s = range(options.seed, options.seed + options.seeds), time.monotonic()
+    seen, failed = Counter(), defaultdict(list)
+    with contextlib.ExitStack() as stack:
+        each = (
+            map
+            if options.processes == 1
+            else stack.enter_context(multiprocessing.Pool(options.processes)).imap
+        )
+        for seed, counts, failure in each(partial(_outcome, trace=print if options.trace else None), seeds):
+            seen.update(counts)
+            if failure is not None:
+                name, description = failure
+                if name not in failed:
+                    print(f"violated: {description}\nrepeat with: {command_for(seed)}\n", flush=True)
+                failed[name].append(seed)
+    print(
+        f"{len(seeds):,} seeds from {options.seed} in {time.monotonic() - started_s:.0f} s: "
+        f"{seen['publish']:,} publish requests, {seen['notified'] + seen['cleared']:,} notifications, "
+        f"{seen['restart by crash']:,} crashes, {sum(map(len, failed.values())):,} violations"
+    )
+    for name, own in failed.items():
+        print(f"{len(own):6,} x {name}: seeds {', '.join(map(str, own[:SEEDS_SHOWN]))}")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    gc.freeze()  # or the collection after each seed would scan every module
+    raise SystemExit(main())

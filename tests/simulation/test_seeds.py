@@ -1,0 +1,65 @@
+"""Fixed seeds of the simulation keep its invariants, reach every request, and notice planted faults."""
+
+import itertools
+from collections import Counter
+
+import pytest
+
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
+from pubsub_cluster.coordinator.requests import DECLARATIONS
+from pubsub_cluster.protocol.queues import ACTIONS
+from tests.simulation import run
+from tests.simulation.queues import Violation
+from tests.simulation.world import run_seed
+
+SEEDS, GROUP = 200, 25
+SITUATIONS = (
+    "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
+    "restart by crash", "restart by stop",
+)  # fmt: skip
+
+
+def checked(seed, trace=None):
+    try:
+        return run_seed(seed, trace)
+    except Exception as error:
+        error.add_note(f"repeat with: {run.command_for(seed)}")
+        raise
+
+
+@pytest.mark.parametrize("first", range(0, SEEDS, GROUP))
+def test_the_invariants_hold(first):
+    assert sum(map(checked, range(first, first + GROUP)), Counter())["notified"]
+
+
+def test_every_request_and_situation_occurs():
+    missing = {*map(str, DECLARATIONS), *SITUATIONS, *(f"queue {action}" for action in ACTIONS)}
+    missing |= {f"settle {action}" for action in ("ack", "nack", "release", "extend")}
+    for seed in itertools.takewhile(lambda _: missing, range(SEEDS, 2 * SEEDS)):
+        missing -= checked(seed).keys()
+    assert not missing
+
+
+def test_a_seed_repeats_every_event_at_the_same_time():
+    def events(seed):
+        found = []
+        checked(seed, lambda at_s, kind, *_: found.append((at_s, kind)))
+        return found
+
+    first = list(map(events, range(3)))
+    assert first == list(map(events, range(3))) and first[0] != first[1]
+
+
+def test_pairs_that_outlive_a_failed_write_are_noticed(monkeypatch):
+    monkeypatch.setattr(Memory, "failed", lambda *_: None)
+    with pytest.raises(Violation):
+        for seed in range(SEEDS):
+            run_seed(seed)
+
+
+def test_the_command_names_a_failure_and_its_seed(monkeypatch, capsys):
+    monkeypatch.setattr(outbox_format, "delete_records", lambda *_: None)
+    assert run.main(["--seed", "7", "--seeds", "1"]) == 1
+    output = capsys.readouterr().out
+    assert "space returns" in output and run.command_for(7) in output
