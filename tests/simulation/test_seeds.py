@@ -1,6 +1,5 @@
 """Fixed seeds of the simulation keep its invariants, reach every request, and notice planted faults."""
 
-import itertools
 from collections import Counter
 
 import pytest
@@ -36,8 +35,10 @@ def test_the_invariants_hold(first):
 def test_every_request_and_situation_occurs():
     missing = {*map(str, DECLARATIONS), *SITUATIONS, *(f"queue {action}" for action in ACTIONS)}
     missing |= {f"settle {action}" for action in ("ack", "nack", "release", "extend")}
-    for seed in itertools.takewhile(lambda _: missing, range(SEEDS, 2 * SEEDS)):
+    for seed in range(SEEDS, 2 * SEEDS):
         missing -= checked(seed).keys()
+        if not missing:
+            break
     assert not missing
 
 

@@ -47,8 +47,8 @@ QUEUES = (
 )
 OPTIONS = {"backlog_max": 15, "attempts_max": 1, "owner_prefix": "a", "include": ["expr"]}
 FAULTS = (
-    "lost replies", "late replies", "failed writes", "slow writes", "full disk", "slow", "park", "fail", "die",
-    "restarts", "clock steps", "killed children",
+    "lost replies", "late replies", "failed writes", "slow writes", "full disk", "slow", "park", "fail",
+    "die", "restarts", "clock steps", "killed children",
 )  # fmt: skip
 CLOCK_STEPS_S = (-7_200, -30, -0.3, 0.3, 30, 5_400, 10_800)
 
