@@ -7,12 +7,13 @@ import sys
 TINY = {
     "delivery.durable.chunk_cache": {"CACHE_SIZE_BYTES_MAX": (4_000, 30_000), "READ_CHUNKS_MAX": (1, 4)},
     "delivery.durable.consumers": {"INDEXED_PER_TURN": (3, 20), "STEP_CHUNKS": (2,)},
+    "delivery.durable.dead_letters": {"STEP_ITEMS": (1, 3)},
     "delivery.durable.intake": {
         "AT_ONCE_MATCHES_MAX": (4, 20),
         "CHUNK_SIZE_BYTES": (100, 600),
         "SPLIT_ROWS": (2,),
     },
-    "delivery.durable.leases": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3), "SEARCHED_STATES": (4,)},
+    "delivery.durable.leases": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
     "delivery.durable.news.memory": {
         "AT_ONCE_PAIRS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),
@@ -20,10 +21,10 @@ TINY = {
     },
     "delivery.durable.news.pairs": {"RUN_LENGTH_MIN": (4,), "STEP_PAIRS": (8,)},
     "delivery.durable.news.sweep": {
-        "SLICE_PAIRS": (8,),
+        "SLICE_PAIRS": (24,),  # above `ENTRY_WEIGHT`, or each rewrite would call for the next
         "INTERVAL_S": (0.5,),
         "PAUSE_S": (0.1,),
-"SLICE_PAUSE_S": (0.002,),
+        "SLICE_PAUSE_S": (0.002,),
         "LOG_WEIGHT_MIN": (200,),
     },
     "delivery.durable.outbox": {"STEP_SHARES": (1, 3)},
@@ -31,6 +32,7 @@ TINY = {
     "delivery.durable.retest": {"STEP_MATCHES": (2,)},
     "delivery.durable.searches": {"STEP_ROWS": (30,)},
     "delivery.durable.service": {"OUTSTANDING_MAX": (2, 4)},
+    "delivery.durable.shares": {"SEARCHED_STATES": (4,)},
     "delivery.durable.storm.buckets": {"STEP_MATCHES": (8, 32)},
     "delivery.durable.storm.news": {"STEP_WITHDRAWALS": (2,)},
     "delivery.durable.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},

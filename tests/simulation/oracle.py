@@ -127,7 +127,7 @@ class Oracle(logging.Handler):
                     batch.arrival, batch.has_chunks = now, False
         elif request.op == "receive":
             self._receives.setdefault(
-                (self.life, request.request), (self.queues[request.header["name"]], now)
+                (self.life, request.request), (self.queues.get(request.header["name"]), now)
             )
         elif "action" in request.header:
             self.seen[f"{request.op} {request.header['action']}"] += 1
@@ -159,7 +159,8 @@ class Oracle(logging.Handler):
             elif header.get("receipts") and header["receipts"][0] not in self._leases:
                 self._leases.add(header["receipts"][0])
                 queue, asked = self._receives[self.life, reply.request]
-                queue.leased(items_of(reply), asked, self.are_tests_reliable)
+                if queue is not None:
+                    queue.leased(items_of(reply), asked, self.are_tests_reliable)
 
     def _on_published(self, batch, header, error):
         if error.get("condition") == "the cluster is stopping":

@@ -3,8 +3,10 @@
 import contextlib
 import sqlite3
 
+from pubsub_cluster.coordinator.delivery.durable.news import sweep
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.protocol.health import health
+from tests.simulation import churn
 from tests.simulation.actors import pause
 from tests.simulation.queues import require
 from tests.simulation.users import LEASE_S
@@ -36,6 +38,7 @@ def recover(world, users, consumers):
     )
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     _check_arrivals(world, _is_due)
+    world.cluster.patch.setattr(sweep, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
     world.cluster.advance(2 * DAY_S, idle_turns=3)
     _check_arrivals(world, lambda *_: True)
     with world.cluster.client() as client:
@@ -92,6 +95,7 @@ def _check_arrivals(world, is_due):
 def _check_space(world, client):
     cluster = world.cluster
     client.queue_delete("hook")
+    cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)
     client.forget("a1-default", "phone")
     tables = ("records", "chunks", "progress")
     with contextlib.closing(sqlite3.connect(cluster.data_dir / OUTBOX_FILE)) as connection:

@@ -5,6 +5,7 @@ import contextlib
 import gc
 import multiprocessing
 import random
+import signal
 import time
 import traceback
 from collections import Counter, defaultdict
@@ -14,6 +15,15 @@ from tests.simulation.queues import Violation
 from tests.simulation.world import run_seed
 
 SEEDS_SHOWN = 10
+SEED_CPU_S_MAX = 300.0  # one seed may have to compile the kernels
+
+
+class EndlessRun(BaseException):
+    """Not an `Exception`, which the coordinator would catch."""
+
+
+def _give_up(*_):
+    raise EndlessRun
 
 
 def command_for(seed):
@@ -22,13 +32,17 @@ def command_for(seed):
 
 def _outcome(seed, trace):
     """Return the seed, its counts, and the name and description of its failure."""
+    handler = signal.signal(signal.SIGVTALRM, _give_up)
+    signal.setitimer(signal.ITIMER_VIRTUAL, SEED_CPU_S_MAX)
     try:
         return seed, run_seed(seed, trace), None
     except Violation as violation:
         return seed, {}, (violation.args[0], "\n  ".join(map(str, violation.args)))
-    except Exception as error:
+    except (Exception, EndlessRun) as error:
         return seed, {}, (type(error).__name__, traceback.format_exc(limit=-6))
     finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, handler)
         gc.collect()
 
 

@@ -14,6 +14,7 @@ from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.language.schema import Schema
 from tests.simulation import limits, recovery
 from tests.simulation.actors import Actor, ActorSession, pause
+from tests.simulation.churn import Churn
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.operators import Operator
 from tests.simulation.oracle import Oracle
@@ -29,7 +30,7 @@ SCHEMA = Schema.from_json(
     }
 )
 TENANTS = ("default", "acme")
-BURSTS, BURST_S = (2, 3, 4, 9), 0.25
+BURSTS, BURST_S = (2, 2, 3, 3, 8), 0.25
 QUEUES = (
     {},
     {"on_full": "drop_oldest", "backlog_max": 12},
@@ -112,10 +113,12 @@ class World:
 
     def run(self):
         stewards = [Steward(self, tenant) for tenant in TENANTS]
-        assert self.wait_for(self.begin(one.set_up() for one in stewards))
+        churn = [Churn(self, QUEUES)] if self.random.random() < 0.2 else []
+        assert self.wait_for(self.begin(one.set_up() for one in stewards + churn))
         self._set_faults(self.faults)
         self.has_faults = True
         users = self.begin(one.run() for one in [*self.publishers, *stewards, Operator(self)])
+        users += self.begin(program for one in churn for program in one.programs())
         consumers = self.begin(one.run() for one in self.consumers)
         self.wait_for(self.begin([self._disturb(), recovery.watch_verdict(self)])[:1])
         self.has_faults = False
