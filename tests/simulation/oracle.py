@@ -72,7 +72,7 @@ class Oracle(logging.Handler):
         self._names = {}  # of queues, by number
         self._chunks = defaultdict(dict)  # written ahead, by record
         self._publishes, self._receives = {}, {}  # by request
-        self._leases = set()
+        self._leases, self._built = set(), set()
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
         disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
@@ -168,7 +168,14 @@ class Oracle(logging.Handler):
         if error.get("limit_name") == "backlog_max":
             self.seen["full queue"] += 1
             self.refusals.append((self.life, "full queue"))
-            require(not batch.has_chunks, "a refused storm writes nothing", batch, error)
+            if batch.has_chunks:
+                # Only building it shows whether a batch from before the start has the same matches again.
+                built = batch.id, self.life, batch.attempts[-1].version
+                is_resent = batch.counted is not None and batch.counted.life < self.life
+                require(
+                    is_resent and built not in self._built, "a refused storm writes nothing", batch, error
+                )
+                self._built.add(built)
         elif error.get("code") == "store_failed":
             self.seen["failed write"] += 1
             self.refusals.append((self.life, "failed write"))

@@ -70,10 +70,12 @@ def _is_due(queue, first, wall_s):
     """Return whether an owner's first missing notification is due, even if it waits behind an earlier one."""
     if "digest_at" not in queue.settings:
         return True
-    earlier = [
-        one for one in queue.stored.values() if one.owner == first.owner and one.sequence <= first.sequence
-    ]
-    latest_s = max(one.stored.high_s for one in earlier)
+    may_be_replayed = first.was_leased or first.is_disturbed  # then it joins the digest of later ones
+    latest_s = max(
+        one.stored.high_s
+        for one in queue.stored.values()
+        if one.owner == first.owner and (may_be_replayed or one.sequence <= first.sequence)
+    )
     return wall_s > latest_s + (DIGEST_AT_S - latest_s) % DAY_S
 
 
