@@ -14,7 +14,8 @@
 #   make compare-released     only its first step: the matches of that release and of today's code
 #   make test-latest          the tests with the newest dependencies that pyproject.toml allows
 #   make constraints          update constraints.txt, the versions that all other targets install
-#   make fuzz MINUTES=2       fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
+#   make simulate SEEDS=1000  the coordinator in one process, under seeded faults
+#   make fuzz MINUTES=2       make simulate, then fuzz the protocol and the parsers (INPUTS=1000000 each), the event scanner, and the property tests
 #   make peers                speed beside other matchers and servers (needs JDK, Maven, Go, npm, nats-server); PEERS_FLAGS=--help
 #   make figures              record the manual's other tables on an idle machine, in hours; PARTS='cluster queues'
 #   make slow                 the tests that take minutes or gigabytes; not part of make test-all
@@ -157,8 +158,12 @@ MINUTES ?= 2
 damage: $(VENV)/.installed-dev
 	$(BIN)/python -m tests.faults.damage --files 10000
 
-.PHONY: fuzz
-fuzz: $(VENV)/.installed-dev
+.PHONY: fuzz simulate
+SEEDS ?= 10000
+simulate: $(VENV)/.installed-dev
+	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.simulation.run --seeds $(SEEDS) --processes 2 $(addprefix --seed=,$(SEED))
+
+fuzz: simulate
 	OPENBLAS_NUM_THREADS=1 $(BIN)/python -m tests.support.input_fuzz $(addprefix --inputs=,$(INPUTS)) $(addprefix --seed=,$(SEED))
 	NUMBA_BOUNDSCHECK=1 PUBSUB_CLUSTER_CACHE=$(abspath $(CHECKED_CACHE)) $(BIN)/python -m tests.support.scan_fuzz --minutes $(MINUTES) $(addprefix --seed=,$(SEED))
 	HYPOTHESIS_PROFILE=default $(BIN)/python -m pytest -n 3 -m "hypothesis and not slow and not integration" $(addprefix --hypothesis-seed=,$(SEED))
