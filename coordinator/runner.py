@@ -1,7 +1,8 @@
 """Runs all work that may take more than one turn of the poll loop.
 
 A *task* is a generator of `Steps`. The tasks of one *line* run in order, and the lines take turns, a step
-each. They share one budget, so a turn does not grow with their number or their size.
+each. They share one budget, so a turn does not grow with their number or their size. A tenant's lines of one
+kind also share their turn, so it gains nothing by having many.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ import logging
 import math
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
 from pubsub_cluster.base.errors import BusyError, PubSubError
 from pubsub_cluster.coordinator.steps import Condition, Steps
@@ -27,6 +28,7 @@ ENTRY_SIZE_BYTES = 4 << 10
 RETRY_AFTER_S = 0.05
 
 Kind: TypeAlias = Literal["delivery", "queue", "receive", "scan", "sweep", "summaries", "compaction"]
+_Key = TypeVar("_Key")
 OnError: TypeAlias = Callable[[PubSubError], None]
 CAUSES: dict[Kind, str] = {
     "delivery": "queues",
@@ -90,7 +92,10 @@ class Runner:
         is_in_use: Callable[[float], bool] = lambda _: False,
         did: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._lines: dict[Line, deque[_Task]] = {}  # the next to be served first
+        self._lines: dict[Line, deque[_Task]] = {}
+        self._order: dict[
+            tuple[Kind, str], dict[Line, None]
+        ] = {}  # at both levels, the next to be served first
         self._size_bytes: Counter[tuple[Kind, str]] = Counter()
         self._throttle, self._did = Throttle(SHARE, SHARE, is_in_use), did
         self.begin_turn(time.monotonic())
@@ -120,6 +125,7 @@ class Runner:
         that, the exception ends the coordinator: only a restart could tell what state the task has left.
         """
         tasks = self._lines.setdefault(line, deque())
+        self._order.setdefault(line[:2], {})[line] = None
         tasks.append(task := _Task(steps, size_bytes + ENTRY_SIZE_BYTES, on_error))
         self._size_bytes[line[:2]] += task.size_bytes
         if len(tasks) == 1 and self._spent_s < START_S:
@@ -142,20 +148,19 @@ class Runner:
         if not self._lines or self._throttle.rest_s(time.monotonic()) or (line := self._next()) is None:
             return
         self._throttle.begin()
+        end_s = self._spent_s + WORK_S  # whatever new tasks have taken, or they could starve the others
         while line is not None:
             self._step(line)
             self._did(CAUSES[line.kind])
-            line = self._next() if self._spent_s < WORK_S else None
+            line = self._next() if self._spent_s < end_s else None
         self._throttle.end()
 
     def _next(self) -> Line | None:
         """Return a line that can go on. It goes to the back, with those that were passed over."""
-        lines = self._lines
-        for _ in range(len(lines)):
-            line = next(iter(lines))
-            tasks = lines[line] = lines.pop(line)
-            if not tasks[0].wait_s(self._turn_s):
-                return line
+        for key in _rotated(self._order):
+            for line in _rotated(self._order[key]):
+                if not self._lines[line][0].wait_s(self._turn_s):
+                    return line
         return None
 
     def _step(self, line: Line) -> None:
@@ -181,7 +186,17 @@ class Runner:
         if size_bytes := self._size_bytes.pop(key) - tasks.popleft().size_bytes:
             self._size_bytes[key] = size_bytes
         if not tasks:
-            del self._lines[line]
+            del self._lines[line], self._order[key][line]
+            if not size_bytes:
+                del self._order[key]
+
+
+def _rotated(order: dict[_Key, Any]) -> Iterator[_Key]:
+    """Yield each key, after moving it to the end."""
+    for _ in range(len(order)):
+        key = next(iter(order))
+        order[key] = order.pop(key)
+        yield key
 
 
 def _reported(error: Exception, line: Line) -> PubSubError:

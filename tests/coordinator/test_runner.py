@@ -88,3 +88,20 @@ def test_an_exception_becomes_the_reply_and_frees_the_line(clock):
     with pytest.raises(KeyError, match="nobody"):
         runner.work()
     assert list(map(type, errors)) == [ClusterError, BusyError] and not runner
+
+
+def test_neither_new_tasks_nor_many_lines_starve_another_tenant(clock):
+    runner, counts = Runner(), {"a": 0, "b": 0}
+
+    def steps(tenant, step_s):
+        while True:
+            clock.now_s += step_s
+            counts[tenant] += 1
+            yield None
+
+    runner.start(A, steps("a", module.WORK_S / 100))
+    for name in range(50):
+        runner.start(Line("queue", "b", name), steps("b", module.WORK_S / 100))
+    runner.start(B, (1.0 for _ in steps("b", module.START_S)))
+    runner.work()
+    assert counts["a"] >= 50
