@@ -22,7 +22,7 @@ from typing import NamedTuple
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
 from pubsub_cluster.coordinator.delivery.durable.digest_times import DigestClock
-from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, OutboxRecord, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
@@ -222,7 +222,8 @@ class Outbox:
         queue.tenant_backlog.count -= queue.held_count
         queue.tenant_backlog.holders.pop(queue, None)
         yield
-        queue.tenant_backlog = self.queues.backlog_of(queue.tenant, queue.is_personal)
+        backlog = self.queues.backlog_of(queue.tenant, queue.is_personal)
+        queue.tenant_backlog = backlog if queue in self.queues else Backlog()
         self.usage.add_bytes(queue, size_bytes)
         queue.tenant_backlog.count += queue.held_count
         queue.tenant_backlog.holders[queue] = None
@@ -232,7 +233,9 @@ class Outbox:
         identity = queue.identity
         for share in list(queue.shares.since(queue.kept + 1)):  # their commits must not find the queue
             self._close(queue, share)
-        self.queues.remove(queue)
+        queue.next = queue.kept + 1
+        with self._recounted(queue):  # no other queue may lose anything for its sake
+            self.queues.remove(queue)
         self.queues.deleted[queue.number] = queue
         self.free_some(queue)
         return identity
@@ -244,6 +247,7 @@ class Outbox:
         queue.tenant_backlog.holders.pop(queue, None)
         if not queue.shares:
             del self.queues.deleted[queue.number]
+            self._keep_all_within_bounds()
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -485,6 +489,8 @@ class Outbox:
             self._give_up(queue, queue.head + queue.waiting_count - most)
 
     def _keep_all_within_bounds(self) -> None:
+        if self.queues.deleted:  # their space is about to be free
+            return
         while (found := self.usage.share_to_drop(self.bounds, self.queues)) is not None:
             (queue, share), second = found, next(islice(self._records.values(), 1, None), None)
             if second is None or not (second.is_committed and share.record.is_committed):

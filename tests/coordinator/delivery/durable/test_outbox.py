@@ -356,3 +356,20 @@ def test_overflow_of_many_queues_needs_no_search_per_queue(monkeypatch):
         outbox.committed(stage(outbox, f"b{number}", {f"o{number % 640}": 1}).number)
     assert [queue.dropped for queue in outbox.queues] == [1] * 100 + [0] * 540
     assert len(searches) < 25
+
+
+def test_a_queue_that_is_being_freed_costs_no_other_a_notification(monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.coordinator.delivery.durable.outbox.STEP_SHARES", 1)
+    outbox = Outbox(OutboxQuotas(shares_max=10))
+    deleted, other = outbox.make("ann", "a"), outbox.make("bob", "b")
+    deleted.is_open = other.is_open = True
+    for n in range(10):
+        outbox.committed(stage(outbox, f"a{n}", {"ann": 1}).number)
+    stage(outbox, "uncommitted", {"ann": 1})
+    outbox.forget(deleted)
+    for n in range(5):
+        outbox.committed(stage(outbox, f"b{n}", {"bob": 1}).number)
+    assert other.tenant_backlog.count == 5
+    while outbox.queues.deleted:
+        outbox.free_some(deleted)
+    assert other.waiting_count == outbox.usage.share_count == other.tenant_backlog.count == 5
