@@ -360,9 +360,9 @@ class PublishHandler:
 
     def send_replies(self) -> None:
         """Send the replies that are ready, after their notifications. A connection's share a message."""
+        self.batches.flush()  # listeners do not wait for a commit
         if self._unsent:
             unsent, self._unsent = self._unsent, []
-            self.batches.flush()
             self.frontend.send_all(unsent)
 
 
