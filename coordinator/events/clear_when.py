@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import time
 import weakref
 from collections.abc import Callable, Sequence
@@ -65,7 +66,7 @@ class ClearWhenService:
         if isinstance(outcome, PoisonBatchError):  # its remedy names a file that only matching writes
             raise ClusterError("a worker died twice while testing `clear_when`", remedy="See the log.")
         if isinstance(outcome, PubSubError):
-            raise outcome
+            raise copy.copy(outcome)  # this frame holds the original, which would make a cycle
         return matches_of(outcome or b"", 1)[1]
 
 

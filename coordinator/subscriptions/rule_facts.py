@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import time
 from collections.abc import Iterator, Sequence
 from itertools import compress
 from typing import NamedTuple
@@ -62,14 +63,22 @@ class RuleFacts:
             if is_edited.any():
                 with contextlib.suppress(PubSubError):
                     tests += yield from self._tests_of(compress(some, is_edited.tolist()), rows[is_edited])
-        if tests:
-            yield lambda: tenant not in self._testing
-            self._testing.add(tenant)
-            try:
-                stale += yield from self._failing(tenant, tests)
-            finally:
-                self._testing.remove(tenant)
+        if tests and (failing := (yield from self._test_in_turn(tenant, tests))):
+            _, _, is_edited_again = self._look_up(tenant, failing)
+            stale += compress(failing, (~is_edited_again).tolist())
         return stale
+
+    def _test_in_turn(self, tenant: str, tests: list[_Test]) -> Steps[list[StoredMatch]]:
+        end_s = time.monotonic() + DEADLINES_MAX * self._workers.deadline_s
+        yield lambda: tenant not in self._testing or time.monotonic() >= end_s
+        if tenant in self._testing:
+            _warn(tenant, "other tests took too long")
+            return []
+        self._testing.add(tenant)
+        try:
+            return (yield from self._failing(tenant, tests, end_s - time.monotonic()))
+        finally:
+            self._testing.remove(tenant)
 
     def _look_up(self, tenant: str, matches: Sequence[StoredMatch]) -> tuple[I4, Mask, Mask]:
         """Return the present row of each subscription, which are gone, and which have been edited."""
@@ -89,28 +98,23 @@ class RuleFacts:
                 tests.append(_Test(match._replace(version=version), texts[1] or b""))
         return tests
 
-    def _failing(self, tenant: str, tests: list[_Test]) -> Steps[list[StoredMatch]]:
-        """Return the matches whose events do not satisfy their expressions."""
+    def _failing(self, tenant: str, tests: list[_Test], left_s: float) -> Steps[list[StoredMatch]]:
+        """Return the matches whose events do not satisfy their expressions, as far as `left_s` allows."""
         workers, failing, slow = self._workers, list[StoredMatch](), set[bytes]()
-        left_s = DEADLINES_MAX * workers.deadline_s
         for some in slices_of(tests, _weight, TASK_EVENTS, TASK_SIZE_BYTES):
             while left_s > 0 and (some := [one for one in some if one.expression not in slow]):
                 task = _task_of(some)
                 try:
                     answers = yield from workers.run(task, tenant, 0)
                 except PubSubError as error:
-                    log.warning(
-                        "a digest in the tenant %s keeps matches from before an edit: %s", tenant, error.code
-                    )
+                    _warn(tenant, error.code)
                     if (number := error.fields.get(CONDITION_FIELD)) is None:
                         break
                     slow.add(task.conditions[number])
                     left_s -= workers.deadline_s
                     continue
                 left_s -= answers.item(-2) / 1e6
-                matches = [one.match for one in some]
-                _, is_gone, is_edited_again = self._look_up(tenant, matches)
-                failing += compress(matches, (is_gone | ((answers[:-2] < 0) & ~is_edited_again)).tolist())
+                failing += [one.match for one in compress(some, (answers[:-2] < 0).tolist())]
                 break
         return failing
 
@@ -118,6 +122,10 @@ class RuleFacts:
         """Return the hashes of the keys of stored events."""
         header, buffers, _ = payload_from_documents("json", list(events))
         return event_keys(header, buffers, (), key)
+
+
+def _warn(tenant: str, cause: str) -> None:
+    log.warning("a digest in the tenant %s keeps matches from before an edit: %s", tenant, cause)
 
 
 def _weight(test: _Test) -> int:

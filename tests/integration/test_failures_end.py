@@ -262,3 +262,18 @@ def test_resent_administration_undoes_nothing_after_a_crash(cluster, tmp_path):
     assert [send() for send in requests] == first
     assert client.status()["subscriptions"] == 2 and len(client.account_list()) == 1
     assert client.tune_show()["settings"]["self_check_rows"] == 7
+
+
+def test_an_edit_that_is_undone_during_the_retest_loses_nothing(cluster, client, tenant, monkeypatch):
+    monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.rule_facts.TASK_EVENTS", 1)
+    client.queue_put("q", key="room", digest_s=1)
+    client.publish([WARM, WARM | {"room": 2}])
+    client.update("warm", "celsius > 30")
+    cluster.advance(2)
+    cluster.workers.next_fates += ["answer", "park"]
+    link = cluster.network.connect()
+    link.request(request_frames(Op.RECEIVE, "r", {"name": "q", "tenant": tenant}))
+    assert cluster.run_until(lambda: not cluster.workers.next_fates)
+    client.update("warm", "celsius > 8")
+    assert cluster.run_until(lambda: link.inbox)
+    assert parse_message(link.inbox.popleft()).header["sequences"] == [1, 2]
