@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
-
-pytestmark = pytest.mark.cluster
+from tests.simulation.cluster import SimulatedCluster
 
 EVENTS = [{"x": 1}, {"x": 2}, {"x": 3}, {"x": 0}]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def running():
-    with Cluster(pin=False) as cluster:
+    with SimulatedCluster(has_tuner=False) as cluster:
         yield cluster
 
 

@@ -2,18 +2,18 @@
 
 import pytest
 
-from pubsub_cluster import Cluster
 from pubsub_cluster.base.errors import CallerError, ProtocolError
 from pubsub_cluster.coordinator.activity.history import HISTORY_S, History, Point
 from pubsub_cluster.coordinator.activity.tail import EVENTS_PER_S
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import next_generation, wait_until
 
 ROLES = ("publisher", "subscriber", "operator")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
-    with Cluster() as started:
+    with SimulatedCluster() as started:
         yield started
 
 
@@ -21,13 +21,11 @@ def cluster():
 def owner(cluster):
     with cluster.client(timeout_s=60) as client:
         yield client
-        client.unsubscribe_many([one.id for one in client.subscriptions()])
 
 
 @pytest.fixture
-def tenant(cluster, owner, request):
-    name = request.node.name[:60]
-    token = owner.account_add(name, tenant=name, roles=ROLES)["token"]
+def tenant(cluster, owner):
+    token = owner.account_add("kim", tenant="shop", roles=ROLES)["token"]
     with cluster.client(token=token, timeout_s=60, publisher="p") as client:
         yield client
 
@@ -52,7 +50,7 @@ def test_history_reports_finished_seconds_and_forgets_old_ones():
     assert history.between(0, 5_000)[0].second == 11
 
 
-@pytest.mark.cluster
+@pytest.mark.heavy
 def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     tenant.history()
     tenant.subscribe("x = 1")
@@ -68,7 +66,6 @@ def test_a_tenants_history_has_only_its_traffic(owner, tenant):
     assert owner.history(whole["until"])["points"] == []
 
 
-@pytest.mark.cluster
 def test_a_filtered_tail_finds_rare_events(tenant):
     tenant.subscribe("y >= 0", id="common", owner="bob")
     tenant.subscribe_many({"id": f"rare{y}", "expr": f"y = {y}", "owner": "ann"} for y in (70, 90))
@@ -86,7 +83,6 @@ def test_a_filtered_tail_finds_rare_events(tenant):
             tenant.tail(**unknown)
 
 
-@pytest.mark.cluster
 def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     tenant.subscribe("x = 1", id="one")
     assert tenant.tail() == owner.tail() == []
@@ -98,7 +94,7 @@ def test_the_tail_samples_both_kinds_within_the_tenant(owner, tenant):
     assert owner.tail() == []
 
 
-@pytest.mark.cluster
+@pytest.mark.heavy
 def test_search_pages_through_the_tenants_subscriptions(owner, tenant):
     owner.subscribe('city = "Zürich"', id="foreign")
     tenant.subscribe_many({"id": f"n{n}", "expr": f"x = {n}", "owner": f"team{n % 2}"} for n in range(2_500))
@@ -111,7 +107,6 @@ def test_search_pages_through_the_tenants_subscriptions(owner, tenant):
     assert found(owner, "") == ["foreign"]
 
 
-@pytest.mark.cluster
 def test_a_dry_run_answers_and_leaves_no_trace(tenant):
     tenant.subscribe("x = 1", id="one", owner="ann")
     tenant.tail()
@@ -124,7 +119,6 @@ def test_a_dry_run_answers_and_leaves_no_trace(tenant):
         assert next(iter(listener)).event["real"] is True
 
 
-@pytest.mark.cluster
 def test_invalid_fields_are_refused(owner):
     for call in (owner.search, owner.history, owner.tail, lambda bad: owner.search("", limit=bad)):
         with pytest.raises(ProtocolError):

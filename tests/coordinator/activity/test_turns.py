@@ -2,13 +2,11 @@
 
 from random import Random
 
-import pytest
-
-from pubsub_cluster import Cluster
 from pubsub_cluster.cli.cluster.status_summary import summary
 from pubsub_cluster.coordinator.activity import turns
 from pubsub_cluster.gateway.prometheus import exposition
 from pubsub_cluster.protocol.health import RECENT_S
+from tests.simulation.cluster import SimulatedCluster
 
 
 def test_the_longest_turn_of_a_minute_is_reported_with_its_longest_step(monkeypatch):
@@ -31,9 +29,8 @@ def test_the_longest_turn_of_a_minute_is_reported_with_its_longest_step(monkeypa
     assert timer.long_count == sum(one[0] >= turns.LONG_S for one in history) > 0
 
 
-@pytest.mark.cluster
 def test_status_and_metrics_show_it():
-    with Cluster(pin=False) as cluster, cluster.client() as client:
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         client.subscribe("n = 1")
         status = client.status()
     turn = status["longest_turn"]

@@ -5,9 +5,8 @@ import tracemalloc
 
 import orjson
 import pytest
-import zmq
 
-from pubsub_cluster import Cluster, Schema
+from pubsub_cluster import Schema
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.coordinator.requests.declaration import Effect
@@ -15,6 +14,7 @@ from pubsub_cluster.coordinator.transport.command_replies import KEPT_S, Command
 from pubsub_cluster.coordinator.transport.reply_cache import REPLIES_MAX, Reply
 from pubsub_cluster.protocol.messages import Message, Op, request_frames
 from pubsub_cluster.protocol.queues import ACTIONS
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
 
 READS = {
@@ -87,23 +87,24 @@ def test_a_reply_outlasts_those_of_other_ops_but_not_its_time():
     assert one.begin()
 
 
-@pytest.mark.cluster
+def ask_on_new_connection(cluster, frames):
+    link = cluster.network.connect()
+    link.request(frames)
+    assert cluster.run_until(lambda: link.inbox)
+    link.close()
+    return link.inbox.popleft()
+
+
+@pytest.mark.heavy
 def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_path):
     numbers, tried = itertools.count(), set()
 
-    def ask(endpoint, frames):
-        with zmq.Context.instance().socket(zmq.DEALER) as socket:
-            socket.linger, socket.rcvtimeo = 0, 60_000
-            socket.connect(endpoint)
-            socket.send_multipart(frames)
-            return socket.recv_multipart()
-
     def twice(op, **fields):
         frames = request_frames(op, f"resent-{next(numbers)}", fields)
-        first = ask(endpoint, frames)
+        first = ask_on_new_connection(cluster, frames)
         reply = orjson.loads(first[1])
         assert reply.get("ok"), reply
-        assert ask(endpoint, frames) == first, (op, fields)
+        assert ask_on_new_connection(cluster, frames) == first, (op, fields)
         tried.update([op, (op, fields.get("action"))])
         return reply
 
@@ -111,13 +112,12 @@ def test_every_command_sent_on_two_connections_has_one_effect_and_one_reply(tmp_
         wait_until(lambda: job(reply["job"])["state"] == "done", "the job")
 
     def job(number):
-        return orjson.loads(ask(endpoint, request_frames(Op.JOB, "job", {"job": number}))[1])
+        return orjson.loads(ask_on_new_connection(cluster, request_frames(Op.JOB, "job", {"job": number}))[1])
 
     types = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
     schema = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": types})
-    cluster = Cluster(schema=schema, durability="normal", webhook_allow=["127.0.0.1"])
+    cluster = SimulatedCluster(schema=schema, durability="normal", webhook_allow=["127.0.0.1"])
     with cluster, cluster.client() as client:
-        endpoint = f"ipc://{cluster.data_dir}/client.sock"
         hook = {"owners": ["nobody"], "webhook": {"url": "http://127.0.0.1:9/"}}
         assert "secret" in twice(Op.QUEUE, action="put", name="hook", settings=hook)["result"]
         for action in "rotate", "suspend", "resume", "delete":
