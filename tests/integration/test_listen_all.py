@@ -59,7 +59,7 @@ def test_losses_in_the_client_or_during_a_reconnect_are_counted(cluster):
 
 def test_a_burst_waits_in_the_socket_while_the_listener_catches_up(cluster):
     with cluster.client() as client, cluster.client() as publisher:
-        everyone = client.listen_all(timeout_s=5.0)
+        everyone = client.listen_all(timeout_s=WAIT_S_MAX)
         everyone._queue.queued_max = 500
         for _ in range(5):
             publisher.publish([{"n": 1}] * 500)
