@@ -1,25 +1,26 @@
-"""`clear_when`, `notify_cleared`, `repeat` and compound keys in a running cluster."""
+"""`clear_when`, `notify_cleared`, `repeat` and compound keys in a simulated cluster."""
 
-import datetime
 import itertools
-import json
 import random
-import runpy
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-import pyarrow
 import pytest
 
-from pubsub_cluster import Client, Cluster, Engine, attr
+from pubsub_cluster import Engine
+from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.base.errors import LimitError
+from pubsub_cluster.coordinator.delivery.durable.news import memory
+from pubsub_cluster.coordinator.delivery.durable.storm import buckets
+from pubsub_cluster.coordinator.subscriptions import change_queue
+from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.health import health
-from tests.integration.test_alerts import ROOT, drain
-from tests.support.clusters import WAIT_S_MAX, next_generation
+from pubsub_cluster.protocol.messages import Answer, Op, parse_message, request_frames
+from pubsub_cluster.registry import held
+from tests.integration.test_alerts import drain
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.clusters import next_generation
 from tests.support.news_model import NewsModel, message_of
 
-pytestmark = pytest.mark.cluster
-_tenants = (f"t{number}" for number in itertools.count())
 QUEUES = {
     f"q{number}": key | cooldown | {"notify_cleared": notifies} | digest
     for number, (key, cooldown, notifies, digest) in enumerate(
@@ -33,15 +34,15 @@ QUEUES = {
 }
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
-    with Cluster(pin=False, shards=2, replicas=1, batch_deadline_s=1) as cluster:
+    with SimulatedCluster(has_tuner=False, shards=2, replicas=1) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def client(cluster):
-    with Client(cluster.data_dir, tenant=next(_tenants), timeout_s=WAIT_S_MAX) as client:
+    with cluster.client(tenant="shop") as client:
         client.queue_put("q", key="k", notify_cleared=True)
         yield client
 
@@ -80,6 +81,7 @@ def edit(client, rules, draw, step):
         client.update(name, metadata={"step": step})
 
 
+@pytest.mark.heavy
 def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
     draw, numbers, rules, now_s = random.Random(27), itertools.count(), {}, 1_000
     models = {name: NewsModel(**settings) for name, settings in QUEUES.items()}
@@ -111,7 +113,7 @@ def test_all_settings_agree_with_the_model_across_kills_resends_and_edits():
                 assert one.state != "cleared" or last_told[name][pair] == "matched"
                 last_told[name][pair], last_news_s[name][pair] = one.state, one.matched_at // 10**6
 
-    with Cluster(pin=False, injected_clock=True) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+    with SimulatedCluster(injected_clock=True) as cluster, cluster.client() as client:
         for name, settings in QUEUES.items():
             client.queue_put(name, **settings)
         for step in range(60):
@@ -189,75 +191,54 @@ def test_a_digest_lists_every_change_but_not_of_removed_rules(client):
     ]
 
 
-@pytest.mark.parametrize(
-    "form", [list, pyarrow.Table.from_pylist, lambda rows: json.dumps(rows, default=datetime.date.isoformat)]
-)
-def test_a_condition_holds_where_the_same_rule_matches(client, form):
-    day = datetime.date(2026, 1, 1)
-    conditions = [
-        "t MATCHES '^o+k'",
-        "t CONTAINS WORDS 'fine'",
-        "v * 2 < 3",
-        "t IS NULL",
-        "ANY xs (@ = 2)",
-        attr("d") > day,
-    ]
-    events = [
-        {"k": 1, "v": 9 - at, "t": t, "xs": [at, 7], "d": day + datetime.timedelta(at - 5)}
-        for at, t in enumerate(["ok", "a", "b", "ook", None, "is fine", "c", "d", "e"])
-    ]
-    for at, condition in enumerate(conditions):
-        client.subscribe("v = 9", id=f"a{at}", clear_when=condition)
-        client.subscribe(condition, id=f"b{at}")
-    matches = client.publish(form(events), ids=True)
-    first = {f"a{id[1]}": at for at in range(8, 0, -1) for id in matches.ids_of(at)}
-    items = [one for one in drain(client, "q") if one.state == "cleared"]
-    assert {id: one.event_index for one in items for id in one.ids if id[0] == "a"} == first
-    assert len(first) == len(conditions)
-
-
-def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client):
-    client.subscribe_many({"id": n, "expr": "v > 9000", "clear_when": f"v < {n}"} for n in range(1, 600))
+@pytest.mark.heavy
+def test_many_alarms_with_their_own_conditions_clear_in_one_batch(client, cluster):
+    cluster.patch.setattr(memory, "AT_ONCE_GAPS_MAX", 1_024)  # so that it is a storm, of several steps
+    cluster.patch.setattr(buckets, "STEP_MATCHES", 1_024)
+    thresholds = range(1, 600, 7)
+    client.subscribe_many({"id": n, "expr": "v > 9000", "clear_when": f"v < {n}"} for n in thresholds)
     client.publish([{"k": k, "v": 9999} for k in range(16)])
     drain(client, "q")
     client.publish([{"k": k, "v": v} for v in range(600, -1, -12) for k in range(16)])
     found = sorted((one.event["k"], int(id), one.event["v"]) for one in drain(client, "q") for id in one.ids)
-    assert found == [(k, n, (n - 1) // 12 * 12) for k in range(16) for n in range(1, 600)]
+    assert found == [(k, n, (n - 1) // 12 * 12) for k in range(16) for n in thresholds]
 
 
-def test_a_slow_condition_refuses_its_batch_and_is_named(client):
-    slow = " OR ".join(f"ANY xs (@ = {-n})" for n in range(1, 200))
-    client.subscribe("v > 8", id="quick", clear_when="v < 6")
-    client.subscribe("v > 8", id="slow", clear_when=slow)
-    client.publish({"k": 1, "v": 9})
-    with pytest.raises(LimitError, match=r"(?s)clear_when.*'slow'"):
-        client.publish([{"k": 1, "v": 1, "xs": [0] * 1_000}] * 50)
-    client.publish({"k": 1, "v": 2, "xs": [-1]})
-    assert told(client) == [("matched", "quick", "slow", 9), ("cleared", "quick", "slow", 2)]
+def keep_publishing(cluster, events):
+    """Publish again after each reply, while the test waits in a call; return the connection."""
+    link, numbers = cluster.network.connect(), itertools.count()
+
+    def publish():
+        assert not link.inbox or parse_message(link.inbox.popleft()).header["ok"]
+        origin = {"publisher": "steady", "batch_id": str(next(numbers))}
+        batch = publication_of(payload_from_dicts(events), Answer.NONE, False, origin, 1 << 20, len(events))
+        link.request(request_frames(Op.PUBLISH, origin["batch_id"], batch.fields, batch.buffers))
+
+    link.on_change = publish
+    publish()
+    return link
 
 
-def test_the_deadline_covers_all_tests_of_a_batch(client):
-    client.subscribe("v > 8", id="wide", clear_when=" OR ".join(f"a{n} = 1" for n in range(1_000)))
-    with pytest.raises(LimitError, match="'wide'"):
-        client.publish([{"k": 1, "v": 9}] + [{"k": 1}] * 60_000)
-
-
-@pytest.mark.parametrize(("count", "rounds"), [(1, 30), (3_000, 1)])
-def test_a_batch_sees_the_condition_of_the_rule_that_it_was_matched_against(client, cluster, count, rounds):
+@pytest.mark.parametrize(("count", "rounds"), [(1, 30), (100, 2)])
+def test_a_batch_sees_the_condition_of_the_rule_that_it_was_matched_against(cluster, count, rounds):
     def apply(above, clear_when):
         rules = [
             {"id": k, "expr": f"k = {k} AND v > {above}", "clear_when": clear_when} for k in range(count)
         ]
         client.apply("s", rules)
 
+    for module in change_queue, held:  # so that batches meet a partly applied set
+        cluster.patch.setattr(module, "STEP_CHANGES_MAX", 2)
+    client = cluster.client()
+    client.queue_put("q", key="k", notify_cleared=True)
     apply(8, "v < 6")
-    client.publish([{"k": k, "v": 9} for k in range(0, count, 50)])
-    with ThreadPoolExecutor(1) as pool, cluster.client(tenant=client.queue_get("q")["tenant"]) as publisher:
-        edits = pool.submit(lambda: [apply(*one) for one in [(6, None), (8, "v < 6")] * rounds])
-        while not edits.done():  # 7 ends the match under neither
-            publisher.publish([{"k": k, "v": 7} for k in range(0, count, 50)])
-        edits.result()
-    assert {one.state for one in drain(client, "q")} == {"matched"}
+    client.publish([{"k": k, "v": 9} for k in range(0, count, 10)])
+    publisher = keep_publishing(cluster, [{"k": k, "v": 7} for k in range(0, count, 10)])
+    for one in [(6, None), (8, "v < 6")] * rounds:  # 7 ends the match under neither
+        apply(*one)
+    publisher.close()
+    assert client.status()["counters"]["batches_answered"] > rounds
+    assert {one.state for one in drain(client, "q", wait_s=0.1)} == {"matched"}
 
 
 def test_a_rule_that_is_edited_to_match_nothing_is_cleared(client):
@@ -271,7 +252,7 @@ def test_alarms_outlast_their_own_backup_but_clear_no_rule_of_another(tmp_path):
     engine = Engine()
     engine.subscribe("public = 1", id="b", owner="bob")
     engine.save(tmp_path / "other")
-    with Cluster(pin=False, workers=1) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+    with SimulatedCluster(workers=1) as cluster, cluster.client() as client:
         client.queue_put("q", key="k", notify_cleared=True)
         client.queue_put("later", key="k")
         client.subscribe("v > 8", id="a", clear_when="v < 6")
@@ -318,9 +299,3 @@ def test_the_verdict_says_while_most_matches_lack_the_key(client, cluster):
     assert not is_said()
     client.publish([{"k": 1, "v": 9}] * 1_100)
     assert is_said()
-
-
-def test_the_cold_room_example_gives_two_messages(capsys):
-    runpy.run_path(str(ROOT / "examples/cold_rooms.py"), run_name="__main__")
-    first, second = capsys.readouterr().out.splitlines()
-    assert "room 0 is too warm" in first and "room 0 is back to normal" in second

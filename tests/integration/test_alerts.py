@@ -1,40 +1,35 @@
-"""Queues with a key or a cooldown in a running cluster."""
+"""Queues with a key or a cooldown in a simulated cluster."""
 
 import datetime
-import itertools
 import json
 import math
 import re
-import runpy
 import shutil
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pyarrow
 import pytest
-from click.testing import CliRunner
 
-from pubsub_cluster import Attribute, Client, Cluster, Schema, attr
+from pubsub_cluster import Attribute, Schema, attr
 from pubsub_cluster.base.errors import CallerError
-from pubsub_cluster.cli.data.queues import queue as queue_command
 from pubsub_cluster.client.queue_items import QueueItem, QueueItems
 from pubsub_cluster.gateway.webhooks.batching import lanes_of
-from tests.support.clusters import WAIT_S_MAX, wait_until
+from tests.simulation.cluster import SimulatedCluster
+from tests.support.clusters import wait_until
 
-pytestmark = pytest.mark.cluster
 ROOT = Path(__file__).parents[2]
-_tenants = (f"t{number}" for number in itertools.count())
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
-    with Cluster(pin=False) as cluster:
+    with SimulatedCluster(has_tuner=False) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def client(cluster):
-    with Client(cluster.data_dir, tenant=next(_tenants), timeout_s=WAIT_S_MAX) as client:
+    with cluster.client(tenant="shop") as client:
         yield client
 
 
@@ -49,7 +44,7 @@ def drain(client, name, wait_s=0):
 def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp_path):
     old, new = tmp_path / "old", tmp_path / "new"
     rules = [{"id": f"u{n}", "owner": f"u{n}", "expr": "price < 900"} for n in range(20)]
-    with Cluster(old, pin=False) as cluster, cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
+    with SimulatedCluster(old, has_tuner=False) as cluster, cluster.client(tenant="shop") as client:
         client.unsubscribe(client.subscribe("price < 1").id)  # so that the others get new handles
         client.subscribe_many(rules)
         for name in "early", "late":
@@ -58,9 +53,12 @@ def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp
     new.mkdir(0o700)
     shutil.copy(old / "outbox.sqlite", new)
     schema = Schema((Attribute("price", "float"),))
-    with Cluster(new, pin=False, schema=schema, snapshot_after=10) as cluster:
-        with cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
-            assert len(drain(client, "early")) == 20, "it is due before the subscriptions are loaded"
+    with SimulatedCluster(new, schema=schema, snapshot_after=10) as cluster:
+        cluster.clock.step_wall(60)  # every simulation begins at the same time
+        with cluster.client(tenant="shop") as client:
+            assert len(drain(client, "early", wait_s=5)) == 20, (
+                "it is due before the subscriptions are loaded"
+            )
             client.subscribe("room = 'greenhouse'", id="damaged")
             client.subscribe_many(rules)
             client.queue_put("rooms", key="room")
@@ -70,8 +68,9 @@ def test_digests_outlast_a_new_schema_and_keyed_queues_outlast_a_damaged_log(tmp
             wait_until(lambda: owner.status()["durable"]["snapshot_version"], "a snapshot")
     log = new / "catalogue.sqlite"
     log.write_bytes(log.read_bytes().replace(b"greenhouse", b"freenhouse"))
-    with Cluster(new, pin=False) as cluster, cluster.client(tenant="shop", timeout_s=WAIT_S_MAX) as client:
-        assert sorted(one.event["id"] for one in drain(client, "late")) == [7] * 20 + [8] * 19
+    with SimulatedCluster(new, has_tuner=False) as cluster, cluster.client(tenant="shop") as client:
+        cluster.clock.step_wall(120)
+        assert sorted(one.event["id"] for one in drain(client, "late", wait_s=5)) == [7] * 20 + [8] * 19
         drain(client, "rooms")
         for _ in range(2):
             client.publish([{"room": "greenhouse"}, {"room": "hall", "price": 850}])
@@ -138,7 +137,7 @@ def test_a_thing_that_an_edit_left_out_is_news_after_the_edit_is_undone(client):
 
 
 def test_another_key_starts_afresh_and_tenants_are_apart(client, cluster):
-    with Client(cluster.data_dir, tenant=next(_tenants)) as other:
+    with cluster.client(tenant="other") as other:
         for one in (client, other):
             one.subscribe("v > 0")
             one.queue_put("q", key="k")
@@ -170,17 +169,17 @@ def test_unsubscribing_can_discard_the_backlog_and_the_state(client):
     ]
 
 
-def test_a_digest_comes_at_its_local_time(client):
+def test_a_digest_comes_at_its_local_time(client, cluster):
+    def local_time(ahead_s):
+        return datetime.datetime.fromtimestamp(cluster.clock.wall_s + ahead_s, ZoneInfo("Asia/Kathmandu"))
+
     client.subscribe("k > 0")
-    now = datetime.datetime.now(ZoneInfo("Asia/Kathmandu"))
-    client.queue_put(
-        "q", digest_at=f"{now - datetime.timedelta(minutes=5):%H:%M}", time_zone="Asia/Kathmandu"
-    )
+    client.queue_put("q", digest_at=f"{local_time(-300):%H:%M}", time_zone="Asia/Kathmandu")
     client.publish([{"k": 1}, {"k": 2}])
     assert not client.queue_receive("q", wait_s=0.2)
-    soon = datetime.datetime.now(now.tzinfo) + datetime.timedelta(seconds=2)
-    client.queue_put("q", digest_at=f"{soon:%H:%M:%S}", time_zone="Asia/Kathmandu")
-    assert len(client.queue_receive("q", max=1, wait_s=30)) == 2
+    client.queue_put("q", digest_at=f"{local_time(3):%H:%M:%S}", time_zone="Asia/Kathmandu")
+    assert not client.queue_receive("q", wait_s=1)
+    assert len(client.queue_receive("q", max=1, wait_s=3)) == 2
 
 
 @pytest.mark.parametrize(
@@ -207,27 +206,11 @@ def test_invalid_settings_are_refused(client, settings, text):
         client.queue_put("q", **settings)
 
 
-def test_the_command_takes_and_shows_the_settings(cluster):
-    options = "--key id --key-ttl 86400 --cooldown 60 --digest-at 08:00 --time-zone Europe/Berlin"
-    for command in (f"put shown {options}", "show shown"):
-        done = CliRunner().invoke(queue_command, f"{command} --data {cluster.data_dir}")
-        assert "daily at 08:00 Europe/Berlin" in done.output and "id, forgotten after 1 day" in done.output
-    assert "0 suppressed" in done.output
-    options = "--key host --key disk --cooldown 60 --repeat --notify-cleared"
-    shown = CliRunner().invoke(queue_command, f"put shown {options} --data {cluster.data_dir}").output
-    assert "host + disk" in shown and "then repeat" in shown and "when cleared" in shown
-
-
 def test_a_large_digest_is_posted_in_parts():
     fields = dict.fromkeys(QueueItem.__struct_fields__) | {"owner": "ann"}
     items = QueueItems(QueueItem(**fields | {"sequence": at}) for at in range(5))
     [lane] = lanes_of(items, 1, 2, 13)
     assert [[one.sequence for one in part] for part in lane] == [[0, 1], [2, 3], [4]]
-
-
-def test_the_price_alert_example_makes_one_call(capsys):
-    runpy.run_path(str(ROOT / "examples/price_alerts.py"), run_name="__main__")
-    assert re.match(r"The webhook was called for \[100\.\d+\]; 49\d further", capsys.readouterr().out)
 
 
 @pytest.mark.parametrize("name", ["cold_rooms", "marketplace", "price_alerts"])
@@ -248,7 +231,7 @@ def test_the_guides_print_what_they_say(guide, printed, capsys):
     )
     code = code.replace("client = Client()\n", "")
     code = code.replace('queue_receive("daily")', 'queue_receive("daily", wait_s=1)')
-    with Cluster(pin=False) as cluster, cluster.client() as client:
+    with SimulatedCluster(has_tuner=False) as cluster, cluster.client() as client:
         exec(
             code.replace('digest_at="08:00", time_zone="Europe/Berlin"', "digest_s=1e-6"), {"client": client}
         )

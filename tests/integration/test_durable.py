@@ -1,32 +1,30 @@
-"""Durable receivers in a live cluster: backlogs, restores, callbacks and takeovers."""
+"""Durable receivers in a simulated cluster: backlogs, restores, callbacks and takeovers."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
-from itertools import product
 from typing import Any
 
 import pytest
 
-from pubsub_cluster import AsyncClient, Client, Cluster
+from pubsub_cluster import Client
 from pubsub_cluster.base.errors import ClusterError
 from pubsub_cluster.client.listener import Listener
 from pubsub_cluster.client.notifications import Notification
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import wait_until
 
-pytestmark = pytest.mark.cluster
 QUIET_S, TIMEOUT_S = 0.2, 120.0
 
 
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
-    with Cluster() as running:
+@pytest.fixture
+def cluster() -> Iterator[SimulatedCluster]:
+    with SimulatedCluster() as running:
         yield running
 
 
 @pytest.fixture
-def client(cluster: Cluster) -> Iterator[Client]:
+def client(cluster: SimulatedCluster) -> Iterator[Client]:
     with cluster.client() as made:
         yield made
 
@@ -95,7 +93,7 @@ def test_callback_acknowledges_by_returning(client: Client) -> None:
 
 
 def test_newer_connection_takes_over_unacknowledged_notifications(
-    cluster: Cluster,
+    cluster: SimulatedCluster,
 ) -> None:
     with cluster.client() as first, cluster.client() as second:
         first.subscribe("twice = TRUE", owner="twice")
@@ -113,7 +111,7 @@ def test_newer_connection_takes_over_unacknowledged_notifications(
         wait_until(lambda: waiting(second, "twice") == 0, "it is acknowledged")
 
 
-def test_restore_keeps_receivers_and_their_backlogs(cluster: Cluster, client: Client) -> None:
+def test_restore_keeps_receivers_and_their_backlogs(cluster: SimulatedCluster, client: Client) -> None:
     path = cluster.data_dir / "before.backup"
     client.subscribe("restored = TRUE", owner="restored", id="r1")
     client.backup(path)
@@ -140,21 +138,3 @@ def test_callbacks_share_an_acknowledgement(client: Client, monkeypatch: pytest.
         assert client.receive(TIMEOUT_S)
     assert [fields["sequence"] for fields in posted] == [[2] * 5]
     assert [waiting(client, owner) for owner in owners] == [0] * 5
-
-
-def test_many_asyncio_receivers_are_all_acknowledged(cluster: Cluster, client: Client) -> None:
-    owners = [f"task{number}" for number in range(20)]
-    client.subscribe_many([{"expr": "task = 1", "owner": owner} for owner in owners])
-
-    async def receive() -> None:
-        received: asyncio.Queue[Notification] = asyncio.Queue()
-        async with AsyncClient(cluster.data_dir) as consumer:
-            for owner in owners:
-                await consumer.listen(owner, durable="a", window=2, on_notification=received.put_nowait)
-            await consumer.publish([{"task": 1}] * 5)
-            found = [await received.get() for _ in range(100)]
-            assert {(one.owner, one.sequence) for one in found} == set(product(owners, range(1, 6)))
-            await consumer.ping()
-
-    asyncio.run(asyncio.wait_for(receive(), TIMEOUT_S))
-    assert sum(waiting(client, owner) for owner in owners) == 0

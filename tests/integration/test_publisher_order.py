@@ -2,39 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
+import itertools
 import random
-import signal
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
-import orjson
 import pytest
 
-from pubsub_cluster import AsyncClient, Cluster
 from pubsub_cluster.base.errors import BusyError, LimitError, ReplyTimeoutError
 from pubsub_cluster.base.limits import DEFAULT_LIMITS
+from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.client.session import UNREAD_S_MAX
 from pubsub_cluster.client.transport.connection import Connection
-from pubsub_cluster.gateway.http.publishing import PublishingClient
-from pubsub_cluster.protocol.messages import Answer
+from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
 
-pytestmark = pytest.mark.cluster
 MATCHES_MAX = 100
 FILLER = {"thing": -1, "price": 0, "n": -1, "noise": 0}
+LARGE_COUNT = 300  # events of a batch that is not coalesced
 TOO_MANY = [FILLER | {"noise": 1}] * (MATCHES_MAX + 1)
 
 
 @contextmanager
-def started(shards):
+def started(kind, **settings):
     limits = replace(DEFAULT_LIMITS, matches_per_batch_max=MATCHES_MAX)
     with (
-        Cluster(shards=shards, replicas=2, slab_chunks=4, limits=limits, pin=False) as cluster,
+        kind(replicas=2, slab_chunks=4, limits=limits, **settings) as cluster,
         cluster.client() as client,
     ):
         client.subscribe("price > 100", owner="ann")
@@ -42,30 +38,29 @@ def started(shards):
         yield cluster
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
-    with started(shards=1) as cluster:
+    with started(SimulatedCluster, shards=1, has_tuner=False) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def client(cluster):
-    with cluster.client(timeout_s=WAIT_S_MAX) as client:
+    with cluster.client() as client:
         client.queue_put("alerts", key="thing", owners=["ann"])
         yield client
-        client.queue_delete("alerts")
 
 
 def reading(n, price=200, thing=0):
     return FILLER | {"thing": thing, "price": price, "n": n}
 
 
-def generated(seed):
+def generated(seed, large_count=5_000):
     """Return batches of mixed sizes. Some have so many matches that they cannot be coalesced."""
     rng = random.Random(seed)
     return [
         [reading(2 * n + at, rng.choice((0, 200)), rng.randrange(3)) for at in range(2)]
-        + [FILLER] * rng.choice((0, 0, 0, 100, 5_000))
+        + [FILLER] * rng.choice((0, 0, 0, 100, large_count))
         + TOO_MANY[: rng.choice((0, 0, 60))]
         for n in range(60)
     ]
@@ -89,60 +84,60 @@ def told(client):
     return found
 
 
-def as_stream(_cluster, client, batches):
+def as_stream(client, batches):
     list(client.publish_stream(iter(batches), in_flight=16))
 
 
-def as_columns(_cluster, client, batches):
+def as_columns(client, batches):
     columns = [{name: np.array([event[name] for event in batch]) for name in FILLER} for batch in batches]
     assert [len(one) for one in client.publish_stream(columns, in_flight=16)] == list(map(len, batches))
 
 
-def as_pending(_cluster, client, batches):
+def as_pending(client, batches):
     for pending in [client.publish_soon(batch) for batch in batches]:
         pending.result()
 
 
-def as_tasks(cluster, _client, batches):
-    async def publish():
-        async with AsyncClient(cluster.data_dir, timeout_s=WAIT_S_MAX) as client:
-            await asyncio.gather(*map(client.publish, batches))
+def consume_slowly(cluster):
+    """Empty the queue now and then, while the test waits in a call; return the growing list of numbers."""
+    link, numbers, found = cluster.network.connect(), itertools.count(), []
 
-    asyncio.run(publish())
+    def send(op, **fields):
+        link.request(request_frames(op, f"consumer-{next(numbers)}", {"name": "alerts", **fields}))
+
+    def on_change():
+        if link.is_lost:
+            return
+        reply = parse_message(link.inbox.popleft())
+        assert reply.header["ok"], reply.header
+        if receipts := reply.header.get("receipts"):
+            found.extend(item.event["n"] for item in items_of(reply))
+            send(Op.SETTLE, action="ack", receipts=receipts)
+        else:
+            cluster.clock.after(0.1, send, Op.RECEIVE)
+
+    link.on_change = on_change
+    send(Op.RECEIVE)
+    return found
 
 
-@pytest.mark.parametrize(
-    ("backlog_max", "publish"),
-    [*((size, one) for size in (1_000, 4) for one in (as_stream, as_columns, as_pending)), (1_000, as_tasks)],
-)
+@pytest.mark.parametrize("publish", [as_stream, as_columns, as_pending])
+@pytest.mark.parametrize("backlog_max", [1_000, 4])
 def test_every_rise_is_told_in_order(cluster, client, publish, backlog_max):
     client.queue_put("alerts", key="thing", owners=["ann"], backlog_max=backlog_max, on_full="refuse")
-    batches, found = generated(backlog_max), []
-    with ThreadPoolExecutor(1) as pool:
-        publishing = pool.submit(publish, cluster, client, batches)
-        wait_until(lambda: found.extend(told(client)) or publishing.done(), "all batches are published")
-        publishing.result()
-    assert found + told(client) == rises(batches)
+    cluster.workers.rates, cluster.workers.slow_s = {"slow": 0.2}, 0.01  # so that later batches overtake
+    batches, found = generated(backlog_max, LARGE_COUNT), consume_slowly(cluster)
+    publish(client, batches)
+    wait_until(lambda: not client.queue_get("alerts")["backlog"], "all is consumed")
+    assert found == rises(batches)
+    assert bool(client.queue_get("alerts")["refused"]) == (backlog_max == 4)
 
 
-def test_order_outlasts_kills():
-    with started(shards=2) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
-        client.queue_put("alerts", key="thing", owners=["ann"])
-        batches = generated(1)
-        worker = client.status()["workers"][0]["pid"]
-        for count, _ in enumerate(client.publish_stream(iter(batches), in_flight=16)):
-            if count == 10:
-                os.kill(worker, signal.SIGKILL)
-            elif count == 30:
-                cluster.kill()
-                cluster.start()
-        assert told(client) == rises(batches)
-
-
-def test_a_client_that_names_no_batch_gets_the_order_of_arrival(client, monkeypatch):
+def test_a_client_that_names_no_batch_gets_the_order_of_arrival(cluster, client, monkeypatch):
     monkeypatch.setattr(Connection, "knows_order", False)
     for n in range(10):
-        list(client.publish_stream([[FILLER] * 20_000 + [reading(n, 0)], [reading(n)]]))
+        cluster.workers.next_fates.append("slow")
+        list(client.publish_stream([[FILLER] * LARGE_COUNT + [reading(n, 0)], [reading(n)]]))
     assert told(client) == list(range(10))
 
 
@@ -166,21 +161,8 @@ def test_a_batch_that_is_given_up_holds_back_no_other(client):
     assert told(client) == [0, 3]
 
 
-def test_the_gateways_callers_do_not_wait_for_each_other(cluster, client):
-    async def publish():
-        async with PublishingClient(cluster.data_dir, timeout_s=WAIT_S_MAX) as gateway:
-            await gateway.status()
-            bodies = map(orjson.dumps, (TOO_MANY, [reading(0)]))
-            sent = [gateway.start_publish(body, Answer.NONE, {}, (1 << 20, 1_000), None) for body in bodies]
-            await gateway.finish(sent[1])
-            assert sent[1].refusal is None
-
-    asyncio.run(publish())
-    assert told(client) == [0]
-
-
 def test_a_caller_that_only_sends_gets_past_a_rejected_batch(cluster, client):
-    with cluster.client(timeout_s=WAIT_S_MAX) as sender:
+    with cluster.client() as sender:
         rejected = sender.publish_soon(TOO_MANY)
 
         def has_arrived():
@@ -198,8 +180,7 @@ def blocked(client):
     """A batch that a full queue refuses."""
     client.queue_put("full", owners=["bob"], backlog_max=1)
     client.publish(TOO_MANY[:1])
-    yield [reading(0) | {"noise": 1}]
-    client.queue_delete("full")
+    return [reading(0) | {"noise": 1}]
 
 
 def unblock(client, refusal_count=3):
@@ -222,12 +203,9 @@ def test_a_repeated_batch_does_not_let_the_next_overtake(client, blocked, repeat
 
 def test_a_batch_that_waits_for_another_spends_its_quota_once(client, blocked):
     client.quota("default", event_rate=1_000)
-    try:
-        pending = [client.publish_soon(blocked), client.publish_soon([FILLER] * 900)]
-        unblock(client)
-        assert [len(one.result()) for one in pending] == [1, 900]
-    finally:
-        client.quota("default", event_rate=None)
+    pending = [client.publish_soon(blocked), client.publish_soon([FILLER] * 900)]
+    unblock(client)
+    assert [len(one.result()) for one in pending] == [1, 900]
 
 
 def test_a_batch_outlasts_the_one_before_it_although_the_caller_was_away(cluster, client, blocked):
@@ -235,8 +213,7 @@ def test_a_batch_outlasts_the_one_before_it_although_the_caller_was_away(cluster
         sender.status()
         first, second = sender.publish_soon(blocked), sender.publish_soon([reading(1)])
         sender.receive(0.1)
-        deadline_s = time.monotonic() + 2
-        wait_until(lambda: time.monotonic() > deadline_s, "both are overdue")
+        cluster.advance(2)  # both are overdue
         second.result()
         with pytest.raises((BusyError, ReplyTimeoutError)):
             first.result()

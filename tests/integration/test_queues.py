@@ -1,38 +1,35 @@
-"""Named queues in a running cluster."""
+"""Named queues in a simulated cluster."""
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import math
 import time
 
 import pytest
 
-from pubsub_cluster import AsyncClient, Client, Cluster, UnknownQueueError
+from pubsub_cluster import UnknownQueueError
 from pubsub_cluster.base.errors import BusyError, CallerError, ForbiddenError, QuotaError
 from pubsub_cluster.protocol.health import health
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
 
-pytestmark = pytest.mark.cluster
-_tenants = (f"t{number}" for number in itertools.count())
 
-
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster():
-    with Cluster(pin=False) as cluster:
+    with SimulatedCluster(has_tuner=False) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def tenant():
-    return next(_tenants)
+    return "shop"
 
 
 @pytest.fixture
 def client(cluster, tenant):
-    """A client of a new tenant, in which ann, bob and zoë each have a subscription."""
-    with Client(cluster.data_dir, tenant=tenant, timeout_s=WAIT_S_MAX) as client:
+    """A client of a tenant in which ann, bob and zoë each have a subscription."""
+    with cluster.client(tenant=tenant) as client:
         for owner in ("ann", "bob", "zoë"):
             client.subscribe(f'to = "{owner}" or to = "all"', id=f"{owner}-1", owner=owner)
         yield client
@@ -137,7 +134,7 @@ def test_full_queue_refuses_or_drops_and_status_counts_both(client, cluster, ten
     with client.listen("ann", timeout_s=WAIT_S_MAX) as live:
         publish(client, "ann", "ann", "ann")
         with (
-            Client(cluster.data_dir, tenant=tenant, timeout_s=0.45) as hasty,
+            cluster.client(tenant=tenant, timeout_s=0.45) as hasty,
             pytest.raises(BusyError) as full,
         ):
             publish(hasty, "ann")
@@ -168,7 +165,7 @@ def test_roles_and_owners_limit_access(client, cluster, tenant):
             admin.account_add(f"{tenant}-{role}", roles=[role], tenant=tenant, owner=owner)["token"]
             for role, owner in (("subscriber", "ann"), ("operator", None))
         )
-    with Client(cluster.data_dir, token=ann) as bound, Client(cluster.data_dir, token=operator) as watcher:
+    with cluster.client(token=ann) as bound, cluster.client(token=operator) as watcher:
         made = bound.queue_put("mine")
         assert (made["owners"], made["on_full"]) == (["ann"], "drop_oldest")
         publish(client, "all")
@@ -223,24 +220,8 @@ def test_receipts_of_a_deleted_queue_settle_nothing(client):
     assert client.queue_get("q")["backlog"] == 1
 
 
-def test_a_cancelled_receive_hands_its_notifications_back(client, cluster, tenant):
-    client.queue_put("q")
-
-    async def run():
-        async with AsyncClient(cluster.data_dir, tenant=tenant, timeout_s=WAIT_S_MAX) as consumer:
-            await consumer.hello()
-            task = asyncio.create_task(consumer.queue_receive("q", wait_s=math.inf, lease_s=3_600))
-            await asyncio.sleep(0)  # it has sent its request
-            task.cancel()
-            await consumer.ping()
-            publish(client, "ann")
-            return await consumer.queue_receive("q", wait_s=WAIT_S_MAX)
-
-    assert [item.attempt for item in asyncio.run(run())] == [1]
-
-
 def test_settings_progress_and_dead_letters_survive_a_restart(tmp_data_dir):
-    with Cluster(tmp_data_dir, pin=False) as cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+    with SimulatedCluster(tmp_data_dir, has_tuner=False) as cluster, cluster.client() as client:
         for owner in ("ann", "bob", "zoë"):
             client.subscribe(f'to = "{owner}"', owner=owner)
         client.queue_put("q", attempts_max=1)

@@ -5,33 +5,27 @@ from __future__ import annotations
 import itertools
 
 import orjson
-import pytest
-import zmq
 
-from pubsub_cluster import Cluster, Schema
+from pubsub_cluster import Schema
 from pubsub_cluster.api.encoding import publication_of
 from pubsub_cluster.client.transport.credentials import new_secrets
 from pubsub_cluster.protocol.batch import payload_from_dicts
 from pubsub_cluster.protocol.messages import Answer, Op, request_frames
-from tests.coordinator.transport.test_command_replies import READS
+from tests.coordinator.transport.test_command_replies import READS, ask_on_new_connection
+from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
 
-pytestmark = pytest.mark.cluster
 NOT_STORED = {Op.UNLISTEN, Op.RESIZE, Op.STOP}  # they concern a connection or the running processes
 JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY}  # `test_failures_end.py` resends these
 TYPES = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
 SCHEMA = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": TYPES})
 
 
-def test_every_change_outlasts_a_kill_and_is_not_applied_twice(tmp_path, monkeypatch):
+def test_every_change_outlasts_a_kill_and_is_not_applied_twice(monkeypatch):
     numbers, sent = itertools.count(), []
 
     def ask(frames):
-        with zmq.Context.instance().socket(zmq.DEALER) as socket:
-            socket.linger, socket.rcvtimeo = 0, int(1_000 * WAIT_S_MAX)
-            socket.connect(f"ipc://{cluster.data_dir}/client.sock")
-            socket.send_multipart(frames)
-            return orjson.loads(socket.recv_multipart()[1])
+        return orjson.loads(ask_on_new_connection(cluster, frames)[1])
 
     def change(op, buffers=(), **fields):
         sent.append((op, frames := request_frames(op, f"resent-{next(numbers)}", fields, buffers)))
@@ -55,8 +49,8 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(tmp_path, monkeyp
         cluster.kill()
         cluster.start()
 
-    cluster = Cluster(tmp_path / "data", schema=SCHEMA, durability="normal", pin=False)
-    with cluster, cluster.client(timeout_s=WAIT_S_MAX) as client:
+    cluster = SimulatedCluster(schema=SCHEMA, durability="normal")
+    with cluster, cluster.client() as client:
         client.subscribe_many({"id": name, "expr": "n < 0"} for name in ("edited", "removed"))
         client.listen("eve", durable="forgotten").close()
         for name in "mail", "purged", "deleted":
