@@ -20,8 +20,10 @@ HARNESS = {
     "local_session": f"{PACKAGE}.pipeline.spark.session",
 }
 """Internal, but only the way in which tests run the commands and start Spark."""
+_SIMULATED = ("backend", "children", "clock", "cluster", "disk", "maintenance", "network")
 OF_TODAY = ("tests/conftest.py", "tests/pipeline/folders.py", "tests/support/layout_folders.py")
-"""They need today's internals: to look for leftovers, and to write a layout folder without Spark."""
+OF_TODAY += tuple(f"tests/simulation/{name}.py" for name in _SIMULATED)
+"""They need today's internals: to find leftovers, write a layout folder without Spark, and simulate."""
 _INTERNAL_OBJECT = re.compile(
     rf"{PACKAGE}(\.\w+){{2,}}|.*\b(from|import) {PACKAGE}\.(?!pipeline import).*", re.S
 )

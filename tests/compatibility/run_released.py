@@ -24,7 +24,15 @@ ROOT = HERE.parents[1]
 COMMIT_VARIABLE = "PUBSUB_CLUSTER_TESTED_RELEASE"
 REASONS = ("corrected result", "wording", "internals")
 TAKEN = ("tests", "docs", "examples", "deploy", "README.md", "pyproject.toml")
-LEFT_OUT = ("algorithms", "benchmarks", "docs/test_files.py", "external", "faults", "repository")
+LEFT_OUT = (
+    "algorithms",
+    "benchmarks",
+    "docs/test_files.py",
+    "external",
+    "faults",
+    "repository",
+    "simulation",
+)
 LEFT_OUT += ("compatibility/test_releases.py",)  # today's version has the same records
 """They test the checkout or the research code, or need other programs."""
 
@@ -69,6 +77,7 @@ def extract(commit: str, folder: Path) -> None:
     """Write the public tests of a commit into `folder`."""
     check_out(commit, TAKEN, folder)
     for name in OF_TODAY:
+        (folder / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
     api = HERE / "releases" / f"{release(commit)['record']}.api.txt"
     pruner = Pruner(folder, public_names(api.read_text().splitlines()))
