@@ -6,6 +6,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import compress
 from typing import NamedTuple
 
@@ -29,6 +30,8 @@ from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
 STEP_MATCHES = 2_048
 EXPRESSION_WEIGHT = 16  # parsing a byte of an expression takes longer than reading a byte of an event
+ROUNDS_MAX = 3  # of tests, for rules that are edited again meanwhile
+SLOW_TASK_S = 0.1  # then its slowest rule is tested last
 DEADLINES_MAX = 2  # for one receive, so that one slow rule leaves time for the others
 
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -53,23 +56,36 @@ class RuleFacts:
 
         One that cannot be tested is not among them: a stale notification is better than a missing one.
         """
-        stale, tests = list[StoredMatch](), list[_Test]()
+        end_s = time.monotonic() + DEADLINES_MAX * self._workers.deadline_s
+        version, tried, failing = self._registry.version, set[_Test](), set[_Test]()
+        gone, tests = yield from self._compare(tenant, matches)
+        for _ in range(ROUNDS_MAX):
+            if not (untried := [one for one in tests if one not in tried]):
+                break
+            tried.update(untried)
+            failing.update((yield from self._test_in_turn(tenant, untried, end_s)))
+            if version != self._registry.version:  # only the answers for the present rules count
+                version = self._registry.version
+                gone, tests = yield from self._compare(tenant, matches)
+        return gone + [one.match for one in tests if one in failing]
+
+    def _compare(
+        self, tenant: str, matches: Sequence[StoredMatch]
+    ) -> Steps[tuple[list[StoredMatch], list[_Test]]]:
+        """Return the matches of removed subscriptions, and a test for each match of an edited one."""
+        gone, tests = list[StoredMatch](), list[_Test]()
         for first in range(0, len(matches), STEP_MATCHES):
             if first:
                 yield None
             some = matches[first : first + STEP_MATCHES]
             rows, is_gone, is_edited = self._look_up(tenant, some)
-            stale += compress(some, is_gone.tolist())
+            gone += compress(some, is_gone.tolist())
             if is_edited.any():
                 with contextlib.suppress(PubSubError):
                     tests += yield from self._tests_of(compress(some, is_edited.tolist()), rows[is_edited])
-        if tests and (failing := (yield from self._test_in_turn(tenant, tests))):
-            _, _, is_edited_again = self._look_up(tenant, failing)
-            stale += compress(failing, (~is_edited_again).tolist())
-        return stale
+        return gone, tests
 
-    def _test_in_turn(self, tenant: str, tests: list[_Test]) -> Steps[list[StoredMatch]]:
-        end_s = time.monotonic() + DEADLINES_MAX * self._workers.deadline_s
+    def _test_in_turn(self, tenant: str, tests: list[_Test], end_s: float) -> Steps[list[_Test]]:
         yield lambda: tenant not in self._testing or time.monotonic() >= end_s
         if tenant in self._testing:
             _warn(tenant, "other tests took too long")
@@ -90,32 +106,34 @@ class RuleFacts:
         return rows, ~is_live, is_edited
 
     def _tests_of(self, matches: Iterator[StoredMatch], rows: I4) -> Steps[list[_Test]]:
-        tests, version = [], self._registry.version
+        tests = []
         for texts in self._texts.of(self._resources.catalogue_reader, rows):
             if texts is None:
                 yield None
             elif _TAGGED_INFINITY not in (match := next(matches)).event:
-                tests.append(_Test(match._replace(version=version), texts[1] or b""))
+                tests.append(_Test(match, texts[1] or b""))
         return tests
 
-    def _failing(self, tenant: str, tests: list[_Test], left_s: float) -> Steps[list[StoredMatch]]:
-        """Return the matches whose events do not satisfy their expressions, as far as `left_s` allows."""
-        workers, failing, slow = self._workers, list[StoredMatch](), set[bytes]()
-        for some in slices_of(tests, _weight, TASK_EVENTS, TASK_SIZE_BYTES):
-            while left_s > 0 and (some := [one for one in some if one.expression not in slow]):
-                task = _task_of(some)
-                try:
-                    answers = yield from workers.run(task, tenant, 0)
-                except PubSubError as error:
-                    _warn(tenant, error.code)
-                    if (number := error.fields.get(CONDITION_FIELD)) is None:
-                        break
-                    slow.add(task.conditions[number])
+    def _failing(self, tenant: str, tests: list[_Test], left_s: float) -> Steps[list[_Test]]:
+        """Return the tests whose events do not satisfy their expressions, as far as `left_s` allows."""
+        workers, failing = self._workers, list[_Test]()
+        while tests and left_s > 0:
+            some = next(slices_of(tests, _weight, TASK_EVENTS, TASK_SIZE_BYTES))
+            task, tests = _task_of(some), tests[len(some) :]
+            try:
+                answers = yield from workers.run(task, tenant, 0)
+            except PubSubError as error:
+                _warn(tenant, error.code)
+                if (number := error.fields.get(CONDITION_FIELD)) is not None:  # the others can be tested
+                    tests = [one for one in some + tests if one.expression != task.conditions[number]]
                     left_s -= workers.deadline_s
-                    continue
-                left_s -= answers.item(-2) / 1e6
-                failing += [one.match for one in compress(some, (answers[:-2] < 0).tolist())]
-                break
+                continue
+            failing += compress(some, (answers[:-2] < 0).tolist())
+            left_s -= (took_s := answers.item(-2) / 1e6)
+            if took_s > SLOW_TASK_S:
+                tests.sort(key=partial(_has_expression, task.conditions[answers.item(-1)]))
+        if tests:
+            _warn(tenant, "its tests took too long")
         return failing
 
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
@@ -126,6 +144,10 @@ class RuleFacts:
 
 def _warn(tenant: str, cause: str) -> None:
     log.warning("a digest in the tenant %s keeps matches from before an edit: %s", tenant, cause)
+
+
+def _has_expression(expression: bytes, test: _Test) -> bool:
+    return test.expression == expression
 
 
 def _weight(test: _Test) -> int:

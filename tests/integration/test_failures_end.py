@@ -11,6 +11,7 @@ from pubsub_cluster.coordinator.handlers import publish
 from pubsub_cluster.coordinator.transport import reply_cache
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op, parse_message, request_frames
+from pubsub_cluster.workers.clear_when import ClearTester
 from pubsub_cluster.workers.messages import ClearTests, slow_condition
 from tests.simulation.cluster import SimulatedCluster
 
@@ -264,16 +265,46 @@ def test_resent_administration_undoes_nothing_after_a_crash(cluster, tmp_path):
     assert client.tune_show()["settings"]["self_check_rows"] == 7
 
 
-def test_an_edit_that_is_undone_during_the_retest_loses_nothing(cluster, client, tenant, monkeypatch):
+@pytest.mark.parametrize(
+    ("change", "sequences"),
+    [
+        (lambda client: client.update("warm", "celsius > 8"), [1, 2]),
+        (lambda client: client.update("warm", "room = 1"), [1]),
+        (lambda client: client.update("warm", metadata={"a": 1}), [2]),
+        (lambda client: client.unsubscribe("warm"), []),
+    ],
+)
+def test_a_change_during_the_retest_counts(cluster, client, tenant, monkeypatch, change, sequences):
     monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.rule_facts.TASK_EVENTS", 1)
     client.queue_put("q", key="room", digest_s=1)
     client.publish([WARM, WARM | {"room": 2}])
-    client.update("warm", "celsius > 30")
+    client.update("warm", "room = 2")
     cluster.advance(2)
     cluster.workers.next_fates += ["answer", "park"]
     link = cluster.network.connect()
     link.request(request_frames(Op.RECEIVE, "r", {"name": "q", "tenant": tenant}))
     assert cluster.run_until(lambda: not cluster.workers.next_fates)
-    client.update("warm", "celsius > 8")
+    change(client)
     assert cluster.run_until(lambda: link.inbox)
-    assert parse_message(link.inbox.popleft()).header["sequences"] == [1, 2]
+    assert parse_message(link.inbox.popleft()).header["sequences"] == sequences
+
+
+def test_a_slow_rule_leaves_time_for_the_retest_of_others(cluster, client, monkeypatch, caplog):
+    answer = ClearTester.answer
+
+    def with_time(tester, tests, schema):
+        offsets, answers = answer(tester, tests, schema)
+        for number, condition in enumerate(tests.conditions):
+            if b"slow" in condition:
+                answers[-2:] = 5_000_000, number
+        return offsets, answers
+
+    monkeypatch.setattr(ClearTester, "answer", with_time)
+    monkeypatch.setattr("pubsub_cluster.coordinator.subscriptions.rule_facts.TASK_EVENTS", 2)
+    client.queue_put("q", key="room", digest_s=1)
+    client.subscribe("celsius > 8", id="other", owner="bob")
+    client.publish([WARM | {"room": n} for n in range(20)])
+    client.update("warm", "slow = 1")
+    client.update("other", "celsius > 30")
+    cluster.advance(2)
+    assert {item.owner for item in drain(client)} == {"ann"} and "took too long" in caplog.text
