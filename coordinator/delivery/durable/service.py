@@ -543,7 +543,7 @@ class DurableService:
             yield from self._write_storm(matched, budget, writer)
         except Exception:
             self._end_storm(tenant)
-            yield from writer.discard()
+            yield from self._discard(writer)
             raise
         self._end_storm(tenant)
 
@@ -579,7 +579,7 @@ class DurableService:
                 StoredRecord(header, [writer.first], news.last_entry(writer.nonce)), now_s
             )
         else:
-            yield from writer.discard()
+            yield from self._discard(writer)
         yield from news.apply(is_stored)
         outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
         for share in record.left_out:
@@ -601,6 +601,12 @@ class DurableService:
             if entry is not None:
                 self.memory.origins.take_back(entry)
             raise failure
+
+    def _discard(self, writer: StormWriter) -> Steps[None]:
+        if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
+            with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
+                self.runner.check_room(line := Line("sweep", name="chunks"))
+                self.runner.start(line, writer.discard_later())
 
     def _run(self, job: Job) -> Steps[None]:
         return awaited(partial(self._submit, job))

@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddPairs, Job, RemoveChunks
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
 from pubsub_cluster.protocol.blocks import Block
 
 WRITE_SIZE_BYTES = 512 << 10
@@ -77,8 +78,16 @@ class StormWriter:
                 yield from self._run(AddPairs(some, size_bytes))
                 some, size_bytes = [], 0
 
-    def discard(self) -> Steps[None]:
-        """Delete what has been written; after a failure, the next start does."""
+    def discard(self) -> Steps[bool]:
+        """Delete what has been written; return whether that has succeeded."""
+        self.first, self._waiting = b"", []
         with contextlib.suppress(StoreError):
             while self._starts:
-                yield from self._run(RemoveChunks(self.number, self._starts.pop()))
+                yield from self._run(RemoveChunks(self.number, self._starts[-1]))
+                self._starts.pop()
+        return not self._starts
+
+    def discard_later(self) -> Steps[None]:
+        """Try `discard` until it succeeds."""
+        while not (yield from self.discard()):
+            yield RETRY_S

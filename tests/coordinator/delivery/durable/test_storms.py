@@ -319,3 +319,20 @@ def test_a_storm_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatc
         site.drain("plain")
         site.driver.run(steps_of(site, events, "same"))
         assert site.drain("plain")
+
+
+def test_the_chunks_of_a_failed_storm_are_deleted_once_the_disk_works(tmp_path, monkeypatch):
+    write = outbox_store._write
+
+    def failing(connection, jobs, state):
+        if not all(isinstance(job, outbox_store.AddChunks) for job in jobs):
+            raise sqlite3.OperationalError("disk I/O error")
+        return write(connection, jobs, state)
+
+    with site_with(tmp_path, ["plain"]) as site:
+        with monkeypatch.context() as patch:
+            patch.setattr(outbox_store, "_write", failing)
+            with pytest.raises(StoreError):
+                site.driver.run(steps_of(site, STORM))
+            assert leftovers(site)
+        site.driver.until(lambda: not leftovers(site))
