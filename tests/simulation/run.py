@@ -15,6 +15,7 @@ from tests.simulation.queues import Violation
 from tests.simulation.world import run_seed
 
 SEEDS_SHOWN = 10
+COLLECTED_EVERY = 25  # seeds, because a full collection is slow
 SEED_CPU_S_MAX = 300.0  # one seed may have to compile the kernels
 
 
@@ -43,7 +44,8 @@ def _outcome(seed, trace):
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, handler)
-        gc.collect()
+        if seed % COLLECTED_EVERY == 0:
+            gc.collect()
 
 
 def main(argv=None):
@@ -81,5 +83,4 @@ def main(argv=None):
 
 
 if __name__ == "__main__":
-    gc.freeze()  # or the collection after each seed would scan every module
     raise SystemExit(main())

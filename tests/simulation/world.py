@@ -176,7 +176,7 @@ class World:
         network, disk = self.cluster.network, self.cluster.disk
 
         def rate(name):
-            return self.random.choice((0.03, 0.12)) if name in faults else 0.0
+            return self.random.choice((0.03, 0.1, 0.25)) if name in faults else 0.0
 
         network.loss_rate, network.late_rate = rate("lost replies") / 2, rate("late replies")
         disk.failure_rate, disk.slow_rate, disk.is_full = rate("failed writes"), rate("slow writes"), False
