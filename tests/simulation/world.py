@@ -4,6 +4,7 @@ Each seed leaves out most kinds of faults and queues, so that the others get far
 """
 
 import contextlib
+import hashlib
 import logging
 import random
 import warnings
@@ -12,6 +13,7 @@ import pytest
 
 from pubsub_cluster.coordinator.transport.backend import TUNER
 from pubsub_cluster.language.schema import Schema
+from pubsub_cluster.shm.catalogue import id_index, interning
 from tests.simulation import limits, recovery
 from tests.simulation.actors import Actor, ActorSession, pause
 from tests.simulation.churn import Churn
@@ -65,6 +67,9 @@ def run_seed(seed, trace=None):
         "has_tuner": chance.random() < 0.15,
     }
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(action="ignore"):
+        # Python salts its hashes anew in each process, and these decide how many steps a compaction takes.
+        for module in (id_index, interning):
+            patch.setattr(module, "hash", _stable_hash, raising=False)
         tiny = limits.shrink(patch, random.Random(f"limits {seed}"))
         with SimulatedCluster(seed=seed, schema=SCHEMA, result_slot_bytes=4_096, **settings) as cluster:
             world = World(cluster, chance, tiny, trace)
@@ -74,6 +79,10 @@ def run_seed(seed, trace=None):
             with contextlib.closing(world):
                 world.run()
             return world.oracle.seen
+
+
+def _stable_hash(value):
+    return int.from_bytes(hashlib.blake2b(repr(value).encode(), digest_size=8).digest(), signed=True)
 
 
 class World:
