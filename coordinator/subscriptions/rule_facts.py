@@ -17,7 +17,7 @@ from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.retest import StoredMatch
-from pubsub_cluster.coordinator.events.clear_when import TASK_EVENTS, TASK_SIZE_BYTES, ClearWhenService
+from pubsub_cluster.coordinator.events.clear_when import TASK_SIZE_BYTES, ClearWhenService
 from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of
@@ -28,7 +28,8 @@ from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
-STEP_MATCHES = 2_048
+STEP_MATCHES = 512
+TASK_EVENTS = 128  # these tasks go ahead of all batches
 EXPRESSION_WEIGHT = 16  # parsing a byte of an expression takes longer than reading a byte of an event
 ROUNDS_MAX = 3  # of tests, for rules that are edited again meanwhile
 SLOW_TASK_S = 0.1  # then its slowest rule is tested last
@@ -62,11 +63,12 @@ class RuleFacts:
         for _ in range(ROUNDS_MAX):
             if not (untried := [one for one in tests if one not in tried]):
                 break
+            failed = yield from self._test_in_turn(tenant, untried, end_s)
+            if version == self._registry.version and not tried:
+                return gone + [one.match for one in failed]
             tried.update(untried)
-            failing.update((yield from self._test_in_turn(tenant, untried, end_s)))
-            if version != self._registry.version:  # only the answers for the present rules count
-                version = self._registry.version
-                gone, tests = yield from self._compare(tenant, matches)
+            failing.update(failed)
+            gone, tests = yield from self._compare(tenant, matches)  # only the present rules' answers count
         return gone + [one.match for one in tests if one in failing]
 
     def _compare(

@@ -18,7 +18,7 @@ from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, nee
 from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, unknown_queue
-from pubsub_cluster.coordinator.delivery.durable.retest import Retest
+from pubsub_cluster.coordinator.delivery.durable.retest import Retest, in_steps
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
 from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
 from pubsub_cluster.coordinator.runner import Line, Runner
@@ -364,7 +364,9 @@ class Consumers:
         sequences = [item.sequence for item in items]
         if (yield from self._retest.run(leases.queue, blocks, gathering.versions, sequences)):
             gathering.blocks, gathering.items, gathering.versions, left = [], [], [], iter(items)
-            for block in blocks:
+            for block, must_pause in in_steps(blocks):
+                if must_pause:
+                    yield None
                 _add(gathering, block, block.rows, list(islice(left, len(block.rows))))
 
     def _complete(self, gathering: _Gathering) -> Steps[None]:

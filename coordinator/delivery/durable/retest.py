@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from typing import NamedTuple, Protocol
 
@@ -18,7 +18,7 @@ from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.queues import Key
 
-STEP_MATCHES = 2_048
+STEP_ROWS, STEP_MATCHES = 512, 1_024
 STEP_SIZE_BYTES = 1 << 20  # of the events whose keys are read
 
 
@@ -60,13 +60,10 @@ class Retest:
 
         A row may be left without subscriptions. Return whether any has changed.
         """
-        defined, numbers, matches, pause_at = (
-            queue.defined,
-            iter(sequences),
-            list[StoredMatch](),
-            STEP_MATCHES,
-        )
-        for block, version in zip(blocks, versions, strict=True):
+        defined, numbers, matches = queue.defined, iter(sequences), list[StoredMatch]()
+        for (block, must_pause), version in zip(in_steps(blocks), versions, strict=True):
+            if must_pause:
+                yield None
             for row, sequence in zip(block.rows, numbers, strict=False):
                 if sequence > defined.moved_through:
                     # A clearing's event never matched, and a match stays if its clearing may follow.
@@ -76,14 +73,13 @@ class Retest:
                         StoredMatch(name, handle, *rest)
                         for name, handle in zip(row.ids, row.handles, strict=True)
                     ]
-            if len(matches) >= pause_at:
-                pause_at = len(matches) + STEP_MATCHES
-                yield None
         if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
             return False
         yield from self._forget(queue, stale)
         left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
-        for block in blocks:
+        for block, must_pause in in_steps(blocks):
+            if must_pause:
+                yield None
             for at, (row, sequence) in enumerate(zip(block.rows, numbers, strict=False)):
                 is_kept = [(sequence, handle) not in left_out for handle in row.handles]
                 if not all(is_kept):
@@ -104,3 +100,11 @@ class Retest:
             if change.after.size:
                 with contextlib.suppress(StoreError):
                     self._store(change, lambda _: None)
+
+
+def in_steps(blocks: Sequence[Block]) -> Iterator[tuple[Block, bool]]:
+    """Yield each block, and whether a step's worth of rows has come since the last pause."""
+    count = 0
+    for block in blocks:
+        yield block, count >= STEP_ROWS
+        count = len(block.rows) + (count if count < STEP_ROWS else 0)
