@@ -19,14 +19,20 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8, U8
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.grouping import distinct_by_queue, lengths_of, with_end
+from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, with_end
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_KEY, Decision, Offers, decide
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Digested, digest_changes
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, ends_of, salted
 from pubsub_cluster.coordinator.delivery.durable.news.origins import origin_of
 from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, encode_columns
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import NO_PAIRS, Mask, RuleTest, counts_by_queue
+from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
+    NO_PAIRS,
+    Mask,
+    Pairs,
+    RuleTest,
+    counts_by_queue,
+)
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
     Bucket,
@@ -62,7 +68,7 @@ class StormNews:
     entries : list of Entry
         To be written ahead, after `complete`.
     withdrawn : Counter of int
-        The notifications that leave each queue: an upper bound after `decide`, exact after `complete`.
+        The notifications that leave each queue, after `decide`.
     """
 
     def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
@@ -77,6 +83,7 @@ class StormNews:
         self._parts: deque[_Part] = deque()
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new pairs by queue
+        self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
         self.entries: list[Entry] = []
         self.log_weight = 0  # of the entries; see `Memory`
         self.withdrawn: Counter[int] = Counter()
@@ -118,6 +125,8 @@ class StormNews:
             lambda match: buckets.of(key_idx[matches.events_of(match)], handles.take(matches.rows[match])),
         )
         for bucket in buckets:
+            if not bucket.part:
+                self._leaves = {}
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
             yield from self._decide_bucket(bucket, source_idx, events, keys[events], by_bucket.of(bucket))
             yield None
@@ -170,15 +179,21 @@ class StormNews:
         if digested is not None:
             size_bytes += sum(column.nbytes for column in digested) + after.sequence.nbytes
             size_bytes += WITHDRAWAL_SIZE_BYTES * len(digested.earlier)
-            leaves = digested.was_waiting & (after.sequence != decision.before.sequence)
-            self.withdrawn.update(distinct_by_queue(after.queue[leaves], decision.before.sequence[leaves]))
+            self._count_withdrawn(after, digested)
         self._budget.take(size_bytes)
         self._parts.append(_Part(bucket, entry, is_kept, digested))
+
+    def _count_withdrawn(self, after: Pairs, digested: Digested) -> None:
+        """A notification leaves unless one of its pairs stays, which may be in another bucket of its key."""
+        columns = after.queue[digested.was_waiting], digested.earlier, after.sequence[digested.was_waiting]
+        for number, sequence, kept in zip(*(column.tolist() for column in columns), strict=True):
+            before = self._leaves.get((number, sequence))
+            leaves = self._leaves[number, sequence] = before is not False and kept != sequence
+            self.withdrawn[number] += leaves - bool(before)
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
         """Make the `entries`, given the place of each of the news in its queue's share."""
         successors = self._memory.successors(shares, time.monotonic())
-        self.withdrawn.clear()
         for part, following in zip_longest(self._parts, islice(self._parts, 1, None)):
             pairs = part.entry.pairs()
             if part.digested is not None:
@@ -193,7 +208,6 @@ class StormNews:
                 withdrawals = successors.take_withdrawals()
                 while some := list(islice(withdrawals, STEP_WITHDRAWALS)):
                     self.entries.append(Entry(encode_columns(NO_PAIRS), withdrawals=some))
-                    self.withdrawn.update(one.queue for one in some)
                     self.log_weight += len(some)
                     yield None
         successors.finish()

@@ -9,6 +9,7 @@ from collections import Counter
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.client.queue_items import items_of
@@ -336,3 +337,16 @@ def test_the_chunks_of_a_failed_storm_are_deleted_once_the_disk_works(tmp_path, 
                 site.driver.run(steps_of(site, STORM))
             assert leftovers(site)
         site.driver.until(lambda: not leftovers(site))
+
+
+def test_a_notification_that_clear_when_keeps_makes_no_room_for_a_storm(tmp_path, monkeypatch):
+    with site_with(tmp_path, []) as site:
+        site.driver.create_queue("q", key="k", digest_s=86_400, backlog_max=1)
+        site.publish([event(0, 0, *range(30))])
+        queue = site.driver.service.outbox.queues.named("default", "q")
+        settings = replace(queue.defined.settings, backlog_max=queue.waiting_count)
+        queue.definition = replace(queue.defined, settings=settings)
+        site.driver.run(steps_of(site, [event(1, 0, *range(30))]))
+        monkeypatch.setattr(intake, "build_rows", None)
+        with pytest.raises(BusyError):
+            site.driver.run(steps_of(site, [event(2, 0, *range(29)) | {"stays": [29]}]))
