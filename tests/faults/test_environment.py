@@ -305,10 +305,12 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     others += (*["delivery/durable/service"] * 4, "delivery/durable/webhook_feed")
     # Recent commands are recognised after a restart, too.
     others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
+    others += ("storage/admin_log",) * 3
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     # Remembered keys expire across restarts, and a daily digest is due at a time of day.
-    expected.append("coordinator/delivery/durable/service.py: time.time_ns")
-    expected.append("coordinator/delivery/durable/digest_times.py: time.time")
+    readers = ("news/memory.py: self.now", "news/sweep.py: self._memory.now", "storm/news.py: memory.now")
+    readers += ("digest_times.py: time.time",) * 2
+    expected += [f"coordinator/delivery/durable/{reader}" for reader in readers]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])
