@@ -17,7 +17,7 @@ IDLE_READING_S = 1e-8  # no two readings are equal
 
 
 class VirtualClock:
-    """Time passes when somebody waits, and when the coordinator reads the clock.
+    """Time passes when a caller waits, and when the coordinator reads the clock.
 
     Attributes
     ----------

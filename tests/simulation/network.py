@@ -38,7 +38,7 @@ class Network:
         return link
 
     def disconnect_all(self):
-        """End every connection, after the messages that are on their way to it."""
+        """End every connection, after the messages that are in transit to it."""
         self.frontend = None
         for link in self.links.values():
             self.clock.at(link.replied_s, link.close)

@@ -115,7 +115,7 @@ def _check_space(world, client):
     require(not any(left.values()), "space returns", left)
     require(health(status).verdict == "healthy", "the verdict recovers", health(status))
     catalogue = world.oracle.catalogue
-    require(status["subscriptions"] == len(catalogue.at[catalogue.version]), "committed rules are in force")
+    require(status["subscriptions"] == len(catalogue.at[catalogue.version]), "committed rules are active")
 
 
 def _check_backup(world, client):
