@@ -44,7 +44,7 @@ def storm(client: Client, event_count: int) -> Rounds:
 
 
 def merge(client: Client, pair_count: int) -> Rounds:
-    """A keyed queue remembers so many more pairs, 2,000 with each batch, and merges their arrays."""
+    """A keyed queue remembers so many more pairs, 2,000 with each batch."""
     client.subscribe_many({"owner": "o", "expr": f"price > {n}"} for n in range(20))
     client.queue_put("alerts", key="symbol")
     symbols = itertools.count()

@@ -201,7 +201,7 @@ class Components:
             tuner=self.tuner,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,
-            outbox_damage_found=lambda count, records: self.durable.damage_found(count, records),
+            outbox_damage_found=lambda *found: self.durable.damage_found(*found),
         )
 
     def _open_outbox(self) -> OutboxStore:

@@ -173,7 +173,7 @@ class ClusterConfig:
     queues_max: int = 100_000
     webhook_allow: Sequence[str] = ()
     cors_allow: Sequence[str] = ()
-    remembered_max: int = 50_000_000
+    remembered_max: int = 2_000_000_000
     routing_bytes_max: int = 0
 
     def __post_init__(self) -> None:

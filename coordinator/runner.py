@@ -173,7 +173,7 @@ class Runner:
             self._remove_first(line)
             if task.on_error is None:
                 raise
-            task.on_error(_reported(error, line))
+            task.on_error(reported(error, line))
         else:
             if pause is None or callable(pause):
                 task.waits_for = pause
@@ -199,7 +199,8 @@ def _rotated(order: dict[_Key, Any]) -> Iterator[_Key]:
         yield key
 
 
-def _reported(error: Exception, line: Line) -> PubSubError:
+def reported(error: Exception, line: Line) -> PubSubError:
+    """Return the error for a task's client, and log it if it is a defect."""
     if isinstance(error, PubSubError):
         return error.detached()
     log.error("a %s task of the tenant %s failed", line.kind, line.tenant, exc_info=error)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,7 @@ from pubsub_cluster.base.tenants import DEFAULT_TENANT, prefix_of, unqualified
 from pubsub_cluster.coordinator.config import ClusterConfig
 from pubsub_cluster.coordinator.delivery.dispatcher import Dispatcher
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
-from pubsub_cluster.coordinator.delivery.durable.intake import Matched
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched, Member
 from pubsub_cluster.coordinator.delivery.durable.service import DurableService
 from pubsub_cluster.coordinator.delivery.multicast.groups import GroupManager
 from pubsub_cluster.coordinator.events.clear_when import ClearWhenService, PublishedConditions
@@ -29,12 +29,14 @@ from pubsub_cluster.coordinator.events.publish_queue import (
     BUSY_RETRY_AFTER_S,
     Publication,
     joined,
+    joined_rows,
     tenant_fields,
 )
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.batch import events_as_json
+from pubsub_cluster.protocol.batch.payload import Payload
 from pubsub_cluster.protocol.messages import REPLY_FRAME_SIZE_BYTES_MAX, Answer
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.buffers import results
@@ -155,7 +157,7 @@ class BatchService:
         """Notify the owners of a publication; return the record that its reply must wait for, or 0."""
         merged, record, room_bytes = batch.matches(*span), 0, None
         if self._durable.active:  # first, because a refused batch must notify nobody
-            record = yield from self._durable.keep(self._matched(batch, publication, merged, span))
+            record = yield from self._durable.keep(self._matched(batch, [publication], merged, [span]))
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
         if not self._delivery.active:
@@ -168,6 +170,24 @@ class BatchService:
             self.flush()
             yield None
         return 0
+
+    def can_share_record(self, batch: OpenBatch) -> bool:
+        """Return whether `notify_group` is worth trying for a batch's publications."""
+        is_small = batch.match_count <= LIVE_MATCHES_MAX and not batch.group[0].form.is_dense
+        return is_small and len(batch.group) > 1 and self._durable.active
+
+    def notify_group(
+        self, batch: OpenBatch, group: Sequence[Publication], spans: Sequence[tuple[int, int]]
+    ) -> Steps[int | None]:
+        """Do `notify` for consecutive publications of one tenant; see `DurableService.keep_group`."""
+        merged = batch.matches(spans[0][0], spans[-1][1])
+        record = yield from self._durable.keep_group(self._matched(batch, group, merged, spans))
+        for publication, span in zip(group, spans, strict=True) if record is not None else ():
+            if self._delivery.unmatched:
+                self._notify_unmatched(publication, batch.matches(*span), list(batch.refused_between(*span)))
+            if self._delivery.active:
+                self._notify_live(batch, publication, batch.matches(*span))
+        return record
 
     def flush(self) -> None:
         """Send the multicast records that `notify` has collected."""
@@ -206,23 +226,29 @@ class BatchService:
             log.exception("could not send the unmatched events of batch %s from %s", batch_id, publisher)
 
     def _matched(
-        self, batch: OpenBatch, publication: Publication, merged: Merged, span: tuple[int, int]
+        self, batch: OpenBatch, group: Sequence[Publication], merged: Merged, spans: Sequence[tuple[int, int]]
     ) -> Matched:
-        (_, publisher, batch_id), events = publication.key, (publication.form.batch, publication.buffers)
+        events, first, size_bytes = joined_rows(group), spans[0][0], sum([one.size_bytes for one in group])
+        members = [
+            Member(one.key[1], one.key[2], one.fingerprint, start - first)
+            for one, (start, _) in zip(group, spans, strict=True)
+        ]
         moment = batch.catalogue, batch.counts, batch.version, batch.now_us
+        conditions = PublishedConditions(
+            self._clear_when, members[0].publisher, Payload(*events, {}), size_bytes, *moment
+        )
         return Matched(
-            publisher,
-            batch_id,
-            publication.fingerprint,
+            *members[0][:3],
             batch.now_us,
             merged,
             batch.catalogue,
             batch.counts.owners,
             partial(events_as_json, *events),
-            INT64_MAX if _has_time_columns(publication.form.batch) else batch.version,
-            BatchKeys(*events, batch.refused_between(*span)),
-            publication.size_bytes,
-            Endings(PublishedConditions(self._clear_when, publication, *moment)),
+            INT64_MAX if _has_time_columns(events[0]) else batch.version,
+            BatchKeys(*events, batch.refused_between(first, spans[-1][1])),
+            size_bytes,
+            Endings(conditions),
+            members if len(members) > 1 else (),
         )
 
 

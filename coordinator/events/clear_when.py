@@ -11,12 +11,12 @@ from itertools import pairwise
 import msgspec
 import numpy as np
 
+from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.base.errors import ClusterError, PoisonBatchError, PubSubError
+from pubsub_cluster.base.grouping import run_starts
 from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW
-from pubsub_cluster.coordinator.delivery.durable.grouping import run_starts
-from pubsub_cluster.coordinator.events.publish_queue import Publication
+from pubsub_cluster.coordinator.delivery.durable.endings import NO_ROW
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
@@ -74,7 +74,9 @@ class PublishedConditions(msgspec.Struct):
     """The `Conditions` of a publication, which was matched against this state of the catalogue."""
 
     service: ClearWhenService
-    publication: Publication
+    publisher: str
+    events: Payload
+    size_bytes: int
     catalogue: CatalogueReader
     counts: CatalogueCounts
     version: int
@@ -99,7 +101,7 @@ class PublishedConditions(msgspec.Struct):
         details = yield from self._details(rows[visible], names)
         conditions: list[bytes | None] = [None] * len(rows)
         for at, name, (is_enabled, condition) in zip(visible.tolist(), names, details, strict=True):
-            if is_enabled and tenant_of(name) == self.publication.tenant:
+            if is_enabled and tenant_of(name) == tenant_of(self.publisher):
                 conditions[at] = condition
             else:
                 rows[at] = NO_ROW
@@ -123,17 +125,16 @@ class PublishedConditions(msgspec.Struct):
 
     def first_satisfying(self, conditions: Sequence[bytes], events: I8, start: I8, stop: I8) -> Steps[I8]:
         """Return where in its slice of `events` each condition first holds, as an index; or `NEVER`."""
-        publication, size = self.publication, len(events) + 1
+        size = len(events) + 1
         used = (np.bincount(start, minlength=size) - np.bincount(stop, minlength=size)).cumsum().nonzero()[0]
         start, stop, found = used.searchsorted(start), used.searchsorted(stop), np.full(len(start), NEVER)
-        event_bytes = 1 + publication.size_bytes // publication.form.event_count
+        event_bytes = 1 + self.size_bytes // self.events.header["event_count"]
         step = min(TASK_EVENTS, 1 + TASK_SIZE_BYTES // event_bytes)
-        whole = Payload(dict(publication.form.batch), list(publication.buffers), {})
         for low in range(0, len(used), step):
             asked = ((found == NEVER) & (start < low + step) & (stop > low)).nonzero()[0]
             if len(asked):
                 answers = yield from self._test(
-                    take_payload(whole, events[used[low : low + step]]),
+                    take_payload(self.events, events[used[low : low + step]]),
                     [conditions[at] for at in asked.tolist()],
                     np.maximum(start[asked] - low, 0),
                     np.minimum(stop[asked] - low, step),
@@ -152,7 +153,7 @@ class PublishedConditions(msgspec.Struct):
             ranges = start[first:end].tolist(), stop[first:end].tolist()
             tests = ClearTests(events.header, buffers, list(distinct), numbers, *ranges)
             try:
-                result = yield from self.service.run(tests, self.publication.key[1], self.now_us)
+                result = yield from self.service.run(tests, self.publisher, self.now_us)
                 answers.append(result[:-2])
                 self.spent_s += result.item(-2) / 1e6
                 if self.spent_s > self.service.deadline_s:

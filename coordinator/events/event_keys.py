@@ -18,8 +18,8 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I8, U8
 from pubsub_cluster.base.errors import CallerError
+from pubsub_cluster.base.grouping import lengths_of, mixed
 from pubsub_cluster.base.limits import DEFAULT_LIMITS, INT64_MAX, INT64_MIN
-from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.language.documents import DECODERS
 from pubsub_cluster.language.expression import Path

@@ -253,6 +253,14 @@ def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
     if len(group) == 1:
         form = group[0].form
         return orjson.dumps(form.batch | tenants) if tenants else form.batch_json, group[0].buffers
+    header, buffers = joined_rows(group)
+    return orjson.dumps(header | tenants), buffers
+
+
+def joined_rows(group: Sequence[Publication]) -> tuple[dict[str, Any], list[Buffer]]:
+    """Return the header and the buffers of one publication, or of several with row payloads."""
+    if len(group) == 1:
+        return dict(group[0].form.batch), list(group[0].buffers)
     offsets = [0]
     documents: list[Buffer] = []
     for publication in group:
@@ -262,5 +270,5 @@ def joined(group: Sequence[Publication]) -> tuple[bytes, Sequence[Buffer]]:
         else:
             offsets += (np.frombuffer(mine, np.int64)[1:] + offsets[-1]).tolist()
         documents.append(events)
-    header = {**group[0].form.batch, "event_count": len(offsets) - 1, **tenants}
-    return orjson.dumps(header), [array("q", offsets).tobytes(), b"".join(documents)]
+    header = {**group[0].form.batch, "event_count": len(offsets) - 1}
+    return header, [array("q", offsets).tobytes(), b"".join(documents)]

@@ -11,8 +11,10 @@ it (`client.transport.send_order`).
 from __future__ import annotations
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import chain, dropwhile, islice
+from operator import attrgetter
 
 from pubsub_cluster.base.errors import BusyError
 from pubsub_cluster.coordinator.events.publish_queue import BUSY_RETRY_AFTER_S, Publication
@@ -30,6 +32,7 @@ class _Turn:
     has_failed: bool = False
     delivery: Callable[[], None] | None = None  # starts it; set while it is held
     size_bytes: int = 0
+    is_in_line: bool = False  # its delivery has been started
 
 
 class PublisherOrder:
@@ -81,10 +84,19 @@ class PublisherOrder:
         earlier = self._behind.get(key)
         return None if earlier is None or self._has_succeeded(earlier) else earlier
 
-    def is_behind(self, publication: Publication) -> bool:
-        """Return whether an earlier publication of its publisher is still to be delivered."""
-        turn = self._turns.get(publication.key)
-        return turn is not None and turn is not next(iter(self._undelivered[publication.key[1]]))
+    def enter_line(self, group: Sequence[Publication]) -> bool:
+        """Note that publications enter their tenant's line in this order, unless one would overtake."""
+        turns: dict[str, list[_Turn]] = {}
+        for publication in group:
+            if (turn := self._turns.get(publication.key)) is not None:
+                turns.setdefault(publication.key[1], []).append(turn)
+        for publisher, own in turns.items():
+            outside = dropwhile(attrgetter("is_in_line"), self._undelivered[publisher])
+            if own != list(islice(outside, len(own))):
+                return False
+        for turn in chain.from_iterable(turns.values()):
+            turn.is_in_line = True
+        return True
 
     def refusal(self, publication: Publication) -> BusyError | None:
         """Return the error for a publication that comes after one that has failed."""
@@ -111,7 +123,7 @@ class PublisherOrder:
         self._latest[publisher] = version, batch_id
 
     def hold(self, publication: Publication, delivery: Callable[[], None], size_bytes: int) -> None:
-        """Keep the delivery of a publication that `is_behind`; raise `BusyError` if too much is held."""
+        """Keep the delivery of one that cannot `enter_line`; raise `BusyError` if too much is held."""
         turn = self._turns[publication.key]
         check_waiting_size(self._held_bytes[turn.tenant])
         turn.delivery, turn.size_bytes = delivery, size_bytes
@@ -124,6 +136,7 @@ class PublisherOrder:
             delivery, turn.delivery = turn.delivery, None
             if delivery is not None:
                 self._held_bytes[turn.tenant] -= turn.size_bytes + ENTRY_SIZE_BYTES
+                turn.is_in_line = True
                 delivery()
 
     def end(self, publication: Publication, reply: Reply | None) -> None:

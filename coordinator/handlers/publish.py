@@ -8,12 +8,15 @@ Reading order: `submit`, `place_waiting`, `done`, `_deliver`.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
+from typing import NamedTuple
 
 import msgspec
 
@@ -30,11 +33,11 @@ from pubsub_cluster.coordinator.events.publish_queue import Publication, Publish
 from pubsub_cluster.coordinator.events.publisher_order import PublisherOrder
 from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.resources import Resources
-from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.runner import ENTRY_SIZE_BYTES, Line, Runner, reported
 from pubsub_cluster.coordinator.scheduling.instructions import CarryOut
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
 from pubsub_cluster.coordinator.scheduling.worker_pool import Work
-from pubsub_cluster.coordinator.steps import Condition, Steps, guarded
+from pubsub_cluster.coordinator.steps import Condition, Result, Steps, guarded
 from pubsub_cluster.coordinator.transport.frontend import Frontend
 from pubsub_cluster.coordinator.transport.reply_cache import Key, Reply, ReplyCache, Waiting, defect
 from pubsub_cluster.protocol.messages import PublishRequest
@@ -49,6 +52,23 @@ QUIET_S = 600.0  # after so long without a publication, nothing is prepared for 
 _End = Callable[[Reply | PubSubError], None]
 
 log = logging.getLogger("pubsub_cluster.coordinator")
+
+
+class _Delivery(NamedTuple):
+    """A matched publication, its events in the batch, and what takes the outcome."""
+
+    publication: Publication
+    reply: Reply
+    span: tuple[int, int]
+    end: _End
+
+    def tenant(self) -> str | None:
+        """Return its tenant, or None if it notifies nobody."""
+        return None if self.publication.is_repeat or self.reply.error is not None else self.publication.tenant
+
+    def succeed(self, record: int) -> None:
+        """Reply, once the record is committed if there is one."""
+        self.end(msgspec.structs.replace(self.reply, waits_for=record) if record else self.reply)
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -77,7 +97,7 @@ class PublishHandler:
         self._unanswered: dict[Key, Publication] = {}
         self._unsent: list[tuple[bytes, str, Reply]] = []
         self._order = PublisherOrder(lambda key: self.reply_cache.has_succeeded(key))
-        self._awaiting_commit: dict[int, tuple[Publication, Reply]] = {}
+        self._awaiting_commit: dict[int, Answered] = {}
         self._accepted_s = self._shared_until_s = -math.inf
         self._last_publisher = ""
 
@@ -101,7 +121,8 @@ class PublishHandler:
 
     def queue_depths(self) -> dict[str, int]:
         """Return how many publications wait for a worker, and for the commit of durable notifications."""
-        return {"publications": len(self.publish_queue), "durable_commits": len(self._awaiting_commit)}
+        committing = sum(map(len, self._awaiting_commit.values()))
+        return {"publications": len(self.publish_queue), "durable_commits": committing}
 
     def is_in_use(self, now_s: float) -> bool:
         """Return whether a publication is in flight or was accepted recently."""
@@ -243,10 +264,12 @@ class PublishHandler:
             return
         if self.batches.has_audience or batch.match_count > COUNTED_MATCHES_MAX:
             batch.undelivered_count = len(answered)
-            for at, span in enumerate(batch.spans()):
-                self._start_delivery(
-                    batch, *answered[at], span, partial(self._end, batch_no, batch, answered, at)
-                )
+            deliveries = [
+                _Delivery(*answered[at], span, partial(self._end, batch_no, batch, answered, at))
+                for at, span in enumerate(batch.spans())
+            ]
+            for tenant, own in groupby(deliveries, _Delivery.tenant):
+                self._start_deliveries(batch, tenant, list(own))
         else:
             self._answer(answered)
             self._record(batch_no, batch, answered)
@@ -256,41 +279,65 @@ class PublishHandler:
             self.report_latency(now_s - batch.group[0].received_s, now_s)
         self.release_chunk(batch, now_s)  # deliveries read the publications, and other tenants need it
 
-    def _start_delivery(
-        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int], end: _End
-    ) -> None:
-        """Put a publication in its tenant's line, once its publisher's earlier ones have been delivered."""
-        if publication.is_repeat or reply.error is not None:
-            end(reply)
+    def _start_deliveries(self, batch: OpenBatch, tenant: str | None, deliveries: list[_Delivery]) -> None:
+        """Put publications in their tenant's line, each after its publisher's earlier ones."""
+        if tenant is None:
+            for one in deliveries:
+                one.end(one.reply)
             return
-        line = Line("delivery", publication.tenant)
-        size_bytes = publication.size_bytes + len(batch.result) // len(batch.group)
-        start = partial(
-            self.runner.start, line, self._deliver(batch, publication, reply, span, end), size_bytes, end
-        )
-        try:
-            self.runner.check_room(line)
-            if self._order.is_behind(publication):
-                self._order.hold(publication, start, size_bytes)
-                return
-        except BusyError as error:
-            end(error)
-            return
-        start()
+        line, result_bytes = Line("delivery", tenant), len(batch.result) // len(batch.group)
+        if len(deliveries) > 1 and self.batches.can_share_record(batch):
+            with contextlib.suppress(BusyError):  # each is refused below
+                self.runner.check_room(line)
+                if self._order.enter_line(group := [one.publication for one in deliveries]):
+                    size_bytes = sum([one.size_bytes + result_bytes + ENTRY_SIZE_BYTES for one in group])
+                    self.runner.start(line, self._deliver_group(batch, line, deliveries), size_bytes)
+                    return
+        for one in deliveries:
+            size_bytes = one.publication.size_bytes + result_bytes
+            start = partial(self.runner.start, line, self._deliver(batch, one), size_bytes, one.end)
+            try:
+                self.runner.check_room(line)
+                if self._order and not self._order.enter_line([one.publication]):
+                    self._order.hold(one.publication, start, size_bytes)
+                    continue
+            except BusyError as error:
+                one.end(error)
+                continue
+            start()
 
-    def _deliver(
-        self, batch: OpenBatch, publication: Publication, reply: Reply, span: tuple[int, int], end: _End
-    ) -> Steps[None]:
+    def _deliver(self, batch: OpenBatch, delivery: _Delivery) -> Steps[None]:
         """Count, store, notify and reply. A small publication takes one step, and `kept` sends its reply."""
+        steps = self.batches.notify(batch, delivery.publication, delivery.span)
+        delivery.succeed((yield from self._in_order(batch, [delivery.publication], steps)))
+
+    def _deliver_group(self, batch: OpenBatch, line: Line, deliveries: list[_Delivery]) -> Steps[None]:
+        """Deliver publications together or else one by one, so that none is refused for another."""
+        group, record = [one.publication for one in deliveries], None
+        try:
+            steps = self.batches.notify_group(batch, group, [one.span for one in deliveries])
+            record = yield from self._in_order(batch, group, steps)
+        except Exception as error:
+            reported(error, line)
+        for one in deliveries:
+            if record is not None:
+                one.succeed(record)
+                continue
+            try:
+                yield from self._deliver(batch, one)
+            except Exception as error:
+                one.end(reported(error, line))
+            yield None
+
+    def _in_order(self, batch: OpenBatch, group: list[Publication], steps: Steps[Result]) -> Steps[Result]:
         if batch.match_count > STEP_MATCHES and not batch.is_counted:
             yield from self.ledger.count_in_steps(batch)
-        steps = self.batches.notify(batch, publication, span)
-        if publication in self._order:
-            self._order.begin(publication, batch.version)
+        if ordered := [one for one in group if one in self._order]:
+            for publication in ordered:
+                self._order.begin(publication, batch.version)
             # The commit of the one before may still fail.
-            steps = guarded(steps, partial(self._order.refusal, publication))
-        record = yield from steps
-        end(msgspec.structs.replace(reply, waits_for=record) if record else reply)
+            steps = guarded(steps, lambda: next(filter(None, map(self._order.refusal, ordered)), None))
+        return (yield from steps)
 
     def _end(
         self, batch_no: int, batch: OpenBatch, answered: Answered, at: int, outcome: Reply | PubSubError
@@ -327,12 +374,12 @@ class PublishHandler:
         return batch.group
 
     def kept(self, record: int, error: StoreError | None) -> None:
-        """Send the reply that was waiting for an outbox commit."""
-        if record not in self._awaiting_commit:  # the batch failed later and already has its reply
-            return
-        publication, reply = self._awaiting_commit.pop(record)
-        reply = msgspec.structs.replace(reply, waits_for=0) if error is None else Reply({}, error=error)
-        self._answer([(publication, reply)])
+        """Send the replies that were waiting for an outbox commit."""
+        failure = None if error is None else Reply({}, error=error)
+        waiting = self._awaiting_commit.pop(record, [])  # a batch that failed later has its reply already
+        self._answer(
+            [(one, failure or msgspec.structs.replace(reply, waits_for=0)) for one, reply in waiting]
+        )
 
     def _answer(self, answered: Answered) -> None:
         """Cache the replies that wait for no commit, and leave them for `send_replies`."""
@@ -342,7 +389,7 @@ class PublishHandler:
             if has_turns:
                 self._order.end(publication, reply)
             if reply.waits_for:
-                self._awaiting_commit[reply.waits_for] = publication, reply
+                self._awaiting_commit.setdefault(reply.waits_for, []).append((publication, reply))
                 continue
             keep = True
             if reply.error is not None:

@@ -184,7 +184,7 @@ class QueueHandler:
         if options.through is None and (action == "discard" or only_asks_end):
             yield durable.accepted_are_answered(queue.tenant)  # or they would refill what is discarded
         if action == "discard" and queue.filters:  # the owner may have left
-            durable.sweeper.request()
+            durable.expiry.request()
         search = Search(durable.consumers.of(queue).leases, durable.cache, action, options)
         try:
             yield from search.run()

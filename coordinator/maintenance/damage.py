@@ -6,6 +6,7 @@ It changes nothing, so it can run beside the coordinator.
 from __future__ import annotations
 
 import contextlib
+import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -14,13 +15,20 @@ import msgspec
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format
-from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
+from pubsub_cluster.coordinator.delivery.durable.state.migration import scan_log
+from pubsub_cluster.coordinator.delivery.durable.state.reading import count_damaged
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
 from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
-from pubsub_cluster.coordinator.storage.sqlite_checks import check_structure, read_state
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    check_structure,
+    is_damage,
+    read_state,
+    table_definitions,
+)
 from pubsub_cluster.coordinator.storage.statistics_file import STATISTICS_PATTERN
 from pubsub_cluster.protocol.paths import FACTS_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
@@ -29,6 +37,7 @@ from pubsub_cluster.shm.files.packed_file import opened
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, read_marks
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 
+PROMPT_PAIRS_MAX = 1_000_000  # reading more would compete with a cluster that is catching up after its start
 EXAMPLES_MAX = 8
 EXAMPLE_LENGTH_MAX = 500
 RECORD_NUMBERS_MAX = 1_000  # the report must fit into a pipe
@@ -44,6 +53,10 @@ class DamageReport(msgspec.Struct):
         Descriptions of the first few.
     outbox_records : list of int
         Numbers of the first damaged outbox records.
+    malformed_alerts : int or None
+        See `DurableService.damage_found`.
+    is_partial : bool
+        The alert state and the outbox's structure were skipped.
     """
 
     change_log: int = 0
@@ -51,6 +64,8 @@ class DamageReport(msgspec.Struct):
     other_files: int = 0
     examples: list[str] = []
     outbox_records: list[int] = []
+    malformed_alerts: int | None = None
+    is_partial: bool = False
 
     @property
     def total(self) -> int:
@@ -78,13 +93,13 @@ class DamageReport(msgspec.Struct):
             self.add(part, f"{error.condition}: {error.seen}")
 
 
-def find_damage(data_dir: Path) -> DamageReport:
+def find_damage(data_dir: Path, may_skip_alerts: bool = False) -> DamageReport:
     """Check all stored files."""
     report = DamageReport()
     with report.counting("change_log"):
         _check_change_log(data_dir, report)
     with report.counting("outbox"):
-        _check_outbox(data_dir, report)
+        _check_outbox(data_dir, report, may_skip_alerts)
     checks: dict[str, Callable[[Path], object]] = {
         MARKS_FILE: lambda _: read_marks(data_dir),
         ACCOUNTS_FILE: lambda _: read_server_key(data_dir, read_accounts(data_dir)),
@@ -114,7 +129,7 @@ def _check_change_log(data_dir: Path, report: DamageReport) -> None:
             check_structure(connection)
 
 
-def _check_outbox(data_dir: Path, report: DamageReport) -> None:
+def _check_outbox(data_dir: Path, report: DamageReport, may_skip_alerts: bool) -> None:
     if not (data_dir / OUTBOX_FILE).exists():
         if read_marks(data_dir).outbox_commit:
             report.add("outbox", f"{OUTBOX_FILE} is missing")
@@ -140,12 +155,26 @@ def _check_outbox(data_dir: Path, report: DamageReport) -> None:
             report.add("outbox", f"{OUTBOX_FILE}: {missing_count} chunks are missing", missing_count)
         if damaged_count := sum(one is None for one in outbox_format.scan_progress(connection)):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} progress rows are damaged", damaged_count)
-        if damaged_count := sum(one is None for one in pair_log.scan(connection, state.pairs)):
+        report.is_partial = may_skip_alerts and state.alerts.pair_count > PROMPT_PAIRS_MAX
+        if not report.is_partial and (damaged_count := _damaged_alerts(connection, state, report)):
             report.add("outbox", f"{OUTBOX_FILE}: what queues remember of keys is damaged", damaged_count)
         if damaged_count := sum(one is None for one in command_log.scan(connection)):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored requests are damaged", damaged_count)
-        if not report.outbox:
+        if not (report.outbox or report.is_partial):
             check_structure(connection)
+
+
+def _damaged_alerts(
+    connection: sqlite3.Connection, state: outbox_format.OutboxState, report: DamageReport
+) -> int:
+    count = sum(one is None for one in scan_log(connection, state.pairs))
+    try:
+        return count + ("alerts" in table_definitions(connection) and count_damaged(connection, state.alerts))
+    except SQLITE_ERRORS as error:
+        if not is_damage(error):
+            raise
+        report.malformed_alerts = state.alerts.reset_count
+        return count + 1
 
 
 def _check_json(path: Path, needs_checksum: bool) -> None:

@@ -80,7 +80,7 @@ CACHE_SHARE = 1 / 20
 If the catalogue has grown by as many, as at the end of a bulk load, `WORK_SHARE` is waived."""
 
 FAILURE_PAUSE_S = 60.0
-CHECK_AFTER_S = 10.0
+CHECK_AFTER_S, FULL_CHECK_AFTER_S = 10.0, 3_600.0
 JOBS_KEPT = 64
 JOB_NUMBERS = 1 << 32  # numbering starts at random, so that ids from before a restart are not found
 JOBS_WAITING_MAX = 8
@@ -134,7 +134,7 @@ class MaintenanceService:
     tuner: TunerState
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
-    outbox_damage_found: Callable[[int, list[int]], None]  # see `DurableService.damage_found`
+    outbox_damage_found: Callable[[int, list[int], int | None], None]  # see `DurableService.damage_found`
 
     def __post_init__(self) -> None:
         given = orjson.dumps(self.given_schema.to_json()).decode()
@@ -151,7 +151,7 @@ class MaintenanceService:
         self._seen = (0, 0.0)  # the latest version and when it was first seen
         self._not_before_s = self._rests_until_s = time.monotonic()
         self._check_at_s: float | None = None
-        self._needs_check = False
+        self._needs_check = self._has_checked = False
         self._snapshot_rows = 0
         self._snapshot_log_bytes = self._job_log_bytes = 0  # the log's `passed_bytes` when they began
         self._cached_version = self._cached_rows = (
@@ -411,6 +411,7 @@ class MaintenanceService:
             job.credentials,
             self.config.queues_max,
             self.tuner.summary if is_cached else None,
+            is_after_start=not self._has_checked,
         )
 
     @fault_point("keeper.message")
@@ -448,6 +449,7 @@ class MaintenanceService:
             self.damage = None
         if job.kind == "check":
             self._checked(DamageReport(**answer), now_s)
+        self._has_checked |= job.kind in ("check", "verify")
         if job.kind == "verify" and answer["damaged_records"]:
             self._check_at_s = now_s  # brings the damage into the status
         if job.kind == "snapshot":
@@ -469,12 +471,14 @@ class MaintenanceService:
             self.admin_log.record(job.request, dict(job.facts()))
 
     def _checked(self, report: DamageReport, now_s: float) -> None:
+        if report.is_partial:
+            self._check_at_s = now_s + FULL_CHECK_AFTER_S
         for example in report.examples:
             log.error("stored data is damaged: %s", example, extra=event("damage_found"))
         health = self.store.health
         # Each check finds the same damage again.
         health.damaged_records = max(health.damaged_records, report.change_log + report.other_files)
-        self.outbox_damage_found(report.outbox, report.outbox_records)
+        self.outbox_damage_found(report.outbox, report.outbox_records, report.malformed_alerts)
         if report.change_log:
             remedy = f"The cluster continues to serve from memory. {DAMAGE_REMEDY}"
             self.damage = StoreError(

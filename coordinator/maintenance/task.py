@@ -41,6 +41,8 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
         Whether a backup gets accounts and webhook secrets, or a restore may take accounts.
     layout_summary : dict or None
         The tuner's summary of `layout`, if a snapshot is to cache that.
+    is_after_start : bool
+        A check then leaves a large alert state for later.
     descriptors : dict of str to int
         Of the segments, by name; the process inherits them.
     """
@@ -64,6 +66,7 @@ class MaintenanceTask(msgspec.Struct, frozen=True):
     credentials: bool = True
     queues_max: int = INT64_MAX
     layout_summary: dict[str, Any] | None = None
+    is_after_start: bool = False
     descriptors: dict[str, int] = {}
 
     @property

@@ -35,6 +35,8 @@ class CommitThread(Generic[Work, Report]):
         the thread ends and `poll` raises, which ends the coordinator: only a restart knows what was stored.
     is_failing : callable
         While it returns True, `do` is called at least every `RETRY_S`, even without work.
+    wake_fd : int, optional
+        That of another thread, to share it. Poll that thread first, since only it clears the signal.
 
     Attributes
     ----------
@@ -48,6 +50,7 @@ class CommitThread(Generic[Work, Report]):
         queued_max: int,
         do: Callable[[list[Work]], Iterable[Report]],
         is_failing: Callable[[], bool],
+        wake_fd: int | None = None,
     ) -> None:
         self._name = name
         self._do = do
@@ -58,7 +61,8 @@ class CommitThread(Generic[Work, Report]):
         self._put_count = self._done_count = 0  # each has one writer
         self._thread: threading.Thread | None = None
         self._failure: BaseException | None = None
-        self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._owns_signal = wake_fd is None
+        self.wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC) if wake_fd is None else os.dup(wake_fd)
 
     @property
     def is_working(self) -> bool:
@@ -78,6 +82,12 @@ class CommitThread(Generic[Work, Report]):
         StoreError
             The queue is full.
         """
+        self.check_room()
+        self._put_count += 1
+        self._queue.put(work)
+
+    def check_room(self) -> None:
+        """Raise what `put` would."""
         if self._queue.qsize() >= self._queued_max:
             raise StoreError(
                 f"too many {self._name} are waiting for the disk",
@@ -85,14 +95,13 @@ class CommitThread(Generic[Work, Report]):
                 limit=self._queued_max,
                 remedy="Send fewer at a time, or put the data directory on a faster disk.",
             )
-        self._put_count += 1
-        self._queue.put(work)
 
     def poll(self) -> list[Report]:
         """Return the reports since the last call; until `close`, raise `StoreError` if the thread failed."""
         if self.wake_fd >= 0:
-            with contextlib.suppress(BlockingIOError):
-                os.eventfd_read(self.wake_fd)
+            if self._owns_signal:
+                with contextlib.suppress(BlockingIOError):
+                    os.eventfd_read(self.wake_fd)
             if self._failure is not None:
                 raise StoreError(
                     f"the thread that stores {self._name} has failed",

@@ -45,11 +45,11 @@ class Reserve:
             missing_bytes = self._refill()
             # The data goes to the write-ahead log, and from there to the database.
             needed_bytes = missing_bytes + 2 * write_size_bytes + self.checkpoint_size_bytes
-            return max(0, needed_bytes - self._free_bytes())
+            return max(0, needed_bytes - self.free_bytes())
 
     def release_if_needed(self) -> None:
         """Empty the reserve if the volume is nearly full; the next `lacking_bytes` takes it back."""
-        if self._free_bytes() < self.size_bytes:
+        if self.free_bytes() < self.size_bytes:
             with _lock:
                 self._release()
 
@@ -74,7 +74,7 @@ class Reserve:
             with contextlib.suppress(OSError):  # the caller then asks for as much free space instead
                 descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
                 try:
-                    os.posix_fallocate(descriptor, 0, min(self.size_bytes, held_bytes + self._free_bytes()))
+                    os.posix_fallocate(descriptor, 0, min(self.size_bytes, held_bytes + self.free_bytes()))
                 finally:
                     os.close(descriptor)
             held_bytes = self._held_bytes()
@@ -86,6 +86,7 @@ class Reserve:
         except FileNotFoundError:
             return 0
 
-    def _free_bytes(self) -> int:
+    def free_bytes(self) -> int:
+        """Return the free space of the volume."""
         volume = os.statvfs(self.path.parent)
         return volume.f_bavail * volume.f_frsize

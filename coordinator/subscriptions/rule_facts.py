@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.pairs import Mask
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask
 from pubsub_cluster.coordinator.delivery.durable.retest import StoredMatch
 from pubsub_cluster.coordinator.events.clear_when import TASK_SIZE_BYTES, ClearWhenService
 from pubsub_cluster.coordinator.events.event_keys import event_keys

@@ -37,6 +37,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A digest queue is nearly full and will deliver early; raise its limit or quota."}
+      - alert: PubSubClusterAlertStateFilling
+        expr: pubsub_cluster_queues_remembered_filling > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Queues will soon repeat alerts; raise remembered_max or lower key_ttl_s."}
+      - alert: PubSubClusterDiskFilling
+        expr: pubsub_cluster_queues_disk_filling > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The disk has little room for backlogs and alert state to grow."}
       - alert: PubSubClusterKeysMissing
         expr: pubsub_cluster_queues_keys_missing > 0
         for: 5m

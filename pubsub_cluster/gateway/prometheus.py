@@ -62,6 +62,10 @@ QUEUE_TOTALS = (
     *(Metric(f"queues_{name}", f"{text}, in all queues", (key,)) for name, text, key in QUEUE_FIGURES),
     Metric("queues_overdue_seconds", "The longest wait, without the hold of a digest", ("overdue_s",)),
     Metric("queues_digests_filling", "Digest queues that are nearly full", ("digests_filling",)),
+    Metric(
+        "queues_remembered_filling", "1 if the alert state is near remembered_max", ("remembered_filling",)
+    ),
+    Metric("queues_disk_filling", "1 if the disk has little room for the outbox to grow", ("disk_filling",)),
     Metric("queues_keys_missing", "Queues whose recent matches mostly lack the key", ("keys_missing",)),
 )
 QUEUE_METRICS = (

@@ -95,6 +95,10 @@ def _delivery_problems(status: dict[str, Any]) -> Iterator[str]:
         yield f"a notification is overdue by {_duration(overdue_s)}: {see}"
     if count := totals.get("digests_filling"):
         yield f"{_counted(count, 'digest queue is', 'digest queues are')} nearly full: {see}"
+    if totals.get("remembered_filling"):
+        yield "the alert state is near remembered_max, where queues repeat: raise that, or lower key_ttl_s"
+    if totals.get("disk_filling"):
+        yield "the disk has little room for queues to grow: add space, consume backlogs, or lower key_ttl_s"
     if count := totals.get("keys_missing"):
         yield f"most matches lack the key of {_counted(count, 'queue')}: see `pubsub-cluster queue show`"
     if count := status.get("tenants_blocked"):

@@ -20,7 +20,8 @@ from pubsub_cluster.coordinator.delivery.durable import (
     outbox,
     searches,
 )
-from pubsub_cluster.coordinator.delivery.durable.news import memory, sweep
+from pubsub_cluster.coordinator.delivery.durable.news import expiry, memory
+from pubsub_cluster.coordinator.delivery.durable.state import table
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
 from pubsub_cluster.coordinator.handlers import describe, search
 from pubsub_cluster.protocol.messages import Op
@@ -41,13 +42,15 @@ STEPS = {
     outbox: ["STEP_SHARES"],
     searches: ["STEP_ROWS"],
     memory: ["AT_ONCE_PAIRS_MAX"],
+    expiry: ["PAGE_ROWS"],
+    table: ["READ_KEYS"],
     news: ["STEP_WITHDRAWALS"],
     search: ["ROWS_PER_READ"],
 }
 ARRAY_STEPS = {
     writer: "WRITE_SIZE_BYTES",
     buckets: "STEP_MATCHES",
-    sweep: "SLICE_PAIRS",
+    expiry: "PAGE_SIZE_BYTES",
     describe: "ROWS_PER_PAGE_MAX",
 }
 

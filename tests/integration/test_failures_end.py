@@ -202,7 +202,7 @@ def test_a_sweep_keeps_the_state_of_a_removed_rule_that_a_batch_still_matches(cl
     cluster.workers.is_paused = True
     sent = client.publish_soon([WARM] * 100)
     client.unsubscribe("warm")
-    cluster.parts.durable.sweeper.request()
+    cluster.parts.durable.expiry.request()
     cluster.advance(3)
     cluster.workers.is_paused = False
     assert sent.result().counts.sum() == 100 and not drain(client)

@@ -5,6 +5,7 @@ import os
 import sqlite3
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
+from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.coordinator.storage import change_log, commit_thread, reserve
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 
@@ -24,6 +25,8 @@ class Disk:
         The shares of transactions that fail, and that take about `slow_s`.
     on_outbox_commit, on_log_commit : callable
         Get the jobs, or the rows, of each committed transaction.
+    on_read : callable
+        Gets each read of the alert state. These fail and are slow as often as transactions.
     """
 
     def __init__(self, clock):
@@ -31,7 +34,7 @@ class Disk:
         self.write_s, self.slow_s = 500e-6, 0.5
         self.failure_rate = self.slow_rate = 0.0
         self.is_paused = self.is_full = False
-        self.on_outbox_commit = self.on_log_commit = lambda written: None
+        self.on_outbox_commit = self.on_log_commit = self.on_read = lambda written: None
         self._idle_since_s = {}  # by running thread
         self._taken = {}  # by thread: work that is not yet written
         self._written = {}  # by thread: the amount of work that is not yet reported, and its reports
@@ -46,9 +49,10 @@ class Disk:
         patch.setattr(CommitThread, "start", lambda thread: self._rest(thread))
         patch.setattr(CommitThread, "close", drain_and_close)
         patch.setattr(reserve, "RESERVE_SIZE_BYTES_MAX", 1 << 20)
-        patch.setattr(reserve.Reserve, "_free_bytes", lambda _: 0 if self.is_full else FREE_BYTES)
+        patch.setattr(reserve.Reserve, "free_bytes", lambda _: 0 if self.is_full else FREE_BYTES)
         patch.setattr(outbox_store, "_write", self._faulty(outbox_store._write, "on_outbox_commit"))
         patch.setattr(change_log, "_write", self._faulty(change_log._write, "on_log_commit"))
+        patch.setattr(reading, "read_page", self._faulty(reading.read_page, "on_read"))
 
     def _faulty(self, write, observer):
         def faulty(connection, written, *more):

@@ -17,22 +17,24 @@ TINY = {
     "delivery.durable.news.memory": {
         "AT_ONCE_PAIRS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),
-        "REPLAYED_PAIRS": (40,),
+        "AT_ONCE_KEYS_MAX": (3,),
     },
-    "delivery.durable.news.pairs": {"RUN_LENGTH_MIN": (4,), "STEP_PAIRS": (8,)},
-    "delivery.durable.news.sweep": {
-        "SLICE_PAIRS": (24,),  # above `ENTRY_WEIGHT`, or each rewrite would call for the next
-        "INTERVAL_S": (0.5,),
-        "PAUSE_S": (0.1,),
-        "SLICE_PAUSE_S": (0.002,),
-        "LOG_WEIGHT_MIN": (200,),
-    },
+    "delivery.durable.news.expiry": {"PAGE_ROWS": (8,), "INTERVAL_S": (0.5,), "PAUSE_S": (0.1,)},
     "delivery.durable.outbox": {"STEP_SHARES": (1, 3)},
     "delivery.durable.outbox_store": {"FREE_PAGES_KEPT": (0,), "PAGES_PER_SHRINK": (2,)},
     "delivery.durable.retest": {"STEP_MATCHES": (2,)},
     "delivery.durable.searches": {"STEP_ROWS": (30,)},
     "delivery.durable.service": {"OUTSTANDING_MAX": (2, 4)},
     "delivery.durable.shares": {"SEARCHED_STATES": (4,)},
+    "delivery.durable.state.key_filter": {"SIZE_BYTES": (4, 64)},
+    "delivery.durable.state.reading": {"LISTED_KEYS": (3,)},
+    "delivery.durable.state.table": {
+        "CACHE_SIZE_BYTES": (0, 2_000),
+        "READ_KEYS": (3,),
+        "READ_SIZE_BYTES": (200,),
+        "STALE_BITS_MIN": (-40,),
+    },
+    "delivery.durable.state.writing": {"DELETED_ROWS": (3,), "DELETED_MARKS": (6,)},
     "delivery.durable.storm.buckets": {"STEP_MATCHES": (8, 32)},
     "delivery.durable.storm.news": {"STEP_WITHDRAWALS": (2,)},
     "delivery.durable.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
@@ -64,6 +66,8 @@ def shrink(patch, random):
         for name, values in limits.items()
         if random.random() < TINY_SHARE
     }
+    if random.random() < TINY_SHARE:
+        chosen["alerts.packing", "PACK_PAIRS_MAX"] = 4
     for (module, name), value in (PACE | chosen).items():
         for holder in _holders(module, name):
             patch.setattr(holder, name, value)

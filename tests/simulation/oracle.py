@@ -14,7 +14,9 @@ from typing import NamedTuple
 import msgspec
 
 from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.delivery.durable.news.origins import origins_of
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.multipart import parse_replies
@@ -72,11 +74,12 @@ class Oracle(logging.Handler):
         self._names = {}  # of queues, by number
         self._chunks = defaultdict(dict)  # written ahead, by record
         self._publishes, self._receives = {}, {}  # by request
-        self._leases, self._built = set(), set()
+        self._leases, self._built, self._storms = set(), set(), set()
         network, disk = cluster.network, cluster.disk
         network.on_request, network.on_reply = self._kept(self._on_request), self._kept(self._on_reply)
         disk.on_outbox_commit, disk.on_log_commit = self._kept(self._on_jobs), self._kept(self._on_changes)
         cluster.workers.on_task = self._kept(self._on_task)
+        disk.on_read = lambda _: self.seen.update(["read of state"])
         self._watch_rules()
 
     def _kept(self, hook):
@@ -196,31 +199,46 @@ class Oracle(logging.Handler):
                 self._chunks[job.record].update(enumerate(job.chunks, job.first))
                 if (batch := self.batches.get(_decode_block(job.chunks[0]).batch_id)) is not None:
                     batch.has_chunks = True
-            elif (
-                isinstance(job, StoredRecord) and (batch := self.batches.get(job.header.batch_id)) is not None
-            ):
-                changes_pairs = bool(job.pairs and (job.pairs.pair_count or job.pairs.completes))
-                self._count(batch, self._notifications(batch, job), changes_pairs)
+            elif isinstance(job, Update):
+                self._storms.add(job.nonce)
+            elif isinstance(job, StoredRecord):
+                self._on_record(job)
 
-    def _notifications(self, batch, record):
-        header, attempt, found = record.header, batch.attempts[-1], {}
-        chunks = self._chunks.pop(header.number, {}) | dict(enumerate(record.chunks))
+    def _on_record(self, record):
+        update, members = record.pairs, record.header.publications()
+        chunks = self._chunks.pop(record.header.number, {}) | dict(enumerate(record.chunks))
+        self.seen["shared record"] += len(members) > 1
+        has_update = update is not None and bool(update.keys or update.nonce in self._storms)
+        for member, origin in zip(members, origins_of(record.header), strict=True):
+            if (batch := self.batches.get(member.batch_id)) is not None:
+                stored = self._notifications(batch, record.header, chunks)
+                self._count(batch, stored, has_update and origin in update.origins)
+
+    def _notifications(self, batch, header, chunks):
+        attempt, found = batch.attempts[-1], {}
         blocks = [_decode_block(chunks[at]) for at in range(len(header.chunk_ends))]
         rows = [
             (row.owner, row.handles, batch.events[row.event_index], block.is_cleared(row))
+            if block.batch_id == batch.id
+            else None
             for block in blocks
             for row in block.rows
         ]
         now = self.span_since(attempt.arrived_s)
         for share in header.shares:
             own = rows if share.places is None else [rows[at] for at in memoryview(share.places).cast("I")]
-            if (queue := self.queues.get(self._names[share.queue])) is not None:
+            if any(own) and (queue := self.queues.get(self._names[share.queue])) is not None:
                 require(queue.tenant == batch.tenant, "tenants are apart", queue, batch)
                 require(
-                    self.gone.isdisjoint(row[0] for row in own), "nothing waits for a leaver", queue, batch
+                    self.gone.isdisjoint(row[0] for row in own if row),
+                    "nothing waits for a leaver",
+                    queue,
+                    batch,
                 )
                 found[queue] = [
-                    Notification(at, *row, attempt.version, now) for at, row in enumerate(own, share.first)
+                    Notification(at, *row, attempt.version, now)
+                    for at, row in enumerate(own, share.first)
+                    if row
                 ]
                 self.trace("stored", queue.name, share.first, own)
         return found

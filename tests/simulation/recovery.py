@@ -3,8 +3,9 @@
 import contextlib
 import sqlite3
 
-from pubsub_cluster.coordinator.delivery.durable.news import sweep
+from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.protocol.health import health
 from tests.simulation import churn
 from tests.simulation.actors import pause
@@ -38,7 +39,7 @@ def recover(world, users, consumers):
     )
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     _check_arrivals(world, _is_due)
-    world.cluster.patch.setattr(sweep, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
+    world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
     world.cluster.advance(2 * DAY_S, idle_turns=3)
     _check_arrivals(world, lambda *_: True)
     with world.cluster.client() as client:
@@ -99,13 +100,18 @@ def _check_space(world, client):
     client.queue_delete("hook")
     cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)
     client.forget("a1-default", "phone")
-    tables = ("records", "chunks", "progress")
+    tables = ("records", "chunks", "progress", "alert_marks", "withdrawals")
     with contextlib.closing(sqlite3.connect(cluster.data_dir / OUTBOX_FILE)) as connection:
-        for _ in range(30):  # a sweep has short-lived records
+        for _ in range(30):
             cluster.advance(0.1)
             left = {name: connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0] for name in tables}
             if not any(left.values()):
                 break
+        table = cluster.parts.durable.memory.table
+        require(not reading.count_damaged(connection, table.totals()), "the alert state is intact")
+        stored = reading.restore(connection, table.totals())
+        require(reading.count_pairs(connection) == stored.counts, "pairs are counted", stored.counts)
+        left["storms"] = len(stored.storms)
     status = client.status()
     left |= {name: status["delivery_queues"][name] for name in ("backlog", "leased", "size_bytes")}
     left |= status["queues"] | {

@@ -133,6 +133,16 @@ class OutboxDriver:
             self.until(condition or (lambda: True))
             between()
 
+    def result_of(self, steps):
+        """Do work in steps, and run the service only while the work waits."""
+        while True:
+            try:
+                pause = next(steps)
+            except StopIteration as end:
+                return end.value
+            if callable(pause) and not pause():
+                self.until(pause)
+
     def _reply(self, immediate: dict[str, Any] | None) -> dict[str, Any]:
         if immediate is not None:
             return immediate

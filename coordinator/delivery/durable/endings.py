@@ -7,29 +7,16 @@ only after matching: a decision that lacks a test waits for a worker.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 import numpy as np
 
-from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.alerts.timeline import NEVER, Gaps
+from pubsub_cluster.base.arrays import I4, I8, U4
 from pubsub_cluster.coordinator.steps import Steps
 
-NEVER = NO_ROW = -1
+NO_ROW = -1
 _Test = tuple[bytes, int, int, int]  # a condition, a key, and the first and the last event
-
-
-class Gaps(NamedTuple):
-    """Runs of a key's events that follow a match of a subscription and do not match it.
-
-    Gap i has the events ``events[start[i] : stop[i]]``, at least one.
-    """
-
-    events: I8
-    start: I8
-    stop: I8
-    key: U8
-    handle: U4
-    queue: U4
 
 
 class Conditions(Protocol):

@@ -83,6 +83,8 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "oldest_age_s": max(ages, default=None),
         "overdue_s": round(max([0.0, *late]), 3),
         "digests_filling": sum(is_filling(durable.outbox, one) for one in waiting),
+        "remembered_filling": int(durable.memory.is_filling),
+        "disk_filling": int(durable.is_disk_filling()),
         "keys_missing": sum(map(durable.memory.lacks_keys, queues)),
         "queues": [describe(durable, one, now_s) for one in largest],
     }

@@ -11,9 +11,7 @@ import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
-from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.endings import Endings
-from pubsub_cluster.coordinator.delivery.durable.grouping import (
+from pubsub_cluster.base.grouping import (
     distinct_by_queue,
     is_uniform,
     lengths_of,
@@ -21,9 +19,11 @@ from pubsub_cluster.coordinator.delivery.durable.grouping import (
     run_starts,
     with_end,
 )
+from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
-from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
+from pubsub_cluster.coordinator.delivery.durable.stored import StoredMember, StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
 from pubsub_cluster.coordinator.steps import Steps
@@ -51,6 +51,15 @@ def _no_keys(_: Key) -> Steps[U8]:
     return np.zeros(0, np.uint64)
 
 
+class Member(NamedTuple):
+    """One of several publications that are delivered together, and the index of its first event among all."""
+
+    publisher: str
+    batch_id: str
+    fingerprint: int
+    first_event: int
+
+
 class Matched(NamedTuple):
     """A matched publication.
 
@@ -70,6 +79,8 @@ class Matched(NamedTuple):
         Returns a hash of each event's key, or 0.
     size_bytes : int
         Of all events, as they were published.
+    members : sequence of Member
+        If it stands for several publications of one tenant. It is then named after the first.
     """
 
     publisher: str
@@ -84,6 +95,19 @@ class Matched(NamedTuple):
     keys_of: Callable[[Key], Steps[U8]] = _no_keys
     size_bytes: int = 0
     endings: Endings | None = None
+    members: Sequence[Member] = ()
+
+    def publications(self) -> Sequence[Member]:
+        """Return the members, or the one publication as such."""
+        return self.members or [Member(*self[:3], 0)]
+
+    def first_events(self) -> I8:
+        """Return the first event of each member."""
+        return np.array([one.first_event for one in self.members])
+
+    def members_of(self, events: I8) -> I8:
+        """Return the index of each event's member."""
+        return self.first_events().searchsorted(events, "right") - 1
 
 
 class QueueMatches(NamedTuple):
@@ -113,6 +137,7 @@ class Routed(NamedTuple):
     shares: list[StoredShare]
     left_out: Sequence[StoredShare] = ()
     news_offsets: I8 = np.zeros(0, np.int64)
+    members: Sequence[StoredMember] = ()
 
 
 class QueueIntake:
@@ -278,7 +303,11 @@ class QueueIntake:
 
         starts = run_starts(event)
         indices, counts = event[starts].tolist(), lengths_of(with_end(starts, len(event)))
-        texts = matched.events_json(indices)
+        texts, member = matched.events_json(indices), np.zeros(len(starts), np.int64)
+        if matched.members:  # from here on, events are numbered within their own publications
+            member = matched.members_of(event[starts])
+            event = event - matched.first_events()[member].repeat(counts)
+            indices = event[starts].tolist()
         event_bytes = np.fromiter(map(len, texts), np.int64, len(texts))
         match_counts = lengths_of(offsets)
         row_bytes = MATCH_SIZE_BYTES * match_counts
@@ -306,22 +335,25 @@ class QueueIntake:
         skip_bytes = len(prefix_of(tenant))
         names = owner_names(catalogue, owner[order[first]], skip_bytes)
         built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
-        origin = unqualified(matched.publisher), matched.batch_id, matched.matched_at
+        origins = [(unqualified(one[0]), one[1], matched.matched_at) for one in matched.publications()]
         blocks = [
             Block(
-                *origin,
+                *origins[member.item(events.start)],
                 dict(zip(indices[events], texts[events], strict=True)),
                 built[own],
                 version=matched.version,
             )
-            for events, own in _chunks(starts, counts, event_bytes, totals)
+            for events, own in _chunks(starts, counts, event_bytes, totals, member)
         ]
         if is_cleared is not None:
             placed = ((block, row) for block in blocks for row in block.rows)
             for block, row in compress(placed, is_cleared[order[first]].tolist()):
                 block.cleared.setdefault(row.event_index, set()).update(row.handles)
         left_out = yield from self._include(blocks, shares, catalogue, rows, offsets, excluded, text_bytes)
-        return Routed(blocks, shares, left_out, news_offsets[plain_size:])
+        members = (
+            _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
+        )
+        return Routed(blocks, shares, left_out, news_offsets[plain_size:], members)
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
         """Return the shares of the queues that select owners, given each notification's route."""
@@ -460,14 +492,28 @@ def _shares_by_queue(
     return shares, offsets
 
 
+def _stored_members(
+    members: Sequence[Member], shares: Sequence[StoredShare], member: I8, hashes: U8
+) -> list[StoredMember]:
+    """Return what recognises each member if it is resent alone, given each row's member and hash."""
+    stored, every = [StoredMember(*one[:3], []) for one in members], np.arange(len(member), dtype=np.uint32)
+    places = np.frombuffer(b"".join([one.places or every.tobytes() for one in shares]), np.uint32)
+    queue = np.array([one.queue for one in shares]).repeat([one.count for one in shares])
+    starts = run_starts(queue, member[places])
+    columns = member[places[starts]], queue[starts], np.add.reduceat(hashes[places], starts)
+    for at, number, digest in zip(*[column.tolist() for column in columns], strict=True):
+        stored[at].digests.append((number, digest))
+    return stored
+
+
 def _places(share: StoredShare) -> slice | np.ndarray:
     """Return the index of a share's notifications among those of its record."""
     return slice(None) if share.places is None else np.frombuffer(share.places, np.uint32)
 
 
-def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8) -> Iterator[tuple[slice, slice]]:
-    """Yield the events and rows of each chunk, given each event's first row, row count and sizes."""
-    cuts = [*run_starts((totals.cumsum() - totals) // CHUNK_SIZE_BYTES).tolist(), len(starts)]
+def _chunks(starts: I8, counts: I8, event_bytes: I8, totals: I8, member: I8) -> Iterator[tuple[slice, slice]]:
+    """Yield the events and rows of each chunk, given each event's first row, row count, sizes and member."""
+    cuts = [*run_starts((totals.cumsum() - totals) // CHUNK_SIZE_BYTES, member).tolist(), len(starts)]
     bounds = [*starts.tolist(), int(starts[-1] + counts[-1])]
     for first, stop in pairwise(cuts):
         last, start, end = stop - 1, bounds[first], bounds[stop]  # a large event ends its chunk

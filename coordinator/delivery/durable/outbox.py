@@ -1,7 +1,8 @@
 """Tracks notifications until they are settled; a pure state machine.
 
-A *record* holds all stored notifications of one publication, and a *share* is one queue's part of it. Each
-queue numbers its notifications from 1. A notification is *settled* once it is acknowledged, purged,
+A *record* holds all stored notifications of one publication, or of small ones that were matched together.
+A *share* is one queue's part of it. Each queue numbers its notifications from 1.
+A notification is *settled* once it is acknowledged, purged,
 discarded or dropped; a share is closed when all of its notifications are, and a record is deleted with its
 last share.
 
@@ -127,10 +128,11 @@ class Outbox:
                 self._take_over(record, share, progress.get(share.queue))
             record.is_committed = True
             self._thin(record)
-            key = header.publisher, header.batch_id, header.fingerprint
-            known_count -= len(shares := known.setdefault(key, set()))
-            shares.update((share.queue, share.digest) for share in header.shares)
-            known_count += len(shares)
+            for member in header.publications():
+                if member.digests:
+                    known_count -= len(shares := known.setdefault(member[:3], set()))
+                    shares.update(member.digests)
+                    known_count += len(shares)
             while known_count > KNOWN_SHARES_MAX:
                 known_count -= len(known.popitem(last=False)[1])
         self._known, self._next_queue = known, last_queue + 1

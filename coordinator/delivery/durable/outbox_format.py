@@ -17,12 +17,13 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
+from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
 
-OUTBOX_FORMAT = "5"
+OUTBOX_FORMAT = "6"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
 TABLES = {
     "meta": META_TABLE,
@@ -33,7 +34,6 @@ TABLES = {
     "chunks": f"CREATE TABLE chunks ({_ROW})",
     "progress": "CREATE TABLE progress (record INTEGER NOT NULL, queue INTEGER NOT NULL, "
     "checksum INTEGER NOT NULL, value BLOB NOT NULL, PRIMARY KEY (record, queue))",
-    "pair_log": pair_log.TABLE,
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 NO_QUEUE = 0
@@ -42,6 +42,14 @@ encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
 _DEFINITIONS, _PROGRESS = msgspec.msgpack.Decoder(Definition), msgspec.msgpack.Decoder(Progress)
 Value = TypeVar("Value", StoredQueue, Definition, RecordHeader)
+
+
+class LogRange(msgspec.Struct, frozen=True):
+    """The rows of ``pair_log`` that `state.migration` has yet to move."""
+
+    first: int = 1
+    last: int = 0
+    rewrite: int = 1  # only formats 4 and 5 use it
 
 
 class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
@@ -57,8 +65,6 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
         Rows in each table.
     forgotten_dropped : dict of str to int
         By tenant, the dropped notifications of queues that no longer exist.
-    pairs : LogRange
-        Of ``pair_log``.
     """
 
     commit: int = 1
@@ -67,7 +73,8 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
     record_count: int = 0
     forgotten_dropped: dict[str, int] = {}
     chunk_count: int = 0
-    pairs: pair_log.LogRange = pair_log.LogRange()
+    pairs: LogRange = LogRange()
+    alerts: Totals = msgspec.field(default_factory=Totals)
 
 
 class StoredRecord(NamedTuple):
@@ -78,7 +85,7 @@ class StoredRecord(NamedTuple):
 
     header: RecordHeader
     chunks: list[bytes]
-    pairs: pair_log.Entry | None = None
+    pairs: Update | None = None
 
 
 def insert_queue(connection: sqlite3.Connection, queue: StoredQueue) -> None:

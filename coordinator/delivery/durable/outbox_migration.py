@@ -3,7 +3,8 @@
 Format 1 has plain columns, and format 2 checksummed values. In both, a record has one body with the entries
 of each owner. Records move in small transactions, which need little free space, and the next start resumes
 after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields. Format 4 is a subset of 5,
-which may have pairs that were written ahead, and blank rows.
+which may have pairs that were written ahead, and blank rows. Format 6 has tables for the alert state instead
+of that log (`state.migration`), and records that several publications share.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_format import (
     OutboxState,
     StoredRecord,
 )
+from pubsub_cluster.coordinator.delivery.durable.state import schema
+from pubsub_cluster.coordinator.delivery.durable.state.migration import LOG_TABLE, move_log
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     DamagedError,
@@ -35,10 +38,11 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     table_definitions,
     transaction,
     write_meta,
+    write_state,
 )
 from pubsub_cluster.protocol.blocks import Block, Row
 
-READABLE_FORMATS = ("1", "2", "3", "4", OUTBOX_FORMAT)
+READABLE_FORMATS = ("1", "2", "3", "4", "5", OUTBOX_FORMAT)
 MIGRATION_STEP_SIZE_BYTES = 4 << 20
 _OLDEST_OF_1 = """
 SELECT record, publisher, batch_id, crc, CAST(shares AS BLOB), CAST(body AS BLOB) FROM old_records
@@ -73,22 +77,25 @@ def last_commit(connection: sqlite3.Connection) -> int:
     """Return the number of the last commit, in any of `READABLE_FORMATS`; 0 if there is none."""
     if not table_definitions(connection):
         return 0
-    if (found := _format(connection)) in ("4", OUTBOX_FORMAT):
-        check_tables(connection, TABLES)
+    if (found := _format(connection)) == OUTBOX_FORMAT:
+        check_tables(connection, TABLES | schema.TABLES)
+    elif found in ("4", "5"):
+        check_tables(connection, TABLES | {"pair_log": LOG_TABLE})
     elif found == "3":
-        check_tables(connection, {name: sql for name, sql in TABLES.items() if name != "pair_log"})
+        check_tables(connection, TABLES)
     return read_number(connection, "commit") if found == "1" else read_state(connection, OutboxState).commit
 
 
-def prepare(connection: sqlite3.Connection) -> None:
-    """Bring the file to the current format."""
+def prepare(connection: sqlite3.Connection) -> bool:
+    """Bring the file to the current format; return False if alert state was lost to damage."""
     if not table_definitions(connection):
         with transaction(connection):
-            create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
-    elif (found := _format(connection)) in ("3", "4"):
+            create_tables(connection, TABLES, OUTBOX_FORMAT, state := OutboxState())
+            schema.create(connection, state.alerts)
+    elif (found := _format(connection)) in ("3", "4", "5"):
         with transaction(connection):
-            if found == "3":
-                connection.execute(TABLES["pair_log"])
+            write_state(connection, state := read_state(connection, OutboxState))  # now with a secret
+            schema.create(connection, state.alerts)
             write_meta(connection, "format", OUTBOX_FORMAT)
     elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage
@@ -100,6 +107,7 @@ def prepare(connection: sqlite3.Connection) -> None:
         while "old_records" in table_definitions(connection):
             with transaction(connection):
                 _move_records(connection, owners)
+    return "pair_log" not in table_definitions(connection) or move_log(connection)
 
 
 def _format(connection: sqlite3.Connection) -> str:
@@ -125,6 +133,7 @@ def _begin(connection: sqlite3.Connection, found: str) -> None:
     connection.execute("DROP TABLE meta")
     connection.execute("ALTER TABLE records RENAME TO old_records")
     create_tables(connection, tables, OUTBOX_FORMAT, state)
+    schema.create(connection, state.alerts)
     for receiver in receivers:
         outbox_format.insert_queue(connection, receiver)
 

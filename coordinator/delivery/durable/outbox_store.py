@@ -1,7 +1,8 @@
 """SQLite storage for queues and their unsettled records.
 
-One thread does all I/O, with group commit (`coordinator.storage.commit_thread`). All shares of a record are
-in one row, because every statement costs a wait for the GIL.
+One thread does the I/O, with group commit (`coordinator.storage.commit_thread`). All shares of a record are
+in one row, because every statement costs a wait for the GIL. A second thread reads the alert state, so that a
+decision need not wait for the commit of the one before.
 
 After a failed write, later records also fail until `resume`, since their sequence numbers depend on it. Reads
 continue, and the caller retries a failed `Checkpoint`. Deletions succeed even on a full disk, where
@@ -19,15 +20,19 @@ import copy
 import logging
 import sqlite3
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration, thinning
-from pubsub_cluster.coordinator.delivery.durable.news import pair_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
+from pubsub_cluster.coordinator.delivery.durable.state import reading
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read, Removal, Reset, Tally, Update
+from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
+from pubsub_cluster.coordinator.delivery.durable.state.writing import MalformedError, writing
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
@@ -41,6 +46,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
     DamagedError,
     check_structure,
+    is_damage,
     read_state,
     truncate_wal,
     write_state,
@@ -52,6 +58,7 @@ from pubsub_cluster.system.fault_points import fault_point
 OUTBOX_FILE = "outbox.sqlite"
 QUEUED_JOBS_MAX = 8_192
 FREE_PAGES_KEPT, PAGES_PER_SHRINK = 4_096, 256
+WARNING_GROWTH = 0.25
 URGENT_SHRINKS_MAX = 64  # in a row, before other jobs get their turn
 STEPS_PER_RESERVE = 16  # deleting a record or moving a page writes a few pages, which must fit in the reserve
 DAMAGE_REMEDY = (
@@ -86,13 +93,6 @@ class AddChunks(NamedTuple):
     chunks: Sequence[bytes]
 
 
-class AddPairs(NamedTuple):
-    """Append entries to the log of pairs, ahead of their record."""
-
-    entries: Sequence[pair_log.Entry]
-    size_bytes: int
-
-
 class RemoveChunks(NamedTuple):
     """Delete the chunks from `first` on of a record that will not be stored."""
 
@@ -116,13 +116,14 @@ class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
-Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | AddPairs
-Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks
-Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | Shrink
+Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update
+Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
+_OfAlerts: TypeAlias = Update | Removal
+Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | Shrink | Read
 
 
 class JobResult(NamedTuple):
-    """The outcome of a job; `error` is None on success.
+    """The outcome of a job; `error` is None on success. A `Tally` precedes the jobs that it counts.
 
     Attributes
     ----------
@@ -130,7 +131,7 @@ class JobResult(NamedTuple):
         Chunks that were read or thinned; None for one that is damaged or missing.
     """
 
-    job: Job
+    job: Job | Tally
     error: StoreError | None
     found: dict[tuple[int, int], bytes | None] | None = None
 
@@ -189,18 +190,21 @@ class OutboxStore:
         self._marks = Watermarks(data_dir)
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread once that runs
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
-        self.free_pages = 0
+        self.free_pages, self._has_lost_alerts = 0, False
+        self._tallies: list[Tally] = []  # not yet reported
         if not self.path.exists():
             self._marks.outbox_committed(0)
         with self._file.explained("opened"), contextlib.ExitStack() as on_failure:
             # It stays open: on a full disk there is room to open it only until the reserve is taken back.
             connection = self._own_connection()
             on_failure.callback(connection.close)
-            outbox_migration.prepare(connection)
+            if not outbox_migration.prepare(connection):
+                self.alerts_damaged(1)
             self.state = read_state(connection, OutboxState)
             self._marks.outbox_committed(self.state.commit)
             if not self.state.record_count:
                 _let_it_shrink(connection)
+            self._read_connection = self._file.connect()
             on_failure.pop_all()
         self._file.opened()
         self._thread: CommitThread[Job, JobResult] = CommitThread(
@@ -208,6 +212,9 @@ class OutboxStore:
             QUEUED_JOBS_MAX,
             self._do,
             self._file.is_failing,
+        )
+        self._reader: CommitThread[Read, JobResult] = CommitThread(
+            "reads of the alert state", QUEUED_JOBS_MAX, self._read_alerts, bool, self._thread.wake_fd
         )
 
     def _warn_of_missing_files(self, last_commit: int, after_crash: bool) -> None:
@@ -224,8 +231,8 @@ class OutboxStore:
 
     @property
     def uses_thread(self) -> bool:
-        """Whether the commit thread has work."""
-        return self._thread.is_working
+        """Whether a thread has work."""
+        return self._thread.is_working or self._reader.is_working
 
     @property
     def wake_fd(self) -> int:
@@ -268,16 +275,44 @@ class OutboxStore:
                     outbox_format.delete_orphans(connection, self.state)
                     write_state(connection, self.state)
 
-    def pair_entries(self) -> Iterator[pair_log.Entry | None]:
-        """Yield what `pair_log.scan` does; raises `StoreError` if the file is too damaged to be written."""
+    def alerts(self) -> reading.Restored:
+        """Return what a start needs of the alert state, and repair that if need be; raises `StoreError`."""
+        connection = self._own_connection()
         with self._file.explained("read"):
-            connection, is_checked = self._own_connection(), False
-            for entry in pair_log.scan(connection, self.state.pairs):
-                if entry is None and not is_checked:
-                    check_structure(connection)
-                    is_checked = True
-                    self.health.damaged_records += 1
-                yield entry
+            try:
+                restored = reading.restore(connection, self.state.alerts)
+                if not reading.are_intact(restored.counts, self.state.alerts):
+                    restored = restored._replace(counts=self._recount_alerts())
+            except SQLITE_ERRORS as error:
+                if not is_damage(error):
+                    raise
+                self._commit([Reset(self.state.alerts.reset_count)])
+                self.alerts_damaged(self._tallies.pop().damaged_count)
+                restored = reading.restore(connection, self.state.alerts)
+        self.alerts_damaged(sum(some is None for _, some in restored.withdrawals))
+        return restored
+
+    def _recount_alerts(self) -> Counter[int]:
+        self.health.damaged_records += 1
+        with self._own_connection() as connection:
+            with writing(connection, self.state.alerts, Tally()) as writer:
+                writer.recount(counts := reading.count_pairs(connection))
+            self.state.alerts = writer.totals
+            write_state(connection, self.state)
+        return counts
+
+    def alerts_damaged(self, count: int) -> None:
+        """Report rows of the alert state that were lost to damage, if any."""
+        self.health.damaged_records += count
+        if count and not self._has_lost_alerts:
+            self._has_lost_alerts = True
+            log.warning("what queues remember of keys is damaged: things that match are news once more")
+
+    def is_disk_filling(self) -> bool:
+        """Return whether the volume has little room left for the file to grow."""
+        with contextlib.suppress(OSError):  # the next write reports a missing file
+            return self._file.reserve.free_bytes() < WARNING_GROWTH * self.path.stat().st_size
+        return False
 
     def commands(self) -> dict[str, Command]:
         """Return the latest requests that changed a queue, by digest; raises `StoreError`."""
@@ -308,17 +343,25 @@ class OutboxStore:
                 self._commit(queues)
 
     def start(self) -> None:
-        """Start the thread."""
+        """Start the threads."""
         self._file.check_room()
         self._thread.start()
+        self._reader.start()
 
     def put(self, job: Job) -> None:
         """Queue a job, which `poll` reports later; raises `StoreError` when too many wait already."""
-        self._thread.put(job)
+        if isinstance(job, Read):
+            self._reader.put(job)
+        else:
+            self._thread.put(job)
+
+    def check_room(self) -> None:
+        """Raise what `put` would for a write."""
+        self._thread.check_room()
 
     def poll(self) -> list[JobResult]:
         """Return the jobs completed since the last call, in order."""
-        return self._thread.poll()
+        return self._thread.poll() + self._reader.poll()
 
     def resume(self) -> None:
         """Try the disk again after a failure; call it when no record is outstanding."""
@@ -326,6 +369,8 @@ class OutboxStore:
 
     def close(self) -> None:
         """Drain the queue and stop the thread; `poll` still returns the last results."""
+        self._reader.close()
+        self._read_connection.close()
         self._thread.close()
         if self._connection is not None:
             self._connection.close()
@@ -337,15 +382,15 @@ class OutboxStore:
         records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
         additions: list[Addition] = [
             *records,
-            *(job for job in jobs if isinstance(job, AddQueue | Definition | AddChunks | AddPairs)),
+            *(job for job in jobs if isinstance(job, AddQueue | Definition | AddChunks | Update)),
         ]
         deletions = [job for job in jobs if isinstance(job, Deletion)]
         add_error = delete_error = None
         if additions:
             with_chunks = [job for job in additions if isinstance(job, StoredRecord | AddChunks)]
             size_bytes = sum(sum(map(len, job.chunks)) for job in with_chunks)
-            size_bytes += sum(sum(map(len, record.pairs.columns)) for record in records if record.pairs)
-            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, AddPairs))
+            size_bytes += sum(record.pairs.size_bytes for record in records if record.pairs)
+            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, Update))
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -364,10 +409,17 @@ class OutboxStore:
             self._release_pages(is_shrinking)
         if is_probing and self._connection is not None:
             self._file.probe(self._connection)
-        return self._reports(jobs, add_error, delete_error)
+        tallies, self._tallies = self._tallies, []
+        return [JobResult(one, None) for one in tallies] + self._reports(jobs, add_error, delete_error)
 
     def _commit(self, jobs: Sequence[Addition | Deletion]) -> None:
-        self.state = _write(self._own_connection(), jobs, self.state)
+        try:
+            self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
+        except MalformedError:
+            reset = Reset(self.state.alerts.reset_count)
+            self.state = _write(self._own_connection(), [reset, *jobs], self.state, tally := Tally())
+        if tally.pairs or tally.damaged_count or tally.is_reset:
+            self._tallies.append(tally)
         self._marks.outbox_committed(self.state.commit)
 
     def _delete(self, jobs: list[Deletion]) -> None:
@@ -466,6 +518,18 @@ class OutboxStore:
             )
         return JobResult(job, None, found)
 
+    def _read_alerts(self, jobs: list[Read]) -> list[JobResult]:
+        found = []
+        for job in jobs:
+            try:
+                with self._file.explained("read"):
+                    job.page = reading.read_page(self._read_connection, job, self.state.alerts)
+                found.append(JobResult(job, None))
+            except StoreError as error:
+                self.health.write_failures += 1  # it refuses a publication just as well
+                found.append(JobResult(job, error.detached()))
+        return found
+
     def _own_connection(self) -> sqlite3.Connection:
         if self._connection is None:
             self._connection = self._connect()
@@ -474,7 +538,7 @@ class OutboxStore:
 
 @fault_point("outbox.write")
 def _write(
-    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: OutboxState
+    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: OutboxState, tally: Tally
 ) -> OutboxState:
     """Commit jobs and return the new state."""
     state = copy.copy(before)
@@ -484,9 +548,7 @@ def _write(
     with connection:
         if records:
             state.chunk_count += outbox_format.insert_records(connection, records)
-            state.pairs = pair_log.append(
-                connection, filter(None, [one.pairs for one in records]), state.pairs
-            )
+        state.alerts = _write_alerts(connection, jobs, state.alerts, tally)
         for job in jobs:
             match job:
                 case AddQueue(queue, definition):
@@ -500,8 +562,6 @@ def _write(
                 case AddChunks():
                     outbox_format.insert_chunks(connection, *job)
                     state.chunk_count += len(job.chunks)
-                case AddPairs():
-                    state.pairs = pair_log.append(connection, job.entries, state.pairs)
                 case RemoveChunks():
                     state.chunk_count -= outbox_format.delete_chunks(connection, *job)
                 case RemoveQueue(number, tenant, dropped):
@@ -522,6 +582,23 @@ def _write(
         command_log.append(connection, [one for job in jobs for one in _commands_of(job)])
         write_state(connection, state)
     return state
+
+
+def _write_alerts(
+    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: Totals, tally: Tally
+) -> Totals:
+    updates = [job.pairs for job in jobs if isinstance(job, StoredRecord) and job.pairs is not None]
+    others = [job for job in jobs if isinstance(job, _OfAlerts)]
+    if not (updates or others):
+        return before
+    with writing(connection, before, tally) as writer:
+        for job in others:
+            if isinstance(job, Update):
+                writer.write_ahead(job)
+            else:
+                writer.remove(job)
+        writer.update(updates)
+    return writer.totals
 
 
 def _commands_of(job: Addition | Deletion) -> Sequence[Command]:

@@ -52,7 +52,7 @@ class OutboxQuotas(NamedTuple):
     shares_max: int = 1_000_000
     all_size_bytes_max: int = 4 << 30
     queues_max: int = 100_000
-    remembered_max: int = 50_000_000
+    remembered_max: int = 2_000_000_000
     routing_bytes_max: int = 512 << 20
 
     @classmethod

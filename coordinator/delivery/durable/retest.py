@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MAX
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.steps import Steps, slices_of
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Steps, awaited, slices_of
 from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.queues import Key
 
@@ -43,15 +44,10 @@ class Rules(Protocol):
 
 
 class Retest:
-    """Takes stale subscriptions out of notifications. `store` stages and writes a change of the pairs."""
+    """Takes stale subscriptions out of notifications."""
 
-    def __init__(
-        self,
-        rules: Rules,
-        memory: Memory,
-        store: Callable[[Change, Callable[[StoreError | None], None]], None],
-    ) -> None:
-        self._rules, self._memory, self._store = rules, memory, store
+    def __init__(self, rules: Rules, memory: Memory, runner: Runner) -> None:
+        self._rules, self._memory, self._runner = rules, memory, runner
 
     def run(
         self, queue: Queue, blocks: Sequence[Block], versions: Sequence[int], sequences: Sequence[int]
@@ -75,7 +71,8 @@ class Retest:
                     ]
         if not (stale := (yield from self._rules.stale(queue.tenant, matches))):
             return False
-        yield from self._forget(queue, stale)
+        line = Line("delivery", queue.tenant)
+        yield from awaited(lambda done: self._runner.start(line, self._forget(queue, stale, done), 0, done))
         left_out, numbers = {(one.sequence, one.handle) for one in stale}, iter(sequences)
         for block, must_pause in in_steps(blocks):
             if must_pause:
@@ -88,18 +85,16 @@ class Retest:
                     self._memory.add_figure("withdrawn", queue.number, not ids)
         return True
 
-    def _forget(self, queue: Queue, stale: Sequence[StoredMatch]) -> Steps[None]:
+    def _forget(
+        self, queue: Queue, stale: Sequence[StoredMatch], done: Callable[[None], None]
+    ) -> Steps[None]:
         """Their owners were not told, so they must be news if an edit is undone."""
         for some in slices_of(stale, lambda one: len(one.event), STEP_MATCHES, STEP_SIZE_BYTES):
-            if some[0] is not stale[0]:
-                yield None
-            if (key := queue.defined.settings.key) is None:  # it has changed meanwhile
-                return
-            _, handles, _, events, sequences = zip(*some, strict=True)
-            change = self._memory.forgetting(queue, self._rules.keys(events, key), sequences, handles)
-            if change.after.size:
+            if (key := queue.defined.settings.key) is not None:  # unless it has changed meanwhile
+                _, handles, _, events, sequences = zip(*some, strict=True)
                 with contextlib.suppress(StoreError):
-                    self._store(change, lambda _: None)
+                    yield from self._memory.forget(queue, self._rules.keys(events, key), sequences, handles)
+        done(None)
 
 
 def in_steps(blocks: Sequence[Block]) -> Iterator[tuple[Block, bool]]:

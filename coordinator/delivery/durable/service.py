@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from pubsub_cluster.alerts.decision import NO_DECISION
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.base.tenants import tenant_of, unqualified
@@ -35,9 +36,9 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     check_record_size,
 )
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
-from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_DECISION
+from pubsub_cluster.coordinator.delivery.durable.news.expiry import Expiry, RemovedTest
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
-from pubsub_cluster.coordinator.delivery.durable.news.sweep import RemovedTest, Sweeper
+from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
@@ -54,16 +55,19 @@ from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Reset, Tally
+from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
     RecordHeader,
+    StoredMember,
     StoredQueue,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
-from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
+from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter, end_storm
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
@@ -76,7 +80,8 @@ from pubsub_cluster.system.log_setup import event
 OUTSTANDING_MAX = 4_096
 OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
 AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
-DECISIONS_MAX = 3  # then a publication is stored as a storm, which other changes of the pairs cannot outdate
+DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
+WITHDRAWALS_LINE, WITHDRAWALS_S = Line("sweep", name="withdrawals"), 1.0
 BUSY_RETRY_AFTER_S = 0.02
 CHECKPOINT_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
@@ -157,7 +162,7 @@ class DurableService:
     ) -> None:
         self._store, self._on_kept, self.runner = store, on_kept, runner
         self._given_identities = identities
-        self.health = store.health
+        self.health, self.is_disk_filling = store.health, store.is_disk_filling
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.accepted_are_answered: Callable[[str | None], Condition] = lambda _: lambda: True
         self.refused: Counter[str] = Counter()
@@ -171,29 +176,24 @@ class DurableService:
         self._intake = QueueIntake(self.outbox.queues, rule_texts)
         self.cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
+        restored = store.alerts()
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
             lambda catalogue, rows: self._identities.identities(catalogue, rows),
             bounds.remembered_max,
             clock or Clock(injected=False),
+            PairTable(self._run, lambda: store.state.alerts, restored.counts),
+            Origins(restored.origins, restored.passed),
         )
-        retest = None if rules is None else Retest(rules, self.memory, self._store_change)
+        retest = None if rules is None else Retest(rules, self.memory, runner)
         self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
-        if not self.memory.restore(store.pair_entries()):
-            log.warning("what queues remember of keys is damaged: things that match are news once more")
+        self.memory.restore(restored)
         for queue in self.outbox.queues:
             if queue.definition is not None and queue.shares:
                 self.consumers.of(queue).leases.ages.note_successors()
-        self.sweeper = Sweeper(
-            self.memory,
-            runner,
-            self._store_change,
-            self.after_checkpoint,
-            self._removed,
-            lambda: not self.consumers.paused_tenants,
-        )
-        self._when_committed: dict[int, Done] = {}  # by record, if it is not a publication's
+        self.expiry = Expiry(self.memory, runner, self._removed, lambda: store.health.write_error)
+        self._earlier_storms = restored.storms
         self._storms: dict[str, Budget] = {}  # by tenant
         self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
         self._when_shown: dict[int, Done] = {}  # by the record of a storm
@@ -268,6 +268,8 @@ class DurableService:
     def start(self) -> None:
         """Start the commit thread."""
         self._store.start()
+        for nonce in self._earlier_storms:
+            self.runner.start(Line("sweep", name="chunks"), end_storm(nonce, self._run))
 
     def work(self, now_s: float) -> None:
         """Send what is ready, and write a checkpoint that has waited in vain for a record."""
@@ -318,7 +320,7 @@ class DurableService:
                 self.memory.recent.pop(queue.number, None)
             self.outbox.redefine(queue, definition)
             if not queue.filters and queue.number in self.memory.table.counts:
-                self.sweeper.request()
+                self.expiry.request(self.memory.table.counts[queue.number])
             done(None)
             self.runner.start(line_of(queue), apply_limits())
 
@@ -343,7 +345,7 @@ class DurableService:
             self.memory.figures.pop(queue.number, None)
             self.memory.recent.pop(queue.number, None)
             if queue.number in self.memory.table.counts:
-                self.sweeper.request()
+                self.expiry.request(self.memory.table.counts[queue.number])
             if identity is not None:
                 self.sender.end(queue, identity, "forgotten")
             self.runner.start(line_of(queue), free(self.consumers.remove(queue)))
@@ -404,14 +406,34 @@ class DurableService:
         if (small := (yield from self._build_small(matched))) is None:
             yield from self.keep_storm(matched)
             return 0
-        routed, plan = small
+        return self._store_small(matched, *small)
+
+    def keep_group(self, matched: Matched) -> Steps[int | None]:
+        """Do `keep` for several publications, which share one decision and one record.
+
+        If this returns None or raises, nothing has changed, and each must be kept by itself.
+        """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        # While writes fail, a publication that needs none must still succeed.
+        if self.health.write_error or any([self.outbox.queues_with(*one[:3]) for one in matched.members]):
+            return None
+        if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
+            return None
+        return self._store_small(matched, *small)
+
+    def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
         if self._failure is not None and (plan is not None or routed.blocks):
             # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
             raise copy.copy(self._failure)
-        if not routed.blocks and (plan is None or plan.decision is NO_DECISION):
+        if not routed.blocks and (
+            plan is None or (plan.decision is NO_DECISION and not self.memory.needs_record(plan))
+        ):
             if plan is not None:
-                self.memory.origins.pass_over(plan.origin)
+                self.memory.origins.pass_over(plan.origins + plan.passed)
             return 0
+        if matched.members and not routed.members:
+            routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
         number = self.store_routed(*matched[:3], routed, plan)
         for share in routed.left_out:
             self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
@@ -422,18 +444,20 @@ class DurableService:
         memory, intake = self.memory, self._intake
         if intake.is_storm(matched):
             return None
-        origin, plan = memory.unseen_origin(matched), None
+        origins, plan = memory.unseen_origins(matched), None
+        if origins is not None and len(origins) < len(matched.members):
+            return None
         for _ in range(DECISIONS_MAX):
-            revision = memory.table.revision  # it may change while this waits for a worker or reads texts
-            if origin is not None:
-                if (plan := (yield from memory.plan(matched, origin, intake))) is None:
+            failure_count = memory.table.failure_count
+            if origins:
+                if (plan := (yield from memory.plan(matched, origins, intake))) is None:
                     return None
-                if memory.table.revision != revision:
+                if memory.table.failure_count != failure_count:
                     continue
             routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
             if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
                 return None
-            if plan is None or memory.table.revision == revision:
+            if plan is None or memory.table.failure_count == failure_count:
                 return routed, plan
         return None
 
@@ -449,38 +473,47 @@ class DurableService:
         size_bytes = sum(sizes)
         check_record_size(size_bytes)
         self._check_write_queue(size_bytes)
-        header = RecordHeader(0, publisher, batch_id, fingerprint, routed.shares, ends, sizes, time.time())
+        header = RecordHeader(
+            0,
+            publisher,
+            batch_id,
+            fingerprint,
+            routed.shares,
+            ends,
+            sizes,
+            time.time(),
+            members=routed.members,
+        )
         header, now_s = self.outbox.without_known(header), time.monotonic()
         change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
         if not (header.shares or (plan and self.memory.needs_record(plan))):
             if plan is not None and change is not None:
                 self.memory.count(change)
-                self.memory.origins.pass_over(plan.origin)
+                self.memory.origins.pass_over(plan.origins + plan.passed)
             return 0
         if self.outbox.queues.named_count:
-            withdrawals = change.entry.withdrawals if change else ()
+            withdrawals = change.update.withdrawals if change else ()
             withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
-            self._check_room([(one.queue, one.count) for one in header.shares], size_bytes, withdrawn)
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
+        if change is not None:
+            change.update.nonce = nonce
         number = self._write(header, chunks, change, now_s)
         for chunk, block in enumerate(routed.blocks):
             self.cache.put((number, chunk), block, sizes[chunk])
         return number
 
     def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
+        self._store.check_room()
         header = self.outbox.stage(header, now_s)
         if change is not None:
-            self.memory.origins.complete(change.entry)
-        try:
-            self._store.put(StoredRecord(header, chunks, change and change.entry))
-        except StoreError:
-            self.outbox.failed(header.number)
-            raise
+            self.memory.stage(header.number, change)
+        self._store.put(StoredRecord(header, chunks, change and change.update))
         size_bytes = sum(header.chunk_sizes)
         if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
             self._checkpoint_jointly(self._turn_s)  # at once, before the thread can take the record alone
         if change is not None:
-            self.memory.stage(header.number, change)
-            size_bytes += sum(map(len, change.entry.columns))
+            size_bytes += change.update.size_bytes
         self._outstanding[header.number] = size_bytes
         self._outstanding_bytes += size_bytes
         return header.number
@@ -490,12 +523,6 @@ class DurableService:
         if is_due and not (self._is_checkpointing or self._after_checkpoint):
             self._checkpoint()
             self._joint_at_s = now_s
-
-    def _store_change(self, change: Change, done: Done) -> None:
-        """Write a sweep's change as an empty record, so that it fails if an earlier publication does."""
-        chunk = outbox_format.encode(_NO_ROWS)
-        header = RecordHeader(0, "", "", None, [], [0], [len(chunk)], time.time())
-        self._when_committed[self._write(header, [chunk], change, time.monotonic())] = done
 
     def _check_write_queue(self, size_bytes: int) -> None:
         if len(self._outstanding) >= OUTSTANDING_MAX or (
@@ -510,12 +537,21 @@ class DurableService:
             )
 
     def _check_room(
-        self, counts: Iterable[tuple[int, int]], size_bytes: int, withdrawn: Mapping[int, int]
+        self,
+        counts: Iterable[tuple[int, int]],
+        size_bytes: int,
+        withdrawn: Mapping[int, int],
+        is_group: bool = False,
     ) -> None:
         outbox = self.outbox
         for number, added in counts:
             if (queue := outbox.queues[number]).refuses:
                 count = added - withdrawn.get(number, 0)
+                if is_group:  # its members are tried alone, and only their refusals count
+                    if queue.held_count + added > queue.defined.settings.backlog_max:
+                        raise BusyError("the group does not fit")  # an empty queue takes any one batch
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, added, size_bytes)
+                    continue
                 try:
                     outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
                 except BusyError:
@@ -546,6 +582,7 @@ class DurableService:
             yield from self._discard(writer)
             raise
         self._end_storm(tenant)
+        yield from self._discard(writer)
 
     def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
         outbox, news = self.outbox, StormNews(matched, self._intake, self.memory, budget)
@@ -566,41 +603,31 @@ class DurableService:
         )
         header, now_s = outbox.without_known(header), time.monotonic()
         yield from news.complete(header.shares, record.news_offsets)
-        if is_stored := bool(header.shares or news.entries):
+        if is_stored := bool(header.shares or news.updates):
             counts = [(one.queue, one.count) for one in header.shares]
             self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
             self._check_room(counts, writer.size_bytes, news.withdrawn)
             del self._refused_storms[tenant]
-            if news.entries:
+            if news.updates:
                 self.consumers.paused_tenants.add(tenant)
-                self.memory.log_weight += news.log_weight
-                yield from writer.add_pairs(news.entries)
+                yield from writer.add_pairs(news.updates, self.memory.table.written_ahead)
             yield from self._commit_storm(
-                StoredRecord(header, [writer.first], news.last_entry(writer.nonce)), now_s
+                StoredRecord(header, [writer.first], news.last_update(writer.nonce)), now_s
             )
-        else:
-            yield from self._discard(writer)
-        yield from news.apply(is_stored)
+            writer.committed()
+        yield from news.apply(writer.nonce if is_stored else None)
         outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
         for share in record.left_out:
             outbox.not_stored(outbox.queues[share.queue], share.count)
 
     def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
-        number, errors = self.outbox.stage(record.header, now_s).number, list[StoreError | None]()
-        if (entry := record.pairs) is not None:
-            self.memory.origins.complete(entry)
-            self.memory.note(entry, 0)
-        try:
-            self._store.put(record)
-            self._outstanding[number], self._when_shown[number] = 0, errors.append
-        except StoreError as error:
-            self.outbox.failed(number)
-            errors.append(error)
-        yield lambda: errors
-        if (failure := errors.pop()) is not None:
-            if entry is not None:
-                self.memory.origins.take_back(entry)
-            raise failure
+        self._store.check_room()
+        number = self.outbox.stage(record.header, now_s).number
+        if record.pairs is not None:
+            self.memory.stage(number, Change(record.pairs))
+        self._store.put(record)
+        self._outstanding[number] = 0
+        yield from awaited(partial(self._when_shown.__setitem__, number))
 
     def _discard(self, writer: StormWriter) -> Steps[None]:
         if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
@@ -632,13 +659,22 @@ class DurableService:
                     self._on_read(job, done)
                 case ThinChunks():
                     self._on_thinned(done)
+                case Tally() as tally:
+                    self.memory.table.count(tally)
+                    self._store.alerts_damaged(tally.damaged_count)
                 case Shrink():
                     self._shrinking = False
                 case job:
                     self._when_done.pop(id(job))(done.error)
 
-    def damage_found(self, count: int, numbers: Sequence[int]) -> None:
-        """Take the result of a check: `count` damaged or missing rows, with these records among them."""
+    def damage_found(self, count: int, numbers: Sequence[int], malformed: int | None = None) -> None:
+        """Take the result of a check: `count` damaged or missing rows, with these records among them.
+
+        `malformed` is the `Totals.reset_count` of alert state that must be set aside.
+        """
+        if malformed is not None:
+            with contextlib.suppress(StoreError):
+                self._submit(Reset(malformed), lambda _: None)
         health = self._store.health
         health.damaged_records += sum(self.outbox.lost(number) > 0 for number in numbers)
         health.damaged_records = max(health.damaged_records, count)  # a later check finds the same again
@@ -649,6 +685,7 @@ class DurableService:
             now_s = time.monotonic()
             if number in self._when_shown:
                 grown = self.outbox.show(number)
+                self.memory.committed(number)
             else:
                 grown = self.outbox.committed(number, lambda: self.memory.committed(number))
             for queue, count in grown:
@@ -665,12 +702,12 @@ class DurableService:
                     self.on_backlog(queue)
         else:
             self._failure = error if self._outstanding else None
-            self.memory.failed(number)
+            self.memory.failed()
             self.outbox.failed(number)
             self.cache.forget(number)
             if not self._outstanding:
                 self._store.resume()
-        if (done := self._when_committed.pop(number, None) or self._when_shown.pop(number, None)) is not None:
+        if (done := self._when_shown.pop(number, None)) is not None:
             done(error)
         else:
             self._on_kept(number, error)
@@ -703,7 +740,9 @@ class DurableService:
             may_wait = 0 < self._checkpoint_wait_s(now_s) < math.inf and not self._after_checkpoint
             if not (self._is_checkpointing or may_wait):
                 self._checkpoint()
-            self.sweeper.tick(now_s)
+            self.expiry.tick(now_s)
+            if self.memory.withdrawn_nonces and WITHDRAWALS_LINE not in self.runner:
+                self.runner.start(WITHDRAWALS_LINE, self._drop_withdrawals())
         if now_s - self._unblocked_at_s >= UNBLOCK_S:
             self._unblocked_at_s = now_s
             self.sender.try_again()
@@ -715,6 +754,14 @@ class DurableService:
         if self.outbox.overflowing and now_s >= self._log_due_s:
             self._log_due_s = now_s + LOG_S
             self._log_overflow()
+
+    def _drop_withdrawals(self) -> Steps[None]:
+        nonces = list(self.memory.withdrawn_nonces)
+        with contextlib.suppress(StoreError):  # the next task tries again
+            yield from awaited(self.after_checkpoint)
+            yield from self._run(DropWithdrawals(nonces))
+            del self.memory.withdrawn_nonces[: len(nonces)]
+        yield WITHDRAWALS_S
 
     def _log_overflow(self) -> None:
         """Name the full queues; `Incidents` logs the counts."""

@@ -54,6 +54,15 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True)
     held_s: bytes | None = None
 
 
+class StoredMember(NamedTuple):
+    """One of several publications in a record, with the queue and digest of each share that it would have."""
+
+    publisher: str
+    batch_id: str
+    fingerprint: int | None
+    digests: list[tuple[int, int]]
+
+
 class RecordHeader(NamedTuple):
     """What a start needs to know of a stored record.
 
@@ -67,6 +76,8 @@ class RecordHeader(NamedTuple):
         Seconds since the epoch.
     body_crc : int
         Of the first chunk, which is in the same row.
+    members : sequence of StoredMember
+        All its publications, if there are several.
     """
 
     number: int
@@ -78,6 +89,11 @@ class RecordHeader(NamedTuple):
     chunk_sizes: list[int]
     stored_at: float = 0.0
     body_crc: int = 0
+    members: Sequence[StoredMember] = ()
+
+    def publications(self) -> Sequence[StoredMember]:
+        """Return the members, or the one publication as such."""
+        return self.members or [StoredMember(*self[1:4], [(one.queue, one.digest) for one in self.shares])]
 
 
 class Progress(NamedTuple):

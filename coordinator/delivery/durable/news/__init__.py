@@ -1,4 +1,4 @@
-"""Decides which matches are news for queues that have a ``key`` or a ``cooldown_s``.
+"""Connects queues that have a ``key`` or a ``cooldown_s`` to the decision and to the stored state.
 
-Start at `memory`. `decision` has the rules, `pairs` the state, and `pair_log` its storage.
+Start at `memory`. The rules are in `pubsub_cluster.alerts`, and the storage is in `state`.
 """

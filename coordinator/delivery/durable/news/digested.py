@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.decision import NO_OFFER, Decision
+from pubsub_cluster.alerts.pairs import Mask, Pairs
 from pubsub_cluster.base.arrays import F8, I4, I8
-from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_OFFER, Decision
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Withdrawal
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
 from pubsub_cluster.coordinator.delivery.durable.queues import Queues
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 
 

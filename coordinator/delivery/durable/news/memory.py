@@ -6,51 +6,43 @@ record is staged, the plan is applied, so that the next publication sees it. A f
 
 from __future__ import annotations
 
-import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.decision import NO_DECISION, Decision
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.pairs import NO_KEY, NO_PAIRS, Mask, Pairs, counts_by_queue, joined
+from pubsub_cluster.alerts.policies import Now
+from pubsub_cluster.alerts.timeline import Offers, needed_keys
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
+from pubsub_cluster.base.grouping import distinct, is_among, lengths_of, mixed
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, NO_ROW, Gaps
-from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, mixed
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake, QueueMatches
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
-from pubsub_cluster.coordinator.delivery.durable.news.decision import (
-    NO_DECISION,
-    NO_KEY,
-    Decision,
-    Offers,
-    decide,
-)
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origin_of
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, Withdrawal, encode_columns
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
-    Found,
-    Mask,
-    Pairs,
-    PairTable,
-    counts_by_queue,
-    joined,
-)
-from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, Now, Policies
+from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
+from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origins_of
+from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update, Withdrawal
+from pubsub_cluster.coordinator.delivery.durable.state.reading import Restored
+from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.registry.clock import AHEAD_US_MAX, Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
-ENTRY_WEIGHT = 16  # replaying an entry costs about as much as this many pairs
-REPLAYED_PAIRS = 1 << 18  # at a time
 AT_ONCE_PAIRS_MAX = 1 << 15  # a publication with more events, or whose keys have more, is a storm
 AT_ONCE_GAPS_MAX = 1 << 13  # and so is one that must look up the subscriptions of more
+AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a page of the index
 RECENT_OFFERS = 1_000
+WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
 FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered")
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
@@ -58,24 +50,25 @@ RuleIdentities = Callable[[CatalogueReader, I4], U8]
 
 
 class NewsPlan(NamedTuple):
-    """A decision about a publication, and the matches that it lets through."""
+    """A decision about a publication, and the matches that it lets through. See `Update` for the origins."""
 
     news: News | None
     decision: Decision
-    origin: int
+    known: Pairs
+    changed_keys: U8
+    origins: list[int]
+    passed: list[int]
     offered: U4
     without_key: U4
 
 
 class Change(NamedTuple):
-    """A change of the pairs, with its entry in the log and what is needed to apply it or take it back."""
+    """An update, its figures, and by queue the pairs that it writes and those of them that are new."""
 
-    entry: Entry
-    found: Found
-    is_replaced: Mask
-    before: Pairs
-    after: Pairs
+    update: Update
     figures: Sequence[tuple[str, U4]] = ()
+    written: Sequence[tuple[int, int]] = ()
+    added: Sequence[tuple[int, int]] = ()
 
 
 class Memory:
@@ -89,8 +82,8 @@ class Memory:
         The same by tenant, including deleted queues.
     recent : dict of int to Counter of str
         A keyed queue's latest matches: about `RECENT_OFFERS` ``offered``, and those ``without_key``.
-    log_weight : float
-        The work of replaying the log, in pairs.
+    withdrawn_nonces : list of int
+        Of the publications whose withdrawals are carried out, but still stored.
     """
 
     def __init__(
@@ -100,48 +93,44 @@ class Memory:
         identities: RuleIdentities,
         size_max: int,
         clock: Clock,
+        table: PairTable,
+        origins: Origins,
     ) -> None:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max, self._clock = size_max, clock
-        self.table = PairTable()
+        self.table, self.origins = table, origins
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
-        self.log_weight = 0.0
-        self.origins = Origins()
-        self._staged: dict[int, Change] = {}  # by record
-        self._policies, self._revision = Policies(()), -1
+        self.withdrawn_nonces: list[int] = []
+        self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
+        self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their pairs
+        self._policies, self._revision = QueuePolicies((), 0), -1
 
     @property
-    def policies(self) -> Policies:
+    def policies(self) -> QueuePolicies:
         """The present settings of the open queues."""
         if self._revision != self._queues.filter_revision:
             queues = list(self._queues.filtering())
-            self._policies = Policies(queue for queue in queues if queue.is_open)
+            self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals().secret)
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
 
-    def restore(self, entries: Iterable[Entry | None]) -> bool:
-        """Replay the log; return whether it was intact.
+    @property
+    def is_filling(self) -> bool:
+        """Whether the pairs are near their limit."""
+        return self.table.size > WARNING_SHARE * self._size_max
 
-        A lost entry may have ended a match, so all that precedes it is dropped: the queues then repeat
-        notifications, but miss none.
-        """
-        is_intact, waiting, waiting_count = True, list[Pairs](), 0
-        for entry in entries:
-            if entry is None:
-                self.table, is_intact, waiting, self.log_weight = PairTable(), False, [], math.inf
-                continue
-            waiting.append(pairs := entry.pairs())
-            waiting_count += pairs.size + ENTRY_WEIGHT
-            if waiting_count >= REPLAYED_PAIRS:
-                self.table.put(joined(waiting))
-                waiting, waiting_count = [], 0
-            self.note(entry, pairs.size)
-            for withdrawal in entry.withdrawals:  # the checkpoint after it may be missing
+    def has_orphans(self) -> bool:
+        """Return whether there are pairs of a queue that is deleted, or no longer remembers."""
+        return bool(self.table.counts.keys() - {queue.number for queue in self._queues.filtering()})
+
+    def restore(self, restored: Restored) -> None:
+        """Repeat the withdrawals that the last checkpoint may lack."""
+        for nonce, withdrawals in restored.withdrawals:
+            self.withdrawn_nonces.append(nonce)
+            for withdrawal in withdrawals or ():
                 self._withdraw(withdrawal)
-        self.table.put(joined(waiting))
-        return is_intact
 
     # ---- publications --------------------------------------------------------------------------
 
@@ -153,67 +142,81 @@ class Memory:
         now_us = self._clock.certain_us()
         return Now(min(matched_at, now_us), INT64_MAX if self._clock.is_injected else now_us + AHEAD_US_MAX)
 
-    def unseen_origin(self, matched: Matched) -> int | None:
-        """Return a publication's origin; None if no queue takes only news, or it has counted already."""
+    def unseen_origins(self, matched: Matched) -> list[int] | None:
+        """Return the origins that have not counted yet; None if no queue takes only news."""
         tenant = tenant_of(matched.publisher)
         if not self._queues.filtering_count(tenant) or tenant not in self.policies.sources:
             return None
-        return None if self.origins.is_resent(origin := origin_of(matched)) else origin
+        return [one for one in origins_of(matched) if not self.origins.is_resent(one)]
 
-    def plan(self, matched: Matched, origin: int, intake: QueueIntake) -> Steps[NewsPlan | None]:
-        """Decide which matches are news; None if that is too much for one step.
+    def judge(self, matched: Matched, intake: QueueIntake) -> Judge:
+        """Return what decides about a publication, at the present time."""
+        return Judge(matched, intake, self.policies, self.now(matched.matched_at), self.is_waiting)
 
-        It may wait for a worker, and the plan is valid only if the table has not changed meanwhile.
+    def plan(self, matched: Matched, origins: list[int], intake: QueueIntake) -> Steps[NewsPlan | None]:
+        """Decide which matches are news; None if that is too much for one step, or not for a group.
+
+        It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
         """
-        policies, tenant = self.policies, tenant_of(matched.publisher)
-        offered = intake.offered(matched, matched.matches.rows)
+        policies, tenant, matches = self.policies, tenant_of(matched.publisher), matched.matches
+        offered, count = intake.offered(matched, matches.rows), len(matches.offsets) - 1
         if not (len(offered.match) or self.table.size or self._staged):
-            return NewsPlan(None, NO_DECISION, origin, offered.queue, offered.queue)
-        slots, matches = policies.slots(offered.queue), matched.matches
+            return NewsPlan(
+                None, NO_DECISION, NO_PAIRS, NO_PAIRS.key, [], origins, offered.queue, offered.queue
+            )
+        if count > AT_ONCE_PAIRS_MAX:
+            return None
+        slots = policies.slots(offered.queue)
         if not (is_open := slots < len(policies)).all():
             offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
-        event_count = len(matches.offsets) - 1
-        if event_count > AT_ONCE_PAIRS_MAX:
+        keys = yield from self._keys(matched, policies, slots, count)
+        if matched.members and self._may_replace_each_other(tenant, keys):
             return None
-        keys = yield from self._keys(matched, tenant, slots, event_count)
-        event = np.arange(event_count).repeat(lengths_of(matches.offsets))[offered.match]
-        event += policies.source[slots] * event_count
-        rules = self.identities(matched.catalogue, rows := matches.rows[offered.match])
-        offers, number = Offers(event, rules, offered.queue, slots), policies.tenant_numbers[tenant]
-        find = partial(self.table.find_few, count_max=AT_ONCE_PAIRS_MAX)
-
-        def find_ends(gaps: Gaps) -> Steps[tuple[I8, I4] | None]:
-            gaps = gaps._replace(events=gaps.events % event_count) if len(keys) > event_count else gaps
-            return ends_of(gaps, matched, intake, policies, AT_ONCE_GAPS_MAX)
-
-        decision = yield from decide(
-            find, policies, number, keys, offers, self.now(matched.matched_at), self.is_waiting, find_ends
+        event, rows = (
+            np.arange(count).repeat(lengths_of(matches.offsets))[offered.match],
+            matches.rows[offered.match],
         )
-        if decision is None:
+        key_idx = event + policies.source[slots] * count if len(keys) > count else event
+        offers = Offers(key_idx, self.identities(matched.catalogue, rows), offered.queue, slots)
+        if (known := (yield from self.table.find(needed_keys(keys, offers), AT_ONCE_PAIRS_MAX))) is None:
+            return None
+        judge = self.judge(matched, intake)._replace(policies=policies)  # other tenants may move the slots
+        events = np.arange(len(keys)) % max(count, 1)
+        if (found := (yield from judge.decide(known, keys, events, offers, AT_ONCE_GAPS_MAX))) is None:
+            return None
+        decision, cleared = found
+        if len(changed_keys := distinct(decision.after.key)) > AT_ONCE_KEYS_MAX:
             return None
         told = decision.is_news.nonzero()[0]
         news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
-        if (cleared := decision.cleared) is not None:
-            own: list[np.ndarray] = [news.event, news.row, news.queue, news.is_cleared]
-            added: list[np.ndarray] = [*cleared, np.ones(len(cleared.row), np.bool_)]
-            news = News._make(map(np.append, own, added))
-        if len(keys) > event_count:
-            news = news._replace(event=news.event % event_count)
-        return NewsPlan(news, decision, origin, offered.queue, offered.queue[keys[event] == NO_KEY])
+        if cleared is not None:
+            news = News._make(map(np.concatenate, zip(news, cleared, strict=True)))
+        has_effect = np.zeros(len(origins), np.bool_)
+        if matched.members:
+            has_effect[matched.members_of(np.append(news.event, events[is_among(keys, changed_keys)]))] = True
+        else:
+            has_effect[0] = len(news.event) or len(changed_keys)
+        stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
+        without_key = offered.queue[keys[key_idx] == NO_KEY]
+        return NewsPlan(news, decision, known, changed_keys, stored, passed, offered.queue, without_key)
 
-    def _keys(self, matched: Matched, tenant: str, offered_slots: I8, event_count: int) -> Steps[U8]:
+    def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
+        """Within one decision a replacement leaves no trace, so a digest's figures would depend on timing."""
+        if np.count_nonzero(distinct(keys)) == np.count_nonzero(keys):
+            return False
+        return any(queue.is_keyed_digest for queue in self._queues.of_tenant(tenant))
+
+    def _keys(self, matched: Matched, policies: QueuePolicies, offered_slots: I8, count: int) -> Steps[U8]:
         """Return the events' keys for each of a tenant's sources in turn. Reading one decodes the batch."""
-        policies, keys_of = self.policies, matched.keys_of
-        sources, needed = policies.sources[tenant], {0}
+        sources, needed = policies.sources[tenant_of(matched.publisher)], {0}
         if len(sources) > 1:  # one without matches or pairs has nothing to decide
-            slots = np.append(offered_slots, policies.slots(np.fromiter(self.table.counts, np.uint32)))
-            needed = set(
-                policies.source[slots[policies.tenant[slots] == policies.tenant_numbers[tenant]]].tolist()
-            )
-        keys = np.zeros((len(sources), event_count), np.uint64)
+            used = self.table.counts.keys() | self._staged_counts.keys()
+            needed = set(policies.source[offered_slots].tolist())
+            needed.update(at for at, source in enumerate(sources) if not used.isdisjoint(source.queues))
+        keys = np.zeros((len(sources), count), np.uint64)
         for at in needed:
             if (key := sources[at].key) is not None:
-                keys[at] = salted((yield from keys_of(key)), sources[at])
+                keys[at] = sources[at].salted((yield from matched.keys_of(key)))
         return keys.ravel()
 
     def change_of(self, plan: NewsPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
@@ -230,11 +233,13 @@ class Memory:
             successors.finish()
         is_kept = self.within_limit(decision, {})
         figures = self.figures_of(decision, plan.offered, plan.without_key, is_kept)
-        before = decision.before
-        if not is_kept.all():
-            before, after = before.take(is_kept), after.take(is_kept)
-        entry = Entry(encode_columns(after), [plan.origin], withdrawals)
-        return Change(entry, decision.found, decision.is_replaced, before, after, figures)
+        after = after if is_kept.all() else after.take(is_kept)
+        if (known := plan.known).size:  # the whole state of a key is written
+            is_unchanged = is_among(known.key, plan.changed_keys)
+            is_unchanged[decision.replaced] = False
+            after = joined([known.take(is_unchanged), after])
+        update = Update(plan.changed_keys.tolist(), pack(after), withdrawals, 0, plan.origins, plan.passed)
+        return Change(update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept))
 
     def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
         """Return what links the digested pairs to these shares."""
@@ -258,17 +263,28 @@ class Memory:
         return bool(plan.decision.after.size or self._staged)
 
     def stage(self, record: int, change: Change) -> None:
-        """Apply a change that is being written with a record."""
-        self.table.replace(change.found, change.is_replaced, change.after)
-        self._staged[record] = change._replace(found=Found(change.before, []))  # do not pin merged runs
-        self.note(change.entry, change.after.size)
+        """Apply a change that is about to be written with a record."""
+        self.table.stage(change.update)
+        self._staged[record] = change, self.origins.stage(change.update)
+        self._count_staged(change, 1)
+
+    def _count_staged(self, change: Change, sign: int) -> None:
+        for sums, counts in ((self._staged_counts, change.written), (self._staged_added, change.added)):
+            for number, count in counts:
+                if total := sums.pop(number, 0) + sign * count:
+                    sums[number] = total
 
     def committed(self, record: int) -> None:
         """Withdraw what a durable change takes out of digests."""
-        if (change := self._staged.pop(record, None)) is None:
+        if record not in self._staged:
             return
+        change, _ = self._staged.pop(record)
+        self.table.committed(change.update)
+        self._count_staged(change, -1)
         self.count(change)
-        self.withdraw(change.entry.withdrawals)
+        if change.update.withdrawals:
+            self.withdraw(change.update.withdrawals)
+            self.withdrawn_nonces.append(change.update.nonce)
 
     def withdraw(self, withdrawals: Iterable[Withdrawal]) -> None:
         """Take notifications out of digests."""
@@ -278,12 +294,14 @@ class Memory:
             elif one.is_update and (queue := self._queues.get(one.queue)) is not None:
                 self._leases_of(queue).withdraw(one.successor)  # its digest has been leased meanwhile
 
-    def failed(self, record: int) -> None:
-        """Take back the changes of a record and of all later ones."""
-        while self._staged and next(reversed(self._staged)) >= record:
-            _, change = self._staged.popitem()
-            self.table.put(change.before)
-            self.origins.take_back(change.entry)
+    def failed(self) -> None:
+        """Take back all staged changes, because the oldest record that is being written has failed."""
+        if self._staged:
+            self.table.failed()
+        while self._staged:
+            _, (change, take_back) = self._staged.popitem()
+            take_back()
+            self._count_staged(change, -1)
 
     def count(self, change: Change) -> None:
         """Add a change's figures."""
@@ -313,12 +331,6 @@ class Memory:
         recent = self.recent.get(queue.number)
         return recent is not None and 2 * recent["without_key"] > recent["offered"]
 
-    def note(self, entry: Entry, pair_count: int) -> None:
-        """Take an entry of the log that was read at the start, or is being written."""
-        self.log_weight += ENTRY_WEIGHT + pair_count + len(entry.withdrawals)
-        self.log_weight += 0 if entry.ends_rewrite else len(entry.passed)
-        self.origins.note(entry)
-
     def within_limit(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         """Return which of the changed pairs may be stored. Those that are known already always may.
 
@@ -326,12 +338,13 @@ class Memory:
         """
         table, queues = self.table, decision.after.queue
         is_kept = np.ones(len(queues), np.bool_)
-        size = table.size + sum(added.values())
+        size = table.size + self._staged_added.total() + sum(added.values())
         if size + len(queues) <= OPEN_SHARE * self._size_max:
             return is_kept
         is_new = decision.before.is_blank() & ~decision.after.is_blank()
         for number, count in counts_by_queue(queues[is_new]):
-            own_room = self._size_max // len(self.policies) - table.counts[number] - added.get(number, 0)
+            held = table.counts[number] + self._staged_added[number] + added.get(number, 0)
+            own_room = self._size_max // len(self.policies) - held
             room = min(self._size_max - size, max(int(OPEN_SHARE * self._size_max) - size, own_room), count)
             is_kept[np.flatnonzero(is_new & (queues == number))[max(room, 0) :]] = False
             size += max(room, 0)
@@ -339,18 +352,26 @@ class Memory:
 
     # ---- digests -------------------------------------------------------------------------------
 
-    def forgetting(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Change:
-        """Return the change that forgets the pairs of some notifications, each with one subscription."""
-        policies = self.policies
-        slot = policies.slots(np.array([queue.number], np.uint32))[0]
-        source = policies.sources[queue.tenant][policies.source[slot]]
-        found = self.table.find(np.unique(salted(keys, source)))
-        wanted = {(queue.number, one, handle % 2**32) for one, handle in zip(sequences, handles, strict=True)}
-        columns = found.pairs.queue, found.pairs.sequence, found.pairs.rule >> np.uint64(32)
-        known = zip(*(column.tolist() for column in columns), strict=True)
-        is_replaced = np.fromiter(map(wanted.__contains__, known), np.bool_)
-        before = found.pairs.take(is_replaced)
-        return Change(Entry(encode_columns(before.blanked())), found, is_replaced, before, before.blanked())
+    def forget(self, queue: Queue, keys: U8, sequences: Sequence[int], handles: Sequence[int]) -> Steps[None]:
+        """Delete the pairs of some notifications, each with one subscription; raises `StoreError`.
+
+        It must run in the tenant's delivery line.
+        """
+        last = next(reversed(self._staged), 0)
+        yield lambda: last not in self._staged
+        wanted = distinct(
+            mixed(np.array(sequences, np.uint64)) + np.array(handles, np.uint64).astype(np.uint32)
+        )
+
+        def is_needed(pairs: Pairs) -> Mask:
+            is_wanted = is_among(mixed(pairs.sequence.view(np.uint64)) + pairs.handles(), wanted)
+            found: Mask = ~is_wanted | (pairs.queue != queue.number)
+            return found
+
+        for source in self.policies.sources.get(queue.tenant, ()):
+            if queue.number in source.queues:
+                trim = partial(self.table.trim, is_needed=is_needed)
+                yield from self.table.visit(distinct(source.salted(keys)), trim)
 
     def is_waiting(self, queues: U4, sequences: I8) -> Mask:
         """Return which notifications can still be withdrawn."""
@@ -369,24 +390,7 @@ class Memory:
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
 
 
-def ends_of(
-    gaps: Gaps, matched: Matched, intake: QueueIntake, policies: Policies, count_max: float = math.inf
-) -> Steps[tuple[I8, I4] | None]:
-    """A `FindEnds` for gaps whose events are numbered as in the publication; None beyond `count_max`."""
-    endings, notifies = matched.endings, policies.notifies_cleared[policies.slots(gaps.queue)]
-    if endings is None or not (endings.conditions.exist or notifies.any()):
-        return gaps.start, np.full(len(gaps.start), NO_ROW, np.int32)
-    if len(gaps.start) > count_max:
-        return None
-    ends, rows = yield from endings.find(gaps)
-    active, is_idle = (rows != NO_ROW).nonzero()[0], np.ones(len(rows), np.bool_)
-    is_idle[active] = ~intake.takes(matched, gaps.queue[active], rows[active])
-    # That a paused rule has no match says nothing about the thing, so its owner must not hear "cleared".
-    ends[is_idle] = np.where(notifies, NEVER, gaps.start)[is_idle]
-    rows[~notifies] = NO_ROW
-    return ends, rows
-
-
-def salted(keys: U8, source: KeySource) -> U8:
-    """Return `Pairs.key` for the hashes of events' keys."""
-    return np.where(keys == NO_KEY, keys, mixed(keys ^ np.uint64(source.salt)))
+def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:
+    """Return the number of new pairs by queue, given the result of `Memory.within_limit`."""
+    after = decision.after
+    return counts_by_queue(after.queue[is_kept & decision.before.is_blank() & ~after.is_blank()])

@@ -8,57 +8,55 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
 import msgspec
 
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
+from pubsub_cluster.coordinator.delivery.durable.state.schema import ORIGINS_KEPT
 
-ORIGINS_KEPT = 50_000
 
-
-def origin_of(matched: Matched) -> int:
-    """Return a hash of a publication's publisher, batch id and content."""
-    return int.from_bytes(hashlib.blake2b(msgspec.msgpack.encode(matched[:3]), digest_size=8).digest())
+def origins_of(matched: Matched) -> list[int]:
+    """Return a hash of each publication's publisher, batch id and content."""
+    return [
+        int.from_bytes(hashlib.blake2b(msgspec.msgpack.encode(one[:3]), digest_size=8).digest())
+        for one in matched.publications()
+    ]
 
 
 class Origins:
-    """The latest origins in the log, and those that wait for its next entry."""
+    """The latest origins of publications that changed pairs, and of those that `passed` without."""
 
-    def __init__(self) -> None:
+    def __init__(self, stored: Iterable[int], passed: Iterable[int]) -> None:
         # The oldest first. Apart, so that neither kind pushes out the other.
-        self._stored: dict[int, None] = {}
-        self._passed: dict[int, None] = {}
-        self._unlogged: deque[int] = deque(maxlen=ORIGINS_KEPT)
+        self._stored, self._passed = dict.fromkeys(stored), dict.fromkeys(passed)
+        self._unwritten: deque[int] = deque(maxlen=ORIGINS_KEPT)
 
     def is_resent(self, origin: int) -> bool:
         """Return whether a publication has counted already."""
         return origin in self._stored or origin in self._passed
 
-    def pass_over(self, origin: int) -> None:
-        """Note a publication that has succeeded without an entry."""
-        self._unlogged.append(origin)
-        self._passed = _extended(self._passed, [origin])
+    def pass_over(self, origins: Sequence[int]) -> None:
+        """Note publications that have succeeded without an update."""
+        self._unwritten += origins
+        self._passed = _extended(self._passed, origins)
 
-    def complete(self, entry: Entry) -> None:
-        """Add the origins that an entry must carry: all of them if it ends a rewrite."""
-        entry.passed = list(self._unlogged)
-        if entry.ends_rewrite:
-            entry.origins, entry.passed = list(self._stored), list(self._passed)
+    def stage(self, update: Update) -> Callable[[], None]:
+        """Take an update that is to be written, and add the unwritten origins; return what undoes this."""
+        own, earlier = update.passed, list(self._unwritten)
+        self._stored, self._passed = _extended(self._stored, update.origins), _extended(self._passed, own)
+        update.passed = [*earlier, *own]
+        self._unwritten.clear()
 
-    def note(self, entry: Entry) -> None:
-        """Take an entry that was read at the start, or is being written."""
-        self._stored = _extended(self._stored, entry.origins)
-        self._passed = _extended(self._passed, entry.passed)
-        self._unlogged.clear()
+        def take_back() -> None:
+            for origin in (*update.origins, *own):
+                self._stored.pop(origin, None)
+                self._passed.pop(origin, None)
+            self._unwritten = deque([*earlier, *self._unwritten], ORIGINS_KEPT)
 
-    def take_back(self, entry: Entry) -> None:
-        """Undo `note` for an entry whose write has failed."""
-        for origin in () if entry.ends_rewrite else entry.origins:
-            self._stored.pop(origin, None)
-        self._unlogged = deque([*entry.passed, *self._unlogged], ORIGINS_KEPT)
+        return take_back
 
 
 def _extended(known: dict[int, None], origins: Iterable[int]) -> dict[int, None]:

@@ -1,115 +1,58 @@
-"""The settings of the queues that have a key or a cooldown, as arrays."""
+"""The policies of all tenants' queues, and the keys that they use."""
 
 from __future__ import annotations
 
 import hashlib
-import math
 from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
 import numpy as np
 
-from pubsub_cluster.base.arrays import I8, U4
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import Mask, Pairs
+from pubsub_cluster.alerts.pairs import NO_KEY
+from pubsub_cluster.alerts.policies import Policies
+from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.protocol.queues import Key
 
-SECONDS_MAX = 2**32 - 1
-TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
-"""A key's time is rounded up by a part of its lifetime, so that frequent events need no write."""
-
 
 class KeySource(NamedTuple):
-    """A key that queues of one tenant share: its attributes, if any, and the salt of its hashes."""
+    """A key that some queues of one tenant share: its attributes, if any, and what enters its hashes."""
 
     key: Key | None
-    salt: int
+    salt: np.uint64
+    mask: np.uint64
+    queues: list[int]
+
+    def salted(self, keys: U8) -> U8:
+        """Return `Pairs.key` for the hashes of events' keys."""
+        return np.where(keys == NO_KEY, keys, mixed(keys ^ self.salt) ^ self.mask)
 
 
-class Now(NamedTuple):
-    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back."""
+class QueuePolicies(Policies):
+    """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list."""
 
-    at_us: int
-    latest_us: int
-
-
-class Policies:
-    """One *slot* for each queue, and a last one that stands for all others and remembers nothing.
-
-    Attributes
-    ----------
-    sources : dict of str to list of KeySource
-        By tenant. `source` is each slot's index in its tenant's list.
-    is_digest : bool[slots]
-        Later events replace what waits. Not so with `notify_cleared`, whose digests list every change.
-    """
-
-    def __init__(self, queues: Iterable[Queue]) -> None:
+    def __init__(self, queues: Iterable[Queue], secret: int) -> None:
         ordered = sorted(queues, key=lambda queue: queue.number)
-        self.tenant_numbers: dict[str, int] = {}
-        indexes: dict[str, dict[tuple[Key | None, int], int]] = {}
-        rows = []
-        for queue in ordered:
-            defined, settings = queue.defined, queue.defined.settings
-            own = indexes.setdefault(queue.tenant, {})
-            rows.append(
-                (
-                    queue.number,
-                    self.tenant_numbers.setdefault(queue.tenant, len(self.tenant_numbers)),
-                    own.setdefault((settings.key, defined.key_changes), len(own)),
-                    round(settings.cooldown_s * 1e6),
-                    math.ceil(settings.key_ttl_s),
-                    settings.is_digest and not settings.notify_cleared,
-                    settings.key is not None,
-                    settings.repeat,
-                    settings.notify_cleared,
-                )
-            )
-        columns = np.array([*rows, (2**32, -1, 0, 0, -SECONDS_MAX, 0, 0, 0, 0)], np.int64).T.copy()
-        self._numbers, self.tenant, self.source, self.cooldown_us, self.ttl_s = columns[:5]
-        self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[5:].astype(np.bool_)
-        self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
-        self.sources = {
-            tenant: [KeySource(key, _salt(tenant, key, changes)) for key, changes in own]
-            for tenant, own in indexes.items()
-        }
-
-    def __len__(self) -> int:
-        return len(self._numbers) - 1
-
-    def slots(self, queues: U4) -> I8:
-        """Return the slot of each queue number."""
-        slots = self._numbers.searchsorted(queues)
-        return np.where(self._numbers[slots] == queues, slots, len(self))
-
-    def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
-        """Return which pairs matched at their key's latest event, and have not been forgotten."""
-        found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
-        return found
-
-    def is_cooling(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
-        """Return which pairs are in a cooldown. One that begins in the future is over: its age is unknown."""
-        cooldown_us, has_begun = self.cooldown_us[slots], (pairs.told != 0) & (pairs.told <= now.latest_us)
-        found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < pairs.told + cooldown_us)
-        return found
-
-    def seen_again(self, pairs: Pairs, slots: I8, now: Now) -> I8:
-        """Return `Pairs.seen` after another event; unchanged while it is only rounded up."""
-        seen_max = min(seconds_of(now.latest_us) + TTL_SLACK_S_MAX, SECONDS_MAX)
-        is_current = (pairs.seen >= seconds_of(now.at_us)) & (pairs.seen <= seen_max)
-        return np.where(is_current, pairs.seen, self.seen_now(slots, now.at_us))
-
-    def seen_now(self, slots: I8, now_us: int) -> I8:
-        """Return `Pairs.seen` for events at this time."""
-        seen: I8 = np.minimum(seconds_of(now_us) + self._slack_s[slots], SECONDS_MAX)
-        return seen
+        super().__init__({queue.number: queue.defined.settings for queue in ordered})
+        self.sources: dict[str, list[KeySource]] = {}
+        self.source = np.zeros(len(ordered) + 1, np.int64)
+        indexes: dict[tuple[str, Key | None, int], int] = {}
+        for slot, queue in enumerate(ordered):
+            own = self.sources.setdefault(queue.tenant, [])
+            name = queue.tenant, queue.defined.settings.key, queue.defined.key_changes
+            self.source[slot] = at = indexes.setdefault(name, len(own))
+            if at == len(own):
+                mask = tenant_mask(secret, queue.tenant)
+                own.append(KeySource(name[1], np.uint64(_hash(*name)), np.uint64(mask), []))
+            own[at].queues.append(queue.number)
 
 
-def seconds_of(time_us: int) -> int:
-    """Round a time up to seconds, within the range of `Pairs.seen`."""
-    return min(max(-(-time_us // 1_000_000), 1), SECONDS_MAX)
+def tenant_mask(secret: int, tenant: str) -> int:
+    """Return what a tenant's keys are combined with; see `Totals.secret`."""
+    return _hash(secret, tenant)
 
 
-def _salt(*parts: object) -> int:
+def _hash(*parts: object) -> int:
     return int.from_bytes(hashlib.blake2b(msgspec.json.encode(parts), digest_size=8).digest())

@@ -37,3 +37,7 @@ class Budget:
         """Count memory that is kept until the end; raises what `check` does."""
         self.check(size_bytes)
         self.size_bytes += size_bytes
+
+    def release(self, size_bytes: int) -> None:
+        """Count memory that is freed before the end."""
+        self.size_bytes -= size_bytes

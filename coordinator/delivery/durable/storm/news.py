@@ -2,7 +2,7 @@
 
 Each pair of a key and a subscription is judged by itself, from all events of that key. So a bucket has some
 keys, or some subscriptions of one key, and `decide` gives the same result as for the whole publication.
-The table changes only after the commit, so nothing ever has to be taken back.
+The new state counts only from the commit, so nothing ever has to be taken back.
 """
 
 from __future__ import annotations
@@ -11,53 +11,50 @@ import time
 from array import array
 from collections import Counter, deque
 from collections.abc import Sequence
-from functools import partial
-from itertools import islice, zip_longest
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
 
+from pubsub_cluster.alerts.decision import Decision
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs, counts_by_queue
+from pubsub_cluster.alerts.timeline import Offers
+from pubsub_cluster.base import grouping
 from pubsub_cluster.base.arrays import I4, I8, U8
+from pubsub_cluster.base.grouping import lengths_of, with_end
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of, with_end
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
-from pubsub_cluster.coordinator.delivery.durable.news.decision import NO_KEY, Decision, Offers, decide
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Digested, digest_changes
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, ends_of, salted
-from pubsub_cluster.coordinator.delivery.durable.news.origins import origin_of
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry, encode_columns
-from pubsub_cluster.coordinator.delivery.durable.news.pairs import (
-    NO_PAIRS,
-    Mask,
-    Pairs,
-    RuleTest,
-    counts_by_queue,
-)
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory, added_counts
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
 from pubsub_cluster.coordinator.delivery.durable.storm.buckets import (
     Bucket,
     Buckets,
-    part_of,
     ranges,
     sorted_into,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
+from pubsub_cluster.coordinator.delivery.durable.storm.known import PAIR_SIZE_BYTES, KnownPairs
 from pubsub_cluster.coordinator.steps import Steps
 
 OFFER_SIZE_BYTES = 150  # while `decide` runs
 NEWS_SIZE_BYTES = 16  # its match, its queue, and its places in the order of buckets and in its share
 CLEARED_SIZE_BYTES = NEWS_SIZE_BYTES + 8
 WITHDRAWAL_SIZE_BYTES = 160
+KEY_SIZE_BYTES = 120  # of a pack's Python objects
 STEP_WITHDRAWALS = 1_024
+KEY_MATCHES = 4  # reading or packing a key's state is as much work as so many matches
 
 
 class _Part(NamedTuple):
-    """The changed pairs of a bucket. Until `complete`, the entry has also those that are not kept."""
+    """The changed pairs of a bucket that concerns digests. They are packed once their sequences are known."""
 
     bucket: Bucket
-    entry: Entry
+    after: Pairs
     is_kept: Mask
-    digested: Digested | None
+    digested: Digested
 
 
 class StormNews:
@@ -65,7 +62,7 @@ class StormNews:
 
     Attributes
     ----------
-    entries : list of Entry
+    updates : list of Update
         To be written ahead, after `complete`.
     withdrawn : Counter of int
         The notifications that leave each queue, after `decide`.
@@ -74,9 +71,8 @@ class StormNews:
     def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
         self._matched, self._intake, self._memory, self._budget = matched, intake, memory, budget
         self._policies, self._tenant = memory.policies, tenant_of(matched.publisher)
-        self._origin, self._now = origin_of(matched), memory.now(matched.matched_at)
-        is_resent = memory.origins.is_resent(self._origin)
-        self._sources = [] if is_resent else self._policies.sources.get(self._tenant, [])
+        self._origins, self._judge = memory.unseen_origins(matched) or [], memory.judge(matched, intake)
+        self._sources = self._policies.sources[self._tenant] if self._origins else []
         # A clearing has no match, but the complement of its index among the cleared events and rows.
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
@@ -84,8 +80,7 @@ class StormNews:
         self._figures: Counter[tuple[str, int]] = Counter()
         self._added: Counter[int] = Counter()  # new pairs by queue
         self._leaves: dict[tuple[int, int], bool] = {}  # by queue and sequence, for the present keys
-        self.entries: list[Entry] = []
-        self.log_weight = 0  # of the entries; see `Memory`
+        self.updates: list[Update] = []
         self.withdrawn: Counter[int] = Counter()
 
     def __len__(self) -> int:
@@ -105,7 +100,7 @@ class StormNews:
         for source_idx, source in enumerate(self._sources):
             keys = np.zeros(len(offer_counts), np.uint64)
             if source.key is not None:
-                keys = salted((yield from self._matched.keys_of(source.key)), source)
+                keys = source.salted((yield from self._matched.keys_of(source.key)))
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
 
@@ -115,9 +110,11 @@ class StormNews:
         by_key, starts = key_idx.argsort(kind="stable"), counts.cumsum() - counts
         of_events = 1 + np.maximum(offer_counts, lengths_of(matches.offsets))
         weights, bounds = np.add.reduceat(of_events[by_key], starts), with_end(starts, len(keys))
+        stored = np.zeros(len(distinct), np.int64)
         for some in ranges(len(distinct)):
-            weights[some] += self._memory.table.row_counts(distinct[some])
+            stored[some] = yield from self._memory.table.count_bounds(distinct[some])
             yield None
+        weights += stored + KEY_MATCHES * (weights > counts)
         buckets = Buckets(weights)
         by_bucket = yield from sorted_into(
             buckets,
@@ -126,13 +123,21 @@ class StormNews:
         )
         for bucket in buckets:
             if not bucket.part:
-                self._leaves = {}
+                self._leaves, known = {}, KnownPairs(self._memory.table, self._budget)
+                own = distinct[bucket.items][stored[bucket.items] > 0]
+                yield from known.read(own, int(stored[bucket.items].sum()), bucket.part_count)
             events = np.sort(by_key[bounds[bucket.items.start] : bounds[bucket.items.stop]])
-            yield from self._decide_bucket(bucket, source_idx, events, keys[events], by_bucket.of(bucket))
+            yield from self._decide_bucket(
+                bucket, known, source_idx, events, keys[events], by_bucket.of(bucket)
+            )
             yield None
+            if bucket.part == bucket.part_count - 1:
+                for unchanged in known.rewritten():
+                    self._add_update(unchanged)
+                    yield None
 
     def _decide_bucket(
-        self, bucket: Bucket, source_idx: int, events: I8, keys: U8, chosen: I8
+        self, bucket: Bucket, known: KnownPairs, source_idx: int, events: I8, keys: U8, chosen: I8
     ) -> Steps[None]:
         matched, memory, policies = self._matched, self._memory, self._policies
         rows = matched.matches.rows[chosen]
@@ -142,17 +147,12 @@ class StormNews:
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
-        decision = yield from decide(
-            partial(memory.table.find, is_wanted=_rules_of(bucket)),
-            policies,
-            policies.tenant_numbers[self._tenant],
-            keys,
-            Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots),
-            self._now,
-            memory.is_waiting,
-            lambda gaps: ends_of(gaps._replace(events=events[gaps.events]), matched, self._intake, policies),
-        )
-        assert decision is not None  # a bucket has no limit of its own
+        offers = Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots)
+        pairs = yield from known.of(bucket.part, keys, offers)
+        found = yield from self._judge.decide(pairs, keys, events, offers)
+        assert found is not None  # a bucket has no limit of its own
+        decision, cleared = found
+        known.take(bucket.part, decision)
         is_kept = memory.within_limit(decision, self._added)
         for name, queues in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
             self._figures.update({(name, number): count for number, count in counts_by_queue(queues)})
@@ -161,27 +161,31 @@ class StormNews:
         self._budget.take(NEWS_SIZE_BYTES * int(decision.is_news.sum()))
         self._match.frombytes(chosen[at[decision.is_news]].astype(np.int32).tobytes())
         self._queue.frombytes(queue[decision.is_news].tobytes())
-        if (cleared := decision.cleared) is not None:
+        if cleared is not None:
             self._budget.take(CLEARED_SIZE_BYTES * len(cleared.row))
             self._match.frombytes(
                 (~len(self._cleared_row) - np.arange(len(cleared.row), dtype=np.int32)).tobytes()
             )
             self._queue.frombytes(cleared.queue.tobytes())
-            self._cleared_event.frombytes(events[cleared.event].astype(np.int32).tobytes())
+            self._cleared_event.frombytes(cleared.event.astype(np.int32).tobytes())
             self._cleared_row.frombytes(cleared.row.tobytes())
 
     def _add_part(self, bucket: Bucket, decision: Decision, is_kept: Mask) -> None:
         after = decision.after
-        is_new = is_kept & decision.before.is_blank() & ~after.is_blank()
-        self._added.update(dict(counts_by_queue(after.queue[is_new])))
-        entry, digested = Entry(encode_columns(after)), digest_changes(decision, len(self))
-        size_bytes = sum(map(len, entry.columns)) + is_kept.nbytes
-        if digested is not None:
-            size_bytes += sum(column.nbytes for column in digested) + after.sequence.nbytes
-            size_bytes += WITHDRAWAL_SIZE_BYTES * len(digested.earlier)
-            self._count_withdrawn(after, digested)
-        self._budget.take(size_bytes)
-        self._parts.append(_Part(bucket, entry, is_kept, digested))
+        self._added.update(dict(added_counts(decision, is_kept)))
+        if (digested := digest_changes(decision, len(self))) is None:
+            self._add_update(after.take(is_kept))
+            return
+        size_bytes = (PAIR_SIZE_BYTES + 1) * after.size + sum(column.nbytes for column in digested)
+        self._budget.take(size_bytes + WITHDRAWAL_SIZE_BYTES * len(digested.earlier))
+        self._count_withdrawn(after, digested)
+        self._parts.append(_Part(bucket, after, is_kept, digested))
+
+    def _add_update(self, pairs: Pairs) -> None:
+        if pairs.size:
+            update = Update(array("Q", grouping.distinct(pairs.key).tobytes()), pack(pairs))
+            self._budget.take(update.size_bytes + KEY_SIZE_BYTES * len(update.packs.keys))
+            self.updates.append(update)
 
     def _count_withdrawn(self, after: Pairs, digested: Digested) -> None:
         """A notification leaves unless one of its pairs stays, which may be in another bucket of its key."""
@@ -192,48 +196,37 @@ class StormNews:
             self.withdrawn[number] += leaves - bool(before)
 
     def complete(self, shares: Sequence[StoredShare], offsets: I4) -> Steps[None]:
-        """Make the `entries`, given the place of each of the news in its queue's share."""
-        successors = self._memory.successors(shares, time.monotonic())
-        for part, following in zip_longest(self._parts, islice(self._parts, 1, None)):
-            pairs = part.entry.pairs()
-            if part.digested is not None:
-                pairs = pairs._replace(sequence=pairs.sequence.copy())
-                successors.add(pairs, part.digested, offsets)
-            part.entry.columns = encode_columns(pairs.take(part.is_kept))
-            self.entries.append(part.entry)
-            self.log_weight += part.entry.pair_count
+        """Make the rest of the `updates`, given the place of each of the news in its queue's share."""
+        successors, parts = self._memory.successors(shares, time.monotonic()), self._parts
+        while parts:
+            part = parts.popleft()
+            successors.add(part.after, part.digested, offsets)
+            self._budget.release(PAIR_SIZE_BYTES * part.after.size)
+            self._add_update(part.after.take(part.is_kept))
             yield None
             # One notification may have subscriptions in several buckets of its key.
-            if following is None or following.bucket.items != part.bucket.items:
+            if not parts or parts[0].bucket.items != part.bucket.items:
                 withdrawals = successors.take_withdrawals()
                 while some := list(islice(withdrawals, STEP_WITHDRAWALS)):
-                    self.entries.append(Entry(encode_columns(NO_PAIRS), withdrawals=some))
-                    self.log_weight += len(some)
+                    self.updates.append(Update(withdrawals=some))
                     yield None
         successors.finish()
 
-    def last_entry(self, storm: int) -> Entry | None:
-        """Return the entry that is stored with the record, if any queue takes only news."""
-        return Entry(encode_columns(NO_PAIRS), [self._origin], completes=storm) if self._sources else None
+    def last_update(self, nonce: int) -> Update | None:
+        """Return the update that is stored with the record, if any queue takes only news."""
+        return Update(nonce=nonce, origins=self._origins) if self._origins else None
 
-    def apply(self, is_stored: bool) -> Steps[None]:
-        """Change the table and the digests, once the record is committed or if none is needed."""
-        memory = self._memory
+    def apply(self, nonce: int | None) -> Steps[None]:
+        """Change the digests once the record with this nonce is committed, or if none is needed."""
+        memory, has_withdrawn = self._memory, False
         for (name, number), count in self._figures.items():
             memory.add_figure(name, number, count)
-        if self._sources and not is_stored:
-            memory.origins.pass_over(self._origin)
-        while self._parts:
-            bucket, entry, *_ = self._parts.popleft()
-            memory.table.put(entry.pairs(), _rules_of(bucket))
-            entry.columns = []  # the table grows as this is freed
+        if nonce is None:
+            memory.origins.pass_over(self._origins)
+            return
+        while self.updates:
+            has_withdrawn |= bool(withdrawals := self.updates.pop().withdrawals)
+            memory.withdraw(withdrawals)
             yield None
-        while self.entries:
-            memory.withdraw(self.entries.pop().withdrawals)
-            yield None
-
-
-def _rules_of(bucket: Bucket) -> RuleTest | None:
-    if bucket.part_count == 1:
-        return None
-    return lambda rule: part_of(rule >> np.uint64(32), bucket.part_count) == bucket.part
+        if has_withdrawn:
+            memory.withdrawn_nonces.append(nonce)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.coordinator.delivery.durable.grouping import lengths_of
+from pubsub_cluster.base.grouping import lengths_of
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     EVENT_BYTES_PER_MATCH,
     PLACES_PER_MATCH,

@@ -1,27 +1,28 @@
 """Writes a storm's chunks and pairs ahead of its header, so that no transaction keeps others waiting.
 
-They mean nothing until the header is committed. If it never is, `discard` or the next start deletes the
-chunks, and the next rewrite of their log the pairs.
+They mean nothing until the header is committed. If it never is, `discard` or the next start deletes them.
 """
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from itertools import chain
 
+from pubsub_cluster.alerts.packing import Packs
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
-from pubsub_cluster.coordinator.delivery.durable.news.pair_log import Entry
-from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddPairs, Job, RemoveChunks
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, Job, RemoveChunks
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import EndStorm, Update
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
 from pubsub_cluster.protocol.blocks import Block
 
 WRITE_SIZE_BYTES = 512 << 10
 CACHED_SIZE_BYTES = 8 << 20  # consumers begin with these; more would push other tenants' chunks out
-WITHDRAWAL_SIZE_BYTES = 16
+KEY_SIZE_BYTES = 512  # what a key counts as, since it may write a page of the index
 
 
 class StormWriter:
@@ -41,7 +42,7 @@ class StormWriter:
         self.ends: list[int] = []
         self.sizes: list[int] = []
         self._waiting: list[bytes] = []
-        self._written_bytes = 0
+        self._written_bytes, self._has_pairs = 0, False
         self._starts: list[int] = []  # the first chunk of each write
 
     def add(self, block: Block) -> Steps[None]:
@@ -68,26 +69,55 @@ class StormWriter:
             self._starts.append(len(self.sizes) - len(chunks))
             yield from self._run(AddChunks(self.number, self._starts[-1], chunks))
 
-    def add_pairs(self, entries: Sequence[Entry]) -> Steps[None]:
-        """Write entries, which count once another `completes` this record's `nonce`."""
-        some, size_bytes = [], 0
-        for entry in entries:
-            some.append(entry.ahead_of(self.nonce))
-            size_bytes += sum(map(len, entry.columns)) + WITHDRAWAL_SIZE_BYTES * len(entry.withdrawals)
-            if size_bytes >= WRITE_SIZE_BYTES or entry is entries[-1]:
-                yield from self._run(AddPairs(some, size_bytes))
+    def add_pairs(self, updates: Sequence[Update], on_written: Callable[[Update], None]) -> Steps[None]:
+        """Write updates, which count once that of the record has this `nonce`."""
+        some, size_bytes, self._has_pairs = [], 0, True
+        for update in updates:
+            some.append(update)
+            size_bytes += update.size_bytes + KEY_SIZE_BYTES * len(update.keys)
+            if size_bytes >= WRITE_SIZE_BYTES or update is updates[-1]:
+                yield from self._run(job := _joined(some, self.nonce))
+                on_written(job)
                 some, size_bytes = [], 0
 
+    def committed(self) -> None:
+        """Note that the record is stored, so that its chunks stay."""
+        self._starts = []
+
     def discard(self) -> Steps[bool]:
-        """Delete what has been written; return whether that has succeeded."""
+        """Delete what has been written or, once `committed`, replaced; return whether that has succeeded."""
         self.first, self._waiting = b"", []
         with contextlib.suppress(StoreError):
             while self._starts:
                 yield from self._run(RemoveChunks(self.number, self._starts[-1]))
                 self._starts.pop()
-        return not self._starts
+            while self._has_pairs:
+                yield from self._run(job := EndStorm(self.nonce))
+                self._has_pairs = not job.is_done
+        return not (self._starts or self._has_pairs)
 
     def discard_later(self) -> Steps[None]:
         """Try `discard` until it succeeds."""
         while not (yield from self.discard()):
             yield RETRY_S
+
+
+def end_storm(nonce: int, run: Callable[[Job], Steps[None]]) -> Steps[None]:
+    """Delete the pairs that a storm from before the start has left behind."""
+    while True:
+        try:
+            yield from run(job := EndStorm(nonce))
+            if job.is_done:
+                return
+        except StoreError:
+            yield RETRY_S
+
+
+def _joined(updates: Sequence[Update], nonce: int) -> Update:
+    packs = [one.packs for one in updates]
+    return Update(
+        list(chain.from_iterable(one.keys for one in updates)),
+        Packs([key for one in packs for key in one.keys], [value for one in packs for value in one.values]),
+        list(chain.from_iterable(one.withdrawals for one in updates)),
+        nonce,
+    )

@@ -82,7 +82,7 @@ def test_the_size_follows_what_waits(tmp_path, busy_count, is_damaged):
         bodies = "SELECT body FROM records UNION ALL SELECT value FROM chunks"
         assert sum(len(body) for (body,) in connection.execute(bodies)) == sizes[1]
         if is_damaged:  # nothing says any more that the blanks are settled
-            connection.executescript("DELETE FROM progress; DELETE FROM pair_log")
+            connection.executescript("DELETE FROM progress; DELETE FROM withdrawals")
     with Site(tmp_path) as site:
         site.driver._now_s += DAY_S
         assert site.drain("q") == sorted((n, 0) for n in latest.values())

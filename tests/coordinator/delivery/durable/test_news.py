@@ -1,4 +1,4 @@
-"""Queues with a key or a cooldown agree with a plain model, across restarts, failed writes and sweeps."""
+"""Queues with a key or a cooldown agree with a plain model, across restarts, failed writes and expiry."""
 
 import datetime
 import random
@@ -14,19 +14,21 @@ from zoneinfo import ZoneInfo
 import numpy as np
 import pytest
 
+from pubsub_cluster.alerts import packing
+from pubsub_cluster.alerts.timeline import NEVER
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.digest_times import next_local_time
-from pubsub_cluster.coordinator.delivery.durable.endings import NEVER, Endings
-from pubsub_cluster.coordinator.delivery.durable.news import pairs, sweep
+from pubsub_cluster.coordinator.delivery.durable.endings import Endings
+from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.state import schema, table
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
 from tests.support.news_model import NewsModel, message_of
 from tests.support.outbox_driver import OutboxDriver
-from tests.support.steps import finished
 
 QUEUES = {
     "plain": {},
@@ -107,7 +109,7 @@ class Site(Catalogue):
         return self.now_s * 10**6
 
     def stage(self, events, batch_id=None):
-        return finished(self.driver.service.keep(self.publication(events, batch_id)))
+        return self.driver.result_of(self.driver.service.keep(self.publication(events, batch_id)))
 
     def publication(self, events, batch_id=None):
         header, buffers, _ = payload_from_dicts(events)
@@ -143,11 +145,10 @@ def is_taken(settings, row):
 
 @pytest.mark.parametrize("seed", range(16))
 def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
-    monkeypatch.setattr(pairs, "RUN_LENGTH_MIN", 2)
-    monkeypatch.setattr(pairs, "DIRECTORY_PAIRS_MIN", 8)
-    monkeypatch.setattr(sweep, "SLICE_PAIRS", 40)
-    monkeypatch.setattr(sweep, "LOG_WEIGHT_MIN", 100)
-    monkeypatch.setattr(sweep, "INTERVAL_S", 2)
+    monkeypatch.setattr(packing, "PACK_PAIRS_MAX", 5)
+    monkeypatch.setattr(table, "CACHE_SIZE_BYTES", 2_000)
+    monkeypatch.setattr(expiry, "PAGE_ROWS", 8)
+    monkeypatch.setattr(expiry, "INTERVAL_S", 2)
     draw, numbers, write = random.Random(seed), iter(range(10**6)), outbox_store._write
     names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
     models, liked = {name: NewsModel(**QUEUES[name]) for name in names}, defaultdict(list)
@@ -163,10 +164,10 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
                 events[-1]["stays"] = draw.sample(range(9), 5)
         return events
 
-    def failing(connection, jobs, state):
+    def failing(connection, jobs, *more):
         if any(isinstance(job, outbox_store.StoredRecord) for job in jobs):
             raise sqlite3.OperationalError("disk I/O error")
-        return write(connection, jobs, state)
+        return write(connection, jobs, *more)
 
     with Site(tmp_path) as site:
         for name in names:
@@ -177,7 +178,13 @@ def test_queues_agree_with_the_model(tmp_path, monkeypatch, seed):
             with monkeypatch.context() as patch:
                 if fails:
                     patch.setattr(outbox_store, "_write", failing)
-                records = [site.stage(events, f"{step}-{at}") for at, events in enumerate(batches)]
+                records = []
+                for at, events in enumerate(batches):
+                    try:
+                        records.append(site.stage(events, f"{step}-{at}"))
+                    except StoreError:  # the failure of an earlier one was reported during its read
+                        assert fails
+                        records.append(True)
                 site.wait()
             for events, record in zip(batches, records, strict=True):
                 for event in () if fails and record else events:
@@ -235,7 +242,7 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
 
 def test_new_things_for_many_owners_are_handled_together(tmp_path, monkeypatch):
     for name in (
-        "news.decision._with_known",
+        "news.judging.Timeline",
         "intake._shares_by_queue",
         "leases.Leases._take",
         "outbox.Outbox.settle",
@@ -256,9 +263,9 @@ def test_an_event_that_depends_on_an_uncommitted_one_waits_for_its_commit(tmp_pa
         assert site.stage([event(3, "x")]) < site.stage([event(4, "x")])
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", range(8))
 def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path, monkeypatch, seed):
-    has_pairs, has_plain_queue, fails, is_rewritten = (seed >> bit & 1 for bit in range(4))
+    has_pairs, has_plain_queue, fails = (seed >> bit & 1 for bit in range(3))
     draft, live = [event(0, "x", 1)], [event(1, "x", 0)]
 
     def failing(*_):
@@ -277,9 +284,6 @@ def test_a_resent_batch_that_changed_nothing_does_not_undo_a_later_one(tmp_path,
                 patch.setattr(outbox_store, "_write", failing)
                 site.publish(live)
         site.publish(live)
-        if is_rewritten:
-            site.memory.log_weight = 10**6
-            site.driver.until(lambda: site.driver.store.state.pairs.first > 1)
         site.restart()
         site.publish(draft, "draft")
         assert (1, 0) in site.drain("q")
@@ -297,7 +301,7 @@ def test_a_decision_that_waited_for_a_worker_sees_a_failed_write(tmp_path, monke
             site.stage([event(0, "x", 5)])
             next(steps := site.driver.service.keep(matched))
             site.wait()
-        finished(steps)
+        site.driver.result_of(steps)
         assert site.drain("q") == [(2, 5)]
 
 
@@ -356,30 +360,13 @@ def test_at_the_limit_a_queue_repeats_and_leaves_room_for_others(tmp_path):
         assert site.memory.totals["default"]["not_remembered"] == 8
 
 
-@pytest.mark.parametrize("damage", ["DELETE FROM pair_log", "UPDATE pair_log SET value = x'00'"])
-def test_after_damage_a_queue_repeats_and_misses_nothing(tmp_path, damage):
-    with Site(tmp_path) as site:
-        site.driver.create_queue("q", key="k")
-        for events in ([event(0, "x", 0)], [event(1, "x")], [event(2, "y", 0)]):
-            site.publish(events)
-        site.drain("q")
-    with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
-        connection.execute(f"{damage} WHERE number = 2")
-    with Site(tmp_path) as site:
-        assert site.driver.store.health.damaged_records == 1
-        site.publish([event(3, "x", 0), event(4, "y", 0)])
-        assert site.drain("q") == [(3, 0)]
-        site.driver.until(lambda: site.driver.store.state.pairs.first > 2)
-        site.restart()
-        assert not site.driver.store.health.damaged_records and site.memory.table.size == 2
-
-
 def test_an_outbox_of_format_3_keeps_its_notifications(tmp_path):
     with Site(tmp_path) as site:
         site.driver.create_queue("old")
         site.publish([event(0, "x", 0)])
     with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
-        connection.execute("DROP TABLE pair_log")
+        for name in schema.TABLES:
+            connection.execute(f"DROP TABLE {name}")
         connection.execute("UPDATE meta SET value = '3' WHERE key = 'format'")
     with Site(tmp_path) as site:
         site.driver.create_queue("new", key="k")
@@ -401,7 +388,7 @@ def test_a_daily_time_comes_once_a_day_all_year(zone, at):
 def test_nothing_succeeds_while_a_batch_is_taken_back_but_not_yet_refused(tmp_path, monkeypatch):
     with Site(tmp_path) as site:
         site.driver.create_queue("q", key="k")
-        monkeypatch.setattr(site.driver.store, "put", lambda _: None)
+        monkeypatch.setattr(site.driver.store._thread, "put", lambda _: None)
         other, alarm = site.stage([event(0, "y", 0)]), site.stage([event(1, "x", 0)])
         site.driver.service._on_record(other, StoreError("no room"))
         with pytest.raises(StoreError, match="no room"):

@@ -11,12 +11,14 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
+from pubsub_cluster.alerts import packing
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.delivery.durable import intake, outbox_store
-from pubsub_cluster.coordinator.delivery.durable.news import memory, pairs, sweep
+from pubsub_cluster.coordinator.delivery.durable.news import memory
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.state import table, writing
 from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint
 from pubsub_cluster.coordinator.delivery.durable.storm import buckets, news, writer
 from pubsub_cluster.coordinator.runner import Line
@@ -36,8 +38,9 @@ def small_steps(monkeypatch):
         (writer, "WRITE_SIZE_BYTES", 600),
         (intake, "SPLIT_ROWS", 2),
         (intake, "SPLIT_SIZE_RATIO", 0),
-        (pairs, "DIRECTORY_PAIRS_MIN", 8),
-        (sweep, "LOG_WEIGHT_MIN", 100),
+        (packing, "PACK_PAIRS_MAX", 7),
+        (table, "READ_SIZE_BYTES", 300),
+        (writing, "DELETED_ROWS", 8),
     ]:
         monkeypatch.setattr(module, name, value)
 
@@ -82,10 +85,10 @@ def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
     names = draw.sample(sorted(QUEUES), draw.choice([1, 3, len(QUEUES)]))
     failing_kind = [()]
 
-    def failing(connection, jobs, state):
+    def failing(connection, jobs, *more):
         if any(isinstance(job, failing_kind[0]) for job in jobs):
             raise sqlite3.OperationalError("disk I/O error")
-        return write(connection, jobs, state)
+        return write(connection, jobs, *more)
 
     monkeypatch.setattr(outbox_store, "_write", failing)
     with site_with(tmp_path / "a", names) as site, site_with(tmp_path / "b", names) as reference:
@@ -100,7 +103,7 @@ def test_steps_give_what_one_turn_does(tmp_path, monkeypatch, seed):
                 | {"j": n % 4, "stays": draw.sample(range(30), draw.choice([0, 3, 20]))}
                 for n in itertools.islice(numbers, draw.choice([1, 6]))
             ]
-            kinds = outbox_store.StoredRecord, outbox_store.AddChunks, outbox_store.AddPairs
+            kinds = outbox_store.StoredRecord, outbox_store.AddChunks, outbox_store.Update
             failing_kind[0] = draw.choice([*kinds, *[()] * 9])
             try:
                 site.driver.run(steps_of(site, events))
@@ -125,8 +128,8 @@ def test_after_a_crash_all_or_nothing_is_stored_and_a_resent_batch_counts_once(t
     names, write, images = ["plain", "keyed", "digest"], outbox_store._write, []
     earlier = [event(100 + key, key, 0, 20) for key in range(5)]
 
-    def copying(connection, jobs, state):
-        state = write(connection, jobs, state)
+    def copying(connection, jobs, *more):
+        state = write(connection, jobs, *more)
         images.append(shutil.copytree(tmp_path / "a", tmp_path / str(len(images))))
         return state
 
@@ -325,10 +328,10 @@ def test_a_storm_whose_events_do_not_fit_is_built_only_once(tmp_path, monkeypatc
 def test_the_chunks_of_a_failed_storm_are_deleted_once_the_disk_works(tmp_path, monkeypatch):
     write = outbox_store._write
 
-    def failing(connection, jobs, state):
+    def failing(connection, jobs, *more):
         if not all(isinstance(job, outbox_store.AddChunks) for job in jobs):
             raise sqlite3.OperationalError("disk I/O error")
-        return write(connection, jobs, state)
+        return write(connection, jobs, *more)
 
     with site_with(tmp_path, ["plain"]) as site:
         with monkeypatch.context() as patch:

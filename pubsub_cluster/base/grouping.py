@@ -6,6 +6,7 @@ Small batches find the caches cold, so NumPy's Python wrappers such as `np.diff`
 from __future__ import annotations
 
 import numpy as np
+import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I8, U4, U8
 
@@ -28,6 +29,22 @@ def run_starts(values: np.ndarray, *others: np.ndarray) -> I8:
     for column in others:
         is_first[1:] |= column[1:] != column[:-1]
     return is_first.nonzero()[0]
+
+
+def distinct(values: U8) -> U8:
+    """Return the distinct values, ascending."""
+    if len(values) < 2:
+        return values
+    ordered = np.sort(values)
+    return ordered[run_starts(ordered)]
+
+
+def is_among(values: U8, ascending: U8) -> npt.NDArray[np.bool_]:
+    """Return which of the values occur in a sorted array."""
+    if not len(ascending):
+        return np.zeros(len(values), np.bool_)
+    found: npt.NDArray[np.bool_] = ascending.take(ascending.searchsorted(values), mode="clip") == values
+    return found
 
 
 def with_end(starts: I8, end: int) -> I8:

@@ -1,0 +1,94 @@
+"""Deletes the pairs that no longer matter: of expired keys, removed subscriptions and deleted queues.
+
+SQL cannot tell which they are, since `key_ttl_s` can be changed and a digest keeps its keys. So a *pass*
+reads all rows, the oldest first. The larger the state, the rarer the passes, which bounds their cost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Callable
+from functools import partial
+
+import numpy as np
+
+from pubsub_cluster.alerts.pairs import Mask, Pairs
+from pubsub_cluster.base.arrays import U4
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Condition, Steps
+
+INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
+# A pass is due once it has earned all pairs: so many for each second, and for each added or orphaned pair.
+PAIRS_PER_S, PAIRS_PER_ADDED = 10_000, 8
+PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 1_024, 128 << 10, 0.002
+TIGHT_PAGE_ROWS = 64  # on a full disk, the pages that a deletion writes must fit the reserve
+LINE = Line("sweep")
+
+RemovedTest = Callable[[U4], Mask]
+"""Says which handles, given by their low halves, belong to subscriptions that have been removed."""
+
+
+class Expiry:
+    """Runs one pass at a time.
+
+    `removed` makes a `RemovedTest` for the subscriptions that no batch can match any more.
+    """
+
+    def __init__(
+        self,
+        memory: Memory,
+        runner: Runner,
+        removed: Callable[[], Steps[RemovedTest]],
+        is_disk_full: Condition,
+    ) -> None:
+        self._memory, self._runner, self._removed, self._is_disk_full = memory, runner, removed, is_disk_full
+        self._began: tuple[float, int] | None = None  # on the monotonic clock, and on that of the lifetimes
+        self._added_count = -math.inf  # at that time. The first pass is owed: the last one's age is unknown
+        self._is_requested = memory.has_orphans()
+
+    def request(self, orphaned_count: int = 0) -> None:
+        """Have the next pass begin as soon as it has been earned, given the pairs of a queue that is gone."""
+        self._is_requested = True
+        self._added_count -= orphaned_count
+
+    def tick(self, now_s: float) -> None:
+        """Begin a pass, if one is due."""
+        memory, table = self._memory, self._memory.table
+        if not table.size or LINE in self._runner:
+            return
+        now_us = memory.now().at_us
+        began_s, began_us = self._began = self._began or (now_s, now_us)
+        elapsed_s = max(now_s - began_s, (now_us - began_us) / 1e6)
+        earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * (table.added_count - self._added_count)
+        is_needed = earned >= table.size or memory.is_filling or self._is_disk_full()
+        if is_needed and (self._is_requested or elapsed_s >= INTERVAL_S):
+            self._began, self._added_count, self._is_requested = (now_s, now_us), table.added_count, False
+            self._runner.start(LINE, self._pass())
+
+    def _pass(self) -> Steps[None]:
+        table, is_removed = self._memory.table, (yield from self._removed())
+        last = table.totals().last_number
+        after: int | None = 0
+        while after is not None and after < last:
+            rows, pause_s = TIGHT_PAGE_ROWS if self._is_disk_full() else PAGE_ROWS, PAUSE_S
+            with contextlib.suppress(StoreError):  # the store reports it
+                page = yield from table.read(Read(None, PAGE_SIZE_BYTES, after, rows))
+                yield from table.trim(page, partial(self._is_needed, is_removed))
+                after, pause_s = page.following, PAGE_PAUSE_S
+            yield pause_s
+        yield PAUSE_S
+
+    def _is_needed(self, is_removed: RemovedTest, pairs: Pairs) -> Mask:
+        policies, now = self._memory.policies, self._memory.now()
+        slots = policies.slots(pairs.queue)
+        is_needed = policies.is_matching(pairs, slots, now.at_us) | policies.is_cooling(pairs, slots, now)
+        held = np.flatnonzero(
+            ~is_needed & (pairs.seen > 0) & (pairs.sequence > 0) & policies.is_digest[slots]
+        )
+        is_needed[held] = self._memory.is_waiting(pairs.queue[held], pairs.sequence[held])
+        # A digest does not need these pairs: it looks for removed subscriptions when it is leased.
+        return is_needed & ~is_removed(pairs.handles())

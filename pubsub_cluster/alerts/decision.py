@@ -1,0 +1,175 @@
+"""Applies the transitions to all pairs of a batch, whose events all count at one moment."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.pairs import NO_PAIRS, Mask, Pairs
+from pubsub_cluster.alerts.policies import Now, Policies
+from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
+from pubsub_cluster.alerts.transitions import (
+    END,
+    IS_COOLING,
+    MATCH,
+    PHASE,
+    STATES,
+    Action,
+    Codes,
+    Phase,
+    mode_codes,
+    state_codes,
+)
+from pubsub_cluster.base.arrays import I8, U8
+
+NO_OFFER = -1
+
+# The next state by whether the gap after an offer ends the match, by the mode, and by the state before both.
+_OFFER_AND_GAP = np.stack((MATCH.state, np.take_along_axis(END.state, MATCH.state, axis=1)))
+
+
+class Decision(NamedTuple):
+    """The notifications of a batch, and the new state.
+
+    Attributes
+    ----------
+    is_news : bool[m]
+        For each offer.
+    cleared : int64
+        Indices of the gaps whose ends the owners are told of.
+    replaced : int64
+        Indices of the known pairs that change.
+    before, after : Pairs
+        All c pairs that change. A new `Pairs.sequence` is still 0.
+    digested : int64[c]
+        The offer whose notification will have the pair in a digest, or `NO_OFFER`.
+    was_waiting, is_told : bool[c]
+        It has an earlier notification that can still leave a digest; it has news in this batch.
+    """
+
+    is_news: Mask
+    cleared: I8
+    replaced: I8
+    before: Pairs
+    after: Pairs
+    digested: I8
+    was_waiting: Mask
+    is_told: Mask
+
+
+_NONE, _NO_INDICES = np.zeros(0, np.bool_), np.zeros(0, np.int64)
+NO_DECISION = Decision(_NONE, _NO_INDICES, _NO_INDICES, NO_PAIRS, NO_PAIRS, _NO_INDICES, _NONE, _NONE)
+"""For a batch without offers, of whose keys nothing is remembered."""
+
+
+def decide(line: Timeline, ends: I8) -> Decision:
+    """Return the outcome of a batch. `ends` is `NEVER` for those of `Timeline.gaps` that end no match.
+
+    Without `clear_when`, the first event of every gap ends it, so `ends` is `Gaps.start`.
+    """
+    size, pair, tails = line.before.size, line.pair, line.tails
+    has_ended = np.zeros(size + len(pair), np.bool_)
+    has_ended[line.gap_idx] = ends != NEVER
+    has_ended[size:] |= ~line.has_key  # no later event is about the same thing
+    mode, initial = _modes_and_states(line)
+
+    state, of_offer = np.where(has_ended[:size], END.state[mode, initial], initial), mode[pair]
+    before_offer = _states_before_offers(line, state, of_offer, has_ended[size:])
+    is_report = MATCH.action[of_offer, before_offer] == Action.REPORT.value
+    state[: len(tails)] = _OFFER_AND_GAP[has_ended[size:].view(np.int8), of_offer, before_offer][tails]
+    state[line.is_edited] = 0
+
+    cleared = _NO_INDICES
+    if (notifies := line.policies.notifies_cleared[line.slots]).any():
+        after_offer = MATCH.state[of_offer, before_offer]
+        on_end = np.concatenate((END.action[mode, initial], END.action[of_offer, after_offer]))
+        is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[pair]))
+        cleared = is_cleared[line.gap_idx].nonzero()[0]
+    return _outcome(line, state, is_report, cleared)
+
+
+def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decision:
+    """Return what `decide` comes to if each event has a key of its own, of which nothing is remembered."""
+    if not (size := len(offers.event)):
+        return NO_DECISION
+    key, slots = keys[offers.event], offers.slot
+    never, none = np.zeros(size, np.int64), np.zeros(size, np.bool_)
+    seen, told = policies.seen_now(slots, now.at_us), (policies.cooldown_us[slots] > 0) * (now.at_us or 1)
+    before = Pairs(key, offers.rule, offers.queue, np.zeros(size, np.uint32), never, never)
+    after = Pairs(key, offers.rule, offers.queue, seen.astype(np.uint32), told, never.copy())
+    digested = np.where(policies.is_digest[slots], np.arange(size), NO_OFFER)
+    return Decision(~none, _NO_INDICES, _NO_INDICES, before, after, digested, none, ~none)
+
+
+def _modes_and_states(line: Timeline) -> tuple[Codes, Codes]:
+    policies, slots = line.policies, line.slots
+    has_cooldown, is_digest = policies.cooldown_us[slots] > 0, policies.is_digest[slots]
+    if len(lacking := line.pair[~line.has_key]):
+        # Things that cannot be told apart must neither silence nor replace each other.
+        has_cooldown[lacking] &= ~policies.has_key[slots[lacking]]
+        is_digest[lacking] = False
+    is_cooling = has_cooldown & policies.is_cooling(line.before, slots, line.now)
+    return (
+        mode_codes(has_cooldown, policies.repeats[slots], is_digest),
+        state_codes(line.was_matching, line.was_waiting, is_cooling),
+    )
+
+
+def _states_before_offers(line: Timeline, first: Codes, mode: Codes, has_ended: Mask) -> Codes:
+    """Return the state that each offer meets, given the one that each pair's first offer meets.
+
+    An offer with its gap maps states to states. A prefix scan composes these maps, so that a thousand events
+    of one key take ten rounds.
+    """
+    states: Codes = first[line.pair]
+    if len(line.heads) == len(states):
+        return states
+    maps, earlier_count = _OFFER_AND_GAP[has_ended.view(np.int8), mode], np.arange(len(states))
+    earlier_count -= line.heads[line.pair]
+    at = later = earlier_count.nonzero()[0]
+    distance = 1
+    while len(at):
+        maps[at] = maps.take(len(STATES) * at[:, None] + maps.take(at - distance, axis=0))
+        distance *= 2
+        at = at[earlier_count[at] >= distance]
+    states[later] = maps[later - 1, states[later]]
+    return states
+
+
+def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8) -> Decision:
+    """Turn the last state of each pair, and the offers that were reported, into a decision."""
+    before, policies, now, phase = line.before, line.policies, line.now, PHASE[state]
+    is_matching, has_report = phase != Phase.NORMAL.value, np.zeros(before.size, np.bool_)
+    has_report[line.pair[is_report]] = True
+
+    # Of what a digest reports, replaces and withdraws, only the last offer of a waiting pair is left.
+    is_news, digested = np.empty_like(is_report), np.full(before.size, NO_OFFER)
+    is_news[line.order] = is_report & ~(policies.is_digest[line.slots][line.pair] & line.has_key)
+    waiting = (phase[: len(line.tails)] == Phase.WAITING.value).nonzero()[0]
+    digested[waiting] = line.order[line.tails[waiting]]
+    is_news[digested[waiting]], is_digested = True, digested != NO_OFFER
+
+    after = before._replace(
+        seen=(policies.seen_again(before, line.slots, now) * is_matching).astype(np.uint32),
+        told=np.where(has_report, now.at_us or 1, before.told) * IS_COOLING[state],
+        sequence=before.sequence * (is_matching & ~has_report & ~is_digested),
+    )
+    changed = (
+        is_digested
+        | line.was_waiting  # if it stays, it keeps its notification from being withdrawn for another pair
+        | (after.seen != before.seen)
+        | (after.told != before.told)
+        | (after.sequence != before.sequence)
+    ).nonzero()[0]
+    source = line.source[changed]
+    return Decision(
+        is_news,
+        cleared,
+        source[source >= 0],
+        before.take(changed),
+        after.take(changed),
+        digested[changed],
+        line.was_waiting[changed],
+        has_report[changed],
+    )

@@ -1,0 +1,99 @@
+"""The state of each pair of a key and a subscription, as columns."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.grouping import is_uniform, mixed
+
+NO_KEY = 0
+
+Mask = npt.NDArray[np.bool_]
+DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64)
+
+
+class Pairs(NamedTuple):
+    """Columns of pairs. A pair that neither matches nor cools down is *blank*, and is not kept.
+
+    Attributes
+    ----------
+    key : uint64[n]
+        A hash of the tenant, the key's name and its value.
+    rule : uint64[n]
+        The low half of the subscription's handle, above a checksum of its id and expression.
+    queue : uint32[n]
+    seen : uint32[n]
+        If the key's latest event matched, its time in seconds since the epoch, rounded up; otherwise 0.
+    told : int64[n]
+        When a cooldown began, in microseconds since the epoch; or 0.
+    sequence : int64[n]
+        Of the notification that has the pair in a digest; or 0.
+    """
+
+    key: U8
+    rule: U8
+    queue: U4
+    seen: U4
+    told: I8
+    sequence: I8
+
+    @classmethod
+    def zeros(cls, size: int) -> Pairs:
+        """Return blank pairs."""
+        columns: list[np.ndarray] = [np.zeros(size, dtype) for dtype in DTYPES]
+        return cls(*columns)
+
+    @property
+    def size(self) -> int:
+        """The number of pairs."""
+        return len(self.key)
+
+    def columns(self) -> list[np.ndarray]:
+        """Return all columns."""
+        return list(self)
+
+    def take(self, chosen: I8 | Mask | slice) -> Pairs:
+        """Return some of the pairs."""
+        return Pairs._make(column[chosen] for column in self)
+
+    def is_blank(self) -> Mask:
+        """Return which pairs have nothing to remember."""
+        is_blank: Mask = (self.seen == 0) & (self.told == 0)
+        return is_blank
+
+    def handles(self) -> U4:
+        """Return the low half of each subscription's handle."""
+        return (self.rule >> np.uint64(32)).astype(np.uint32)
+
+    def identities(self) -> U8:
+        """Return a hash of each pair's key, subscription and queue."""
+        return pair_identities(self.key, self.rule, self.queue)
+
+
+NO_PAIRS = Pairs.zeros(0)
+
+
+def pair_identities(key: U8, rule: U8, queue: U4) -> U8:
+    """Return one number for each triple."""
+    return key ^ mixed(mixed(rule) + queue)
+
+
+def joined(parts: Sequence[Pairs]) -> Pairs:
+    """Concatenate pairs."""
+    parts = [part for part in parts if part.size] or [NO_PAIRS]
+    return parts[0] if len(parts) == 1 else Pairs._make(map(np.concatenate, zip(*parts, strict=True)))
+
+
+def counts_by_queue(queues: U4) -> list[tuple[int, int]]:
+    """Return each queue number with how often it occurs."""
+    if not len(queues):
+        return []
+    if is_uniform(queues):
+        return [(queues.item(0), len(queues))]
+    numbers, counts = np.unique(queues, return_counts=True)
+    return list(zip(numbers.tolist(), counts.tolist(), strict=True))

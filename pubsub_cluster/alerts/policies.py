@@ -1,0 +1,87 @@
+"""The settings of the queues that have a key or a cooldown, as arrays."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.pairs import Mask, Pairs
+from pubsub_cluster.base.arrays import I8, U4
+from pubsub_cluster.protocol.queues import QueueSettings
+
+SECONDS_MAX = 2**32 - 1
+TTL_SLACK_RATIO, TTL_SLACK_S_MAX = 100, 600
+"""A key's time is rounded up by a part of its lifetime, so that frequent events need no write."""
+
+
+class Now(NamedTuple):
+    """The time of a decision. A stored time beyond `latest_us` is from before the clock was set back."""
+
+    at_us: int
+    latest_us: int
+
+
+class Policies:
+    """One *slot* for each queue number, ascending, and a last one for all others, which remembers nothing.
+
+    Attributes
+    ----------
+    is_digest : bool[slots]
+        Later events replace what waits. Not so with `notify_cleared`, whose digests list every change.
+    """
+
+    def __init__(self, settings: Mapping[int, QueueSettings]) -> None:
+        rows = [
+            (
+                number,
+                round(one.cooldown_s * 1e6),
+                math.ceil(one.key_ttl_s),
+                one.is_digest and not one.notify_cleared,
+                one.key is not None,
+                one.repeat,
+                one.notify_cleared,
+            )
+            for number, one in sorted(settings.items())
+        ]
+        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0)], np.int64).T.copy()
+        self._numbers, self.cooldown_us, self.ttl_s = columns[:3]
+        self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[3:].astype(np.bool_)
+        self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
+
+    def __len__(self) -> int:
+        return len(self._numbers) - 1
+
+    def slots(self, queues: U4) -> I8:
+        """Return the slot of each queue number."""
+        slots = self._numbers.searchsorted(queues)
+        return np.where(self._numbers[slots] == queues, slots, len(self))
+
+    def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
+        """Return which pairs matched at their key's latest event, and have not been forgotten."""
+        found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
+        return found
+
+    def is_cooling(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
+        """Return which pairs are in a cooldown. One that begins in the future is over: its age is unknown."""
+        cooldown_us, has_begun = self.cooldown_us[slots], (pairs.told != 0) & (pairs.told <= now.latest_us)
+        found: Mask = has_begun & (cooldown_us > 0) & (now.at_us < pairs.told + cooldown_us)
+        return found
+
+    def seen_again(self, pairs: Pairs, slots: I8, now: Now) -> I8:
+        """Return `Pairs.seen` after another event; unchanged while it is only rounded up."""
+        seen_max = min(seconds_of(now.latest_us) + TTL_SLACK_S_MAX, SECONDS_MAX)
+        is_current = (pairs.seen >= seconds_of(now.at_us)) & (pairs.seen <= seen_max)
+        return np.where(is_current, pairs.seen, self.seen_now(slots, now.at_us))
+
+    def seen_now(self, slots: I8, now_us: int) -> I8:
+        """Return `Pairs.seen` for events at this time."""
+        seen: I8 = np.minimum(seconds_of(now_us) + self._slack_s[slots], SECONDS_MAX)
+        return seen
+
+
+def seconds_of(time_us: int) -> int:
+    """Round a time up to seconds, within the range of `Pairs.seen`."""
+    return min(max(-(-time_us // 1_000_000), 1), SECONDS_MAX)

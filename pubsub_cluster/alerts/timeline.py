@@ -1,0 +1,171 @@
+"""Lines up the events of a batch for each pair.
+
+A pair sees all events of its key. Those that match its subscription are its *offers*. The others form *gaps*:
+one before its first offer, and one after each offer. Which event of a gap ends the match depends on
+`clear_when`, so the caller finds that out, and passes it to `decide`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs, pair_identities
+from pubsub_cluster.alerts.policies import Now, Policies
+from pubsub_cluster.base.arrays import I8, U4, U8
+from pubsub_cluster.base.grouping import distinct, lengths_of, mixed, run_starts, with_end
+
+NEVER = -1
+
+
+class Offers(NamedTuple):
+    """Matches, each for one queue; those of one subscription and queue are in the order of their events.
+
+    Attributes
+    ----------
+    event : int64[m]
+        Index into the batch's keys.
+    slot : int64[m]
+        Of the queue; see `Policies`.
+    """
+
+    event: I8
+    rule: U8
+    queue: U4
+    slot: I8
+
+
+class Gaps(NamedTuple):
+    """Runs of a key's events that follow a match of a subscription and do not match it.
+
+    Gap i has the events ``events[start[i] : stop[i]]``, at least one.
+    """
+
+    events: I8
+    start: I8
+    stop: I8
+    key: U8
+    handle: U4
+    queue: U4
+
+
+def own_keys(rule: U8, queue: U4) -> U8:
+    """Return the keys under which the cooldowns of offers without a key are remembered."""
+    return mixed(pair_identities(np.zeros_like(rule), rule, queue))
+
+
+def needed_keys(keys: U8, offers: Offers) -> U8:
+    """Return the keys whose pairs a decision needs, ascending. `keys` has each event's key or `NO_KEY`."""
+    if np.count_nonzero(keys) == len(keys):
+        return distinct(keys)
+    lacking = keys[offers.event] == NO_KEY
+    return distinct(np.append(keys[keys != NO_KEY], own_keys(offers.rule[lacking], offers.queue[lacking])))
+
+
+class Timeline:
+    """The pairs that a batch concerns, with their offers and gaps.
+
+    `known` has the pairs of the `needed_keys`. ``is_waiting(queues, sequences)`` says which notifications can
+    still leave their digests.
+
+    Attributes
+    ----------
+    before : Pairs
+        The offered pairs, then the other known ones. `source` has their indices in `known`, or -1.
+    is_edited : bool[pairs]
+        The subscription has another expression now, whose pair takes over at its first offer.
+    order : int64[m]
+        The offers by pair. `pair` and `has_key` are in this order.
+    heads, tails : int64[offered pairs]
+        The places there of each pair's first and last offer.
+    gaps : Gaps
+        Those that can end a match. `gap_idx` has their indices among all: of each pair, then of each offer.
+    """
+
+    def __init__(
+        self,
+        known: Pairs,
+        keys: U8,
+        offers: Offers,
+        policies: Policies,
+        now: Now,
+        is_waiting: Callable[[U4, I8], Mask],
+    ) -> None:
+        self.policies, self.now = policies, now
+        self._group(known, keys[offers.event], offers)
+        before = self.before
+        self.slots = policies.slots(before.queue)
+        self.was_waiting = held = (before.seen > 0) & policies.is_digest[self.slots] & (before.sequence > 0)
+        if held.any():
+            held[held] = is_waiting(before.queue[held], before.sequence[held])
+        # A key does not expire while it is in a digest.
+        self.was_matching = policies.is_matching(before, self.slots, now.at_us) | held
+        heirs = _heirs(before, len(self.heads))
+        self.is_edited = heirs != np.arange(before.size)
+        self._find_gaps(keys, offers.event[self.order], heirs)
+
+    def _group(self, known: Pairs, key: U8, offers: Offers) -> None:
+        if not (has_key := key != NO_KEY).all():
+            key = np.where(has_key, key, own_keys(offers.rule, offers.queue))
+        identity = pair_identities(key, offers.rule, offers.queue)
+        self.order = order = _stable_order(identity)
+        self.heads = heads = run_starts(identity[order])
+        lengths, firsts = lengths_of(with_end(heads, len(order))), order[heads]
+        self.tails, self.pair = heads + lengths - 1, np.arange(len(heads)).repeat(lengths)
+        self.has_key = has_key[order]
+        offered = Pairs.zeros(len(heads))._replace(
+            key=key[firsts], rule=offers.rule[firsts], queue=offers.queue[firsts]
+        )
+        self.before, self.source = _with_known(offered, identity[firsts], known)
+
+    def _find_gaps(self, keys: U8, event: I8, heirs: I8) -> None:
+        before, count, keyed = self.before, len(self.heads), keys.nonzero()[0]
+        by_key = keyed[_stable_order(keys[keyed])]
+        ordered, places = keys[by_key], np.zeros(len(keys), np.int64)
+        places[by_key] = np.arange(len(by_key))
+        offered, high = places[event], ordered.searchsorted(before.key, "right")
+        following = np.empty_like(offered)
+        following[:-1], following[self.tails] = offered[1:], high[:count]
+        high[:count] = offered[self.heads]
+        start = np.concatenate((ordered.searchsorted(before.key), offered + 1))
+        stop = np.concatenate((high[heirs], following))
+        self.gap_idx = at = (np.concatenate((self.was_matching, self.has_key)) & (start < stop)).nonzero()[0]
+        own = np.concatenate((np.arange(before.size), self.pair))[at]
+        self.gaps = Gaps(
+            by_key, start[at], stop[at], before.key[own], before.handles()[own], before.queue[own]
+        )
+
+
+def _stable_order(values: U8) -> I8:
+    """Sort stably. Most values are distinct, and then NumPy's faster, unstable sort gives the same order."""
+    order = values.argsort()
+    ordered = values[order]
+    return values.argsort(kind="stable") if (ordered[1:] == ordered[:-1]).any() else order
+
+
+def _heirs(pairs: Pairs, offered_count: int) -> I8:
+    """Return for each pair the offered one with its key, handle and queue; or its own index."""
+    heirs = np.arange(pairs.size)
+    if 0 < offered_count < pairs.size:
+        same = pair_identities(pairs.key, pairs.handles().astype(np.uint64), pairs.queue)
+        order, others = same[:offered_count].argsort(), same[offered_count:]
+        near = order.take(same[order].searchsorted(others), mode="clip")
+        np.copyto(heirs[offered_count:], near, where=same[near] == others)
+    return heirs
+
+
+def _with_known(offered: Pairs, identities: U8, known: Pairs) -> tuple[Pairs, I8]:
+    """Return `Timeline.before` and `Timeline.source`. `identities` are those of `offered`, ascending."""
+    if not known.size:
+        return offered, np.full(offered.size, -1)
+    wanted = known.identities()
+    at = identities.searchsorted(wanted)
+    is_offered = np.append(identities, np.uint64(0))[at] == wanted
+    source = np.concatenate([np.full(offered.size, -1), (~is_offered).nonzero()[0]])
+    source[at[is_offered]] = is_offered.nonzero()[0]
+    before, new = known.take(source), np.flatnonzero(source < 0)
+    for column, values in zip(before.columns(), offered.columns(), strict=True):
+        column[new] = values[new]
+    return before, source

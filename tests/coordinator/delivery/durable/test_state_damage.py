@@ -1,0 +1,101 @@
+"""Damage to the stored alert state causes repeats and a warning, and never silence."""
+
+import random
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
+from pubsub_cluster.coordinator.delivery.durable.state import schema
+from pubsub_cluster.coordinator.maintenance.damage import find_damage
+from tests.coordinator.delivery.durable.test_news import Site, event
+
+KEYS, PAGE_SIZE_BYTES = range(600), 4_096
+MATCHING, ENDING = [event(n, n, 0) for n in KEYS], [event(n, n) for n in KEYS]
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    with Site(folder := tmp_path_factory.mktemp("state")) as site:
+        site.driver.create_queue("q", key="k")
+        site.publish(MATCHING)
+        site.drain("q")
+    return folder
+
+
+@pytest.fixture
+def folder(original, tmp_path):
+    return shutil.copytree(original, tmp_path / "data")
+
+
+def execute(folder, statement):
+    with closing(sqlite3.connect(folder / OUTBOX_FILE)) as connection, connection:
+        return connection.execute(statement).fetchall()
+
+
+def check(site):
+    report = find_damage(site.folder)
+    site.driver.service.damage_found(report.outbox, report.outbox_records, report.malformed_alerts)
+    site.driver.until(lambda: not site.driver.service._when_done)
+
+
+def news_count(site, events):
+    site.publish(events)
+    return len(site.drain("q"))
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "UPDATE alerts SET value = x'00'",
+        "UPDATE alerts SET value = 7",
+        "UPDATE alerts SET value = (SELECT value FROM alerts WHERE number = 6)",
+        "UPDATE alerts SET key = key + 1",
+        "DELETE FROM alerts",
+    ],
+)
+def test_a_damaged_row_repeats_only_its_own_thing_and_only_once(folder, damage):
+    execute(folder, f"{damage} WHERE number = 5")
+    with Site(folder) as site:
+        assert news_count(site, MATCHING) == 1
+        if "value" not in damage:  # no lookup meets the row
+            check(site)
+        assert site.driver.store.health.damaged_records == 1
+        site.restart()
+        assert news_count(site, MATCHING) == 0
+
+
+@pytest.mark.parametrize("damage", ["count = 0", "count = 1 << 60", "queue = 9"])
+def test_damaged_counts_are_counted_again(folder, damage):
+    execute(folder, f"UPDATE alert_counts SET {damage}")
+    with Site(folder) as site:
+        assert site.memory.table.counts == {1: len(KEYS)} and site.driver.store.health.damaged_records == 1
+    assert not find_damage(folder).outbox
+
+
+@pytest.mark.parametrize("name", [*schema.TABLES, "alert_keys_0"])
+def test_a_malformed_table_is_set_aside(folder, name, caplog):
+    ((page,),) = execute(folder, f"SELECT rootpage FROM sqlite_master WHERE name = '{name}'")
+    with open(folder / OUTBOX_FILE, "r+b") as file:
+        file.seek((page - 1) * PAGE_SIZE_BYTES)
+        file.write(bytes(PAGE_SIZE_BYTES))
+    with Site(folder) as site:
+        assert news_count(site, MATCHING) == len(KEYS) and "news once more" in caplog.text
+        site.restart()
+        assert news_count(site, MATCHING) == 0 and site.memory.table.size == len(KEYS)
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_a_flipped_bit_in_a_key_silences_nothing(folder, seed):
+    draw, data = random.Random(seed), bytearray((folder / OUTBOX_FILE).read_bytes())
+    key = draw.choice(execute(folder, "SELECT key FROM alerts"))[0].to_bytes(8, signed=True)
+    at = draw.choice([data.index, data.rindex])(key)  # in the row or in the index
+    data[at + draw.choice([0, 0, *range(-4, 10)])] ^= 1 << draw.randrange(8)
+    (folder / OUTBOX_FILE).write_bytes(data)
+    with Site(folder) as site:
+        for _ in range(2):
+            site.publish(ENDING)
+            site.restart()
+            assert news_count(site, MATCHING) == len(KEYS)
