@@ -390,7 +390,7 @@ class Components:
             "notifications_dropped": self.delivery.dropped,
             "notifications_missed": self.delivery.missed,
             "durable_dropped": self.durable.outbox.dropped.total(),
-            "queue_refused": self.durable.refused.total(),
+            "queue_refused": self.durable.recorder.refused.total(),
             "not_remembered": sum(one["not_remembered"] for one in self.durable.memory.totals.values()),
             "dead_letters": self.durable.outbox.died_count,
             "write_failures": self.store.health.write_failures + self.durable.health.write_failures,

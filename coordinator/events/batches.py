@@ -157,7 +157,9 @@ class BatchService:
         """Notify the owners of a publication; return the record that its reply must wait for, or 0."""
         merged, record, room_bytes = batch.matches(*span), 0, None
         if self._durable.active:  # first, because a refused batch must notify nobody
-            record = yield from self._durable.keep(self._matched(batch, [publication], merged, [span]))
+            record = yield from self._durable.recorder.keep(
+                self._matched(batch, [publication], merged, [span])
+            )
         if self._delivery.unmatched:
             self._notify_unmatched(publication, merged, list(batch.refused_between(*span)))
         if not self._delivery.active:
@@ -179,9 +181,9 @@ class BatchService:
     def notify_group(
         self, batch: OpenBatch, group: Sequence[Publication], spans: Sequence[tuple[int, int]]
     ) -> Steps[int | None]:
-        """Do `notify` for consecutive publications of one tenant; see `DurableService.keep_group`."""
+        """Do `notify` for consecutive publications of one tenant; see `Recorder.keep_group`."""
         merged = batch.matches(spans[0][0], spans[-1][1])
-        record = yield from self._durable.keep_group(self._matched(batch, group, merged, spans))
+        record = yield from self._durable.recorder.keep_group(self._matched(batch, group, merged, spans))
         for publication, span in zip(group, spans, strict=True) if record is not None else ():
             if self._delivery.unmatched:
                 self._notify_unmatched(publication, batch.matches(*span), list(batch.refused_between(*span)))

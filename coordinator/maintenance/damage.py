@@ -129,7 +129,7 @@ def _check_change_log(data_dir: Path, report: DamageReport) -> None:
             check_structure(connection)
 
 
-def _check_outbox(data_dir: Path, report: DamageReport, may_skip_alerts: bool) -> None:
+def _check_outbox(data_dir: Path, report: DamageReport, may_skip_alerts: bool = False) -> None:
     if not (data_dir / OUTBOX_FILE).exists():
         if read_marks(data_dir).outbox_commit:
             report.add("outbox", f"{OUTBOX_FILE} is missing")

@@ -302,7 +302,11 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     # Tokens expire across restarts, and the console's charts show the time of day.
     others = ("access/accounts", "access/control", "access/control", "activity/recorder")
     # Digests and rotated secrets outlast restarts, and a queue's last error has its time of day.
-    others += (*["delivery/durable/service"] * 4, "delivery/durable/webhook_feed")
+    others += (
+        "delivery/durable/service",
+        *["delivery/durable/recorder"] * 2,
+        "delivery/durable/webhook_feed",
+    )
     # Recent commands are recognised after a restart, too.
     others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
     others += ("storage/admin_log",) * 3
@@ -310,7 +314,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
     # Remembered keys expire across restarts, and a daily digest is due at a time of day.
-    readers = ("news/memory.py: self.now", "news/sweep.py: self._memory.now", "storm/news.py: memory.now")
+    readers = ("news/memory.py: self.now", "news/expiry.py: self._memory.now", "news/expiry.py: memory.now")
+    readers += ("news/judging.py: self.now",) * 2
     readers += ("digest_times.py: time.time",) * 2
     expected += [f"coordinator/delivery/durable/{reader}" for reader in readers]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

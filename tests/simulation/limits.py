@@ -24,7 +24,7 @@ TINY = {
     "delivery.durable.outbox_store": {"FREE_PAGES_KEPT": (0,), "PAGES_PER_SHRINK": (2,)},
     "delivery.durable.retest": {"STEP_MATCHES": (2,)},
     "delivery.durable.searches": {"STEP_ROWS": (30,)},
-    "delivery.durable.service": {"OUTSTANDING_MAX": (2, 4)},
+    "delivery.durable.recorder": {"OUTSTANDING_MAX": (2, 4)},
     "delivery.durable.shares": {"SEARCHED_STATES": (4,)},
     "delivery.durable.state.key_filter": {"SIZE_BYTES": (4, 64)},
     "delivery.durable.state.reading": {"LISTED_KEYS": (3,)},

@@ -64,7 +64,7 @@ def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("a
     shares = [
         StoredShare(q.number, len(own), size_bytes, own.tobytes()) for q, own in places.items() if q.is_open
     ]
-    return service.store_routed("p", batch_id, fingerprint, Routed(blocks, shares))
+    return service.recorder.store_routed("p", batch_id, fingerprint, Routed(blocks, shares))
 
 
 class OutboxDriver:

@@ -77,7 +77,7 @@ def queue_status(durable: DurableService, tenant: str | None, now_s: float) -> d
         "backlog": sum(one.waiting_count - one.dead_count for one in queues),
         "dead_letters": sum(one.dead_count for one in queues),
         "dropped": sum(one.dropped for one in queues),
-        "refused": durable.refused.total() if tenant is None else durable.refused[tenant],
+        "refused": durable.recorder.refused.total() if tenant is None else durable.recorder.refused[tenant],
         **{name: sum(one[name] for one in filtered) for name in FIGURES},
         "remembered": sum(durable.memory.table.counts[one.number] for one in queues),
         "oldest_age_s": max(ages, default=None),

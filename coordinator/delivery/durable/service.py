@@ -1,6 +1,6 @@
 """Connects the `Outbox` state machine to its storage, to publishers and to consumers.
 
-`keep` queues a publication's record for writing. Once it is committed, the publisher gets its reply,
+`Recorder` queues a publication's record for writing. Once it is committed, the publisher gets its reply,
 `DurableSender` pushes the notifications to receivers, and `Consumers` leases those of named queues.
 """
 
@@ -10,34 +10,27 @@ import contextlib
 import copy
 import logging
 import math
-import secrets
 import time
-from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from itertools import accumulate, chain, islice
-from typing import Any, NamedTuple, Protocol
+from itertools import islice
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from pubsub_cluster.alerts.decision import NO_DECISION
 from pubsub_cluster.base.arrays import I4, U8
-from pubsub_cluster.base.errors import BusyError, StoreError
-from pubsub_cluster.base.tenants import tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable import outbox_format, thinning
+from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.base.tenants import unqualified
+from pubsub_cluster.coordinator.delivery.durable import thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
-from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
 from pubsub_cluster.coordinator.delivery.durable.intake import (
-    Matched,
     QueueIntake,
-    Routed,
     RuleTexts,
-    check_record_size,
 )
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.expiry import Expiry, RemovedTest
-from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
@@ -53,6 +46,7 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
 )
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.recorder import Recorder
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Reset, Tally
@@ -60,37 +54,24 @@ from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
-    RecordHeader,
-    StoredMember,
     StoredQueue,
 )
-from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
-from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
-from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
-from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter, end_storm
+from pubsub_cluster.coordinator.delivery.durable.storm.writer import end_storm
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
-from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.registry.clock import Clock
 from pubsub_cluster.shm.catalogue import CatalogueReader
 from pubsub_cluster.system.log_setup import event
 
-OUTSTANDING_MAX = 4_096
-OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
-AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
-DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
 WITHDRAWALS_LINE, WITHDRAWALS_S = Line("sweep", name="withdrawals"), 1.0
-BUSY_RETRY_AFTER_S = 0.02
 CHECKPOINT_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
 """The intervals of checkpoints while they can share the commit of a small record, which saves a sync."""
-JOINT_SIZE_BYTES_MAX = 256 << 10
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
 LOG_S, LOGGED_QUEUES_MAX = 10.0, 5
-_NO_ROWS = Block("", "", 0, {}, [])  # the chunk of a record that only changes what queues remember
 Done = Callable[[StoreError | None], None]
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -103,14 +84,6 @@ class Identities(Protocol):
 
     def removed(self) -> Generator[None, None, RemovedTest]:
         """Make a test for removed subscriptions, in steps."""
-
-
-class _Built(NamedTuple):
-    """What identifies a storm, its notifications by queue, and its size."""
-
-    content: object
-    counts: list[tuple[int, int]]
-    size_bytes: int
 
 
 class DurableService:
@@ -127,7 +100,7 @@ class DurableService:
     send : callable
         ``send(identity, frames) -> bool``, see `Dispatcher`.
     on_kept : callable
-        ``on_kept(record, error)``: a record of `keep` is durable, or refused.
+        ``on_kept(record, error)``: a record is durable, or refused.
     reply : callable, optional
         As `send`, for the replies to consumers; by default `send`.
     rules : Rules, optional
@@ -142,8 +115,6 @@ class DurableService:
         Called with a named queue that had no backlog and now has one.
     accepted_are_answered : callable
         See `PublishHandler`.
-    refused : Counter of str
-        Publications refused by full queues, by tenant.
     """
 
     def __init__(
@@ -160,12 +131,11 @@ class DurableService:
         identities: Identities | None = None,
         clock: Clock | None = None,
     ) -> None:
-        self._store, self._on_kept, self.runner = store, on_kept, runner
+        self._store, self.runner = store, runner
         self._given_identities = identities
         self.health, self.is_disk_filling = store.health, store.is_disk_filling
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.accepted_are_answered: Callable[[str | None], Condition] = lambda _: lambda: True
-        self.refused: Counter[str] = Counter()
         self.outbox = Outbox(bounds)
         self.outbox.dropped.update(store.state.forgotten_dropped)
         now_s, wall_s = time.monotonic(), time.time()
@@ -173,7 +143,6 @@ class DurableService:
             store.queues(), store.records(), store.state.last_receiver, lambda at: now_s - max(0, wall_s - at)
         )
         self._earlier_commands = store.commands()
-        self._intake = QueueIntake(self.outbox.queues, rule_texts)
         self.cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
         restored = store.alerts()
@@ -193,15 +162,24 @@ class DurableService:
             if queue.definition is not None and queue.shares:
                 self.consumers.of(queue).leases.ages.note_successors()
         self.expiry = Expiry(self.memory, runner, self._removed, lambda: store.health.write_error)
+        self.recorder = Recorder(
+            store=store,
+            outbox=self.outbox,
+            intake=QueueIntake(self.outbox.queues, rule_texts),
+            memory=self.memory,
+            cache=self.cache,
+            consumers=self.consumers,
+            sender=self.sender,
+            runner=runner,
+            run=self._run,
+            turn_s=lambda: self._turn_s,
+            on_small_record=self._checkpoint_jointly,
+            on_backlog=lambda queue: self.on_backlog(queue),
+            on_kept=on_kept,
+        )
         self._earlier_storms = restored.storms
-        self._storms: dict[str, Budget] = {}  # by tenant
-        self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
-        self._when_shown: dict[int, Done] = {}  # by the record of a storm
         self._after_checkpoint: list[Done] = []  # waiting for the next checkpoint
         self._when_done: dict[int, Done] = {}  # by the id of a job
-        self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
-        self._outstanding_bytes = 0
-        self._failure: StoreError | None = None  # while later records have yet to fail with it
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
         self._is_checkpointing = self._shrinking = self._thinning = False
@@ -379,268 +357,13 @@ class DurableService:
         self._store.put(job)
         self._when_done[id(job)] = done
 
+    def _run(self, job: Job) -> Steps[None]:
+        return awaited(partial(self._submit, job))
+
     def _submit_for(self, queue: Queue, job: Job, done: Done) -> None:
         """Submit a change of a queue. It takes effect between deliveries, which need fixed queues."""
         line = Line("delivery", queue.tenant)
         self._submit(job, lambda error: self.runner.start(line, one_step(partial(done, error))))
-
-    # ---- publications --------------------------------------------------------------------------
-
-    def keep(self, matched: Matched) -> Steps[int]:
-        """Store a publication's notifications; return the record its reply must wait for, or 0.
-
-        It must run in its tenant's line. A small record leaves the line before its commit, so that the next
-        can share that. A storm is committed when this returns.
-
-        Raises
-        ------
-        BusyError
-            A refusing queue or the write queue is full.
-        LimitError
-            The record is too large.
-        StoreError
-            A storm, or an earlier record, could not be written.
-        """
-        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
-            return 0
-        if (small := (yield from self._build_small(matched))) is None:
-            yield from self.keep_storm(matched)
-            return 0
-        return self._store_small(matched, *small)
-
-    def keep_group(self, matched: Matched) -> Steps[int | None]:
-        """Do `keep` for several publications, which share one decision and one record.
-
-        If this returns None or raises, nothing has changed, and each must be kept by itself.
-        """
-        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
-            return 0
-        # While writes fail, a publication that needs none must still succeed.
-        if self.health.write_error or any([self.outbox.queues_with(*one[:3]) for one in matched.members]):
-            return None
-        if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
-            return None
-        return self._store_small(matched, *small)
-
-    def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
-        if self._failure is not None and (plan is not None or routed.blocks):
-            # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
-            raise copy.copy(self._failure)
-        if not routed.blocks and (
-            plan is None or (plan.decision is NO_DECISION and not self.memory.needs_record(plan))
-        ):
-            if plan is not None:
-                self.memory.origins.pass_over(plan.origins + plan.passed)
-            return 0
-        if matched.members and not routed.members:
-            routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
-        number = self.store_routed(*matched[:3], routed, plan)
-        for share in routed.left_out:
-            self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
-        return number
-
-    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, NewsPlan | None] | None]:
-        """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
-        memory, intake = self.memory, self._intake
-        if intake.is_storm(matched):
-            return None
-        origins, plan = memory.unseen_origins(matched), None
-        if origins is not None and len(origins) < len(matched.members):
-            return None
-        for _ in range(DECISIONS_MAX):
-            failure_count = memory.table.failure_count
-            if origins:
-                if (plan := (yield from memory.plan(matched, origins, intake))) is None:
-                    return None
-                if memory.table.failure_count != failure_count:
-                    continue
-            routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
-            if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
-                return None
-            if plan is None or memory.table.failure_count == failure_count:
-                return routed, plan
-        return None
-
-    def store_routed(
-        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
-    ) -> int:
-        """Do what `keep` does once the notifications are built."""
-        nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
-        for block in routed.blocks:
-            block.nonce = nonce
-        chunks = list(map(outbox_format.encode, blocks))
-        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in blocks))
-        size_bytes = sum(sizes)
-        check_record_size(size_bytes)
-        self._check_write_queue(size_bytes)
-        header = RecordHeader(
-            0,
-            publisher,
-            batch_id,
-            fingerprint,
-            routed.shares,
-            ends,
-            sizes,
-            time.time(),
-            members=routed.members,
-        )
-        header, now_s = self.outbox.without_known(header), time.monotonic()
-        change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
-        if not (header.shares or (plan and self.memory.needs_record(plan))):
-            if plan is not None and change is not None:
-                self.memory.count(change)
-                self.memory.origins.pass_over(plan.origins + plan.passed)
-            return 0
-        if self.outbox.queues.named_count:
-            withdrawals = change.update.withdrawals if change else ()
-            withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
-            counts = [(one.queue, one.count) for one in header.shares]
-            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
-        if change is not None:
-            change.update.nonce = nonce
-        number = self._write(header, chunks, change, now_s)
-        for chunk, block in enumerate(routed.blocks):
-            self.cache.put((number, chunk), block, sizes[chunk])
-        return number
-
-    def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
-        self._store.check_room()
-        header = self.outbox.stage(header, now_s)
-        if change is not None:
-            self.memory.stage(header.number, change)
-        self._store.put(StoredRecord(header, chunks, change and change.update))
-        size_bytes = sum(header.chunk_sizes)
-        if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
-            self._checkpoint_jointly(self._turn_s)  # at once, before the thread can take the record alone
-        if change is not None:
-            size_bytes += change.update.size_bytes
-        self._outstanding[header.number] = size_bytes
-        self._outstanding_bytes += size_bytes
-        return header.number
-
-    def _checkpoint_jointly(self, now_s: float) -> None:
-        is_due = self._joint_at_s is None or now_s - self._joint_at_s >= JOINT_S_MIN
-        if is_due and not (self._is_checkpointing or self._after_checkpoint):
-            self._checkpoint()
-            self._joint_at_s = now_s
-
-    def _check_write_queue(self, size_bytes: int) -> None:
-        if len(self._outstanding) >= OUTSTANDING_MAX or (
-            self._outstanding and self._outstanding_bytes + size_bytes > OUTSTANDING_SIZE_BYTES_MAX
-        ):
-            raise BusyError(
-                "the outbox write queue is full",
-                seen=len(self._outstanding),
-                limit=OUTSTANDING_MAX,
-                remedy="Retry after `retry_after_s`.",
-                retry_after_s=BUSY_RETRY_AFTER_S,
-            )
-
-    def _check_room(
-        self,
-        counts: Iterable[tuple[int, int]],
-        size_bytes: int,
-        withdrawn: Mapping[int, int],
-        is_group: bool = False,
-    ) -> None:
-        outbox = self.outbox
-        for number, added in counts:
-            if (queue := outbox.queues[number]).refuses:
-                count = added - withdrawn.get(number, 0)
-                if is_group:  # its members are tried alone, and only their refusals count
-                    if queue.held_count + added > queue.defined.settings.backlog_max:
-                        raise BusyError("the group does not fit")  # an empty queue takes any one batch
-                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, added, size_bytes)
-                    continue
-                try:
-                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
-                except BusyError:
-                    consumed = self.consumers.of(queue)
-                    consumed.refused += 1
-                    consumed.last_refused = Refused(count, size_bytes, self._turn_s)
-                    if consumed.take_found_empty():  # a digest may now have something for its webhook
-                        self.on_backlog(queue)
-                    self.refused[queue.tenant] += 1
-                    outbox.overflowing.add(queue)
-                    raise
-
-    # ---- storms --------------------------------------------------------------------------------
-
-    def keep_storm(self, matched: Matched) -> Steps[None]:
-        """Do `keep` for a publication of any size, and wait for the commit."""
-        tenant = tenant_of(matched.publisher)
-        budget = self._storms[tenant] = Budget(
-            self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
-        )
-        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self._run, self.cache)
-        try:
-            last = next(reversed(self._outstanding), 0)
-            yield lambda: last not in self._outstanding  # what it builds on must not be taken back
-            yield from self._write_storm(matched, budget, writer)
-        except Exception:
-            self._end_storm(tenant)
-            yield from self._discard(writer)
-            raise
-        self._end_storm(tenant)
-        yield from self._discard(writer)
-
-    def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
-        outbox, news = self.outbox, StormNews(matched, self._intake, self.memory, budget)
-        record = StormRecord(matched, self._intake, news, budget)
-        yield from record.plan()
-        tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
-        # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
-        # knows the size with events and texts, and whether a resent batch has the same matches as before.
-        if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
-            self._check_room(refused.counts, refused.size_bytes, news.withdrawn)
-        known = outbox.queues_with(*matched[:3])
-        counts = [one for one in (+record.counts).items() if one[0] not in known]
-        self._check_room(counts, record.size_bytes_min, news.withdrawn)
-        yield from record.build(writer.add)
-        yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
-        header = RecordHeader(
-            writer.number, *matched[:3], record.shares, writer.ends, writer.sizes, time.time()
-        )
-        header, now_s = outbox.without_known(header), time.monotonic()
-        yield from news.complete(header.shares, record.news_offsets)
-        if is_stored := bool(header.shares or news.updates):
-            counts = [(one.queue, one.count) for one in header.shares]
-            self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
-            self._check_room(counts, writer.size_bytes, news.withdrawn)
-            del self._refused_storms[tenant]
-            if news.updates:
-                self.consumers.paused_tenants.add(tenant)
-                yield from writer.add_pairs(news.updates, self.memory.table.written_ahead)
-            yield from self._commit_storm(
-                StoredRecord(header, [writer.first], news.last_update(writer.nonce)), now_s
-            )
-            writer.committed()
-        yield from news.apply(writer.nonce if is_stored else None)
-        outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
-        for share in record.left_out:
-            outbox.not_stored(outbox.queues[share.queue], share.count)
-
-    def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
-        self._store.check_room()
-        number = self.outbox.stage(record.header, now_s).number
-        if record.pairs is not None:
-            self.memory.stage(number, Change(record.pairs))
-        self._store.put(record)
-        self._outstanding[number] = 0
-        yield from awaited(partial(self._when_shown.__setitem__, number))
-
-    def _discard(self, writer: StormWriter) -> Steps[None]:
-        if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
-            with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
-                self.runner.check_room(line := Line("sweep", name="chunks"))
-                self.runner.start(line, writer.discard_later())
-
-    def _run(self, job: Job) -> Steps[None]:
-        return awaited(partial(self._submit, job))
-
-    def _end_storm(self, tenant: str) -> None:
-        self.consumers.resume(tenant)
-        del self._storms[tenant]
 
     # ---- the disk ------------------------------------------------------------------------------
 
@@ -649,7 +372,7 @@ class DurableService:
         for done in self._store.poll():
             match done.job:
                 case StoredRecord(header):
-                    self._on_record(header.number, done.error)
+                    self.recorder.on_record(header.number, done.error)
                 case Checkpoint() as checkpoint:
                     self._is_checkpointing = False
                     if done.error is not None:
@@ -678,39 +401,6 @@ class DurableService:
         health = self._store.health
         health.damaged_records += sum(self.outbox.lost(number) > 0 for number in numbers)
         health.damaged_records = max(health.damaged_records, count)  # a later check finds the same again
-
-    def _on_record(self, number: int, error: StoreError | None) -> None:
-        self._outstanding_bytes -= self._outstanding.pop(number)
-        if error is None:
-            now_s = time.monotonic()
-            if number in self._when_shown:
-                grown = self.outbox.show(number)
-                self.memory.committed(number)
-            else:
-                grown = self.outbox.committed(number, lambda: self.memory.committed(number))
-            for queue, count in grown:
-                if queue.definition is None:
-                    self.sender.wake(queue)
-                    continue
-                consumed = self.consumers.of(queue)
-                consumed.queued.add(count, now_s)
-                consumed.leases.ages.note_successors()
-                if 0 < consumed.last_refused.added_count <= count:
-                    consumed.last_refused = Refused()
-                self.consumers.wake(queue)
-                if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
-                    self.on_backlog(queue)
-        else:
-            self._failure = error if self._outstanding else None
-            self.memory.failed()
-            self.outbox.failed(number)
-            self.cache.forget(number)
-            if not self._outstanding:
-                self._store.resume()
-        if (done := self._when_shown.pop(number, None)) is not None:
-            done(error)
-        else:
-            self._on_kept(number, error)
 
     def _on_read(self, job: ReadChunks, done: JobResult) -> None:
         self.cache.done(job, done)
@@ -777,6 +467,12 @@ class DurableService:
             log.warning("the %s in the tenant %s is full and %s", what, queue.tenant, effect, extra=extra)
         queues.clear()
 
+    def _checkpoint_jointly(self, now_s: float) -> None:
+        is_due = self._joint_at_s is None or now_s - self._joint_at_s >= JOINT_S_MIN
+        if is_due and not (self._is_checkpointing or self._after_checkpoint):
+            self._checkpoint()
+            self._joint_at_s = now_s
+
     def _checkpoint(self, is_final: bool = False) -> None:
         checkpoint, self._joint_at_s = self.outbox.checkpoint(is_final), None
         waiting, self._after_checkpoint = self._after_checkpoint, []
@@ -811,7 +507,7 @@ class DurableService:
 
     def _shrink(self) -> None:
         """Release free pages while no write is pending."""
-        if self._store.free_pages and not self._shrinking and not self._outstanding:
+        if self._store.free_pages and not self._shrinking and not self.recorder.is_writing:
             with contextlib.suppress(StoreError):  # retried later
                 self._store.put(Shrink())
                 self._shrinking = True
@@ -826,11 +522,3 @@ class DurableService:
 def line_of(queue: Queue) -> Line:
     """Return the line of the work that goes through all of a queue."""
     return Line("queue", queue.tenant, queue.number)
-
-
-def _new_nonce() -> int:
-    return 1 << 62 | secrets.randbits(62)
-
-
-def _text_bytes(block: Block) -> int:
-    return sum(map(len, chain(block.events.values(), block.metadata.values(), block.expr.values())))

@@ -109,7 +109,7 @@ class Site(Catalogue):
         return self.now_s * 10**6
 
     def stage(self, events, batch_id=None):
-        return self.driver.result_of(self.driver.service.keep(self.publication(events, batch_id)))
+        return self.driver.result_of(self.driver.service.recorder.keep(self.publication(events, batch_id)))
 
     def publication(self, events, batch_id=None):
         header, buffers, _ = payload_from_dicts(events)
@@ -122,7 +122,7 @@ class Site(Catalogue):
         )
 
     def wait(self):
-        self.driver.until(lambda: not self.driver.service._outstanding)
+        self.driver.until(lambda: not self.driver.service.recorder._outstanding)
         self.driver._now_s = max(self.driver._now_s, time.monotonic() + 1)  # short digests are due
 
     def publish(self, events, batch_id=None):
@@ -230,7 +230,7 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
         for n in range(3):
             service.tick(now_s := 1e9 + n / 10)
             site.stage([event(n, n, 1)])
-            while service._outstanding or service._is_checkpointing:
+            while service.recorder._outstanding or service._is_checkpointing:
                 assert select.select([service.wake_fd], [], [], 30)[0]
                 service.poll()
             assert leases.ack(0, n + 1, now_s) == (False, True)
@@ -299,7 +299,7 @@ def test_a_decision_that_waited_for_a_worker_sees_a_failed_write(tmp_path, monke
         with monkeypatch.context() as patch:
             patch.setattr(outbox_store, "_write", failing)
             site.stage([event(0, "x", 5)])
-            next(steps := site.driver.service.keep(matched))
+            next(steps := site.driver.service.recorder.keep(matched))
             site.wait()
         site.driver.result_of(steps)
         assert site.drain("q") == [(2, 5)]
@@ -390,8 +390,8 @@ def test_nothing_succeeds_while_a_batch_is_taken_back_but_not_yet_refused(tmp_pa
         site.driver.create_queue("q", key="k")
         monkeypatch.setattr(site.driver.store._thread, "put", lambda _: None)
         other, alarm = site.stage([event(0, "y", 0)]), site.stage([event(1, "x", 0)])
-        site.driver.service._on_record(other, StoreError("no room"))
+        site.driver.service.recorder.on_record(other, StoreError("no room"))
         with pytest.raises(StoreError, match="no room"):
             site.stage([event(2, "x")])
-        site.driver.service._on_record(alarm, StoreError("no room"))
+        site.driver.service.recorder.on_record(alarm, StoreError("no room"))
         assert site.stage([event(1, "x", 0)])

@@ -145,7 +145,9 @@ def test_format_1_is_migrated_even_after_a_crash(tmp_path: Path, killed_at: tupl
         assert subprocess.run(command, timeout=100, check=False).returncode == 9
     with OutboxDriver(tmp_path) as outbox:
         assert outbox.receive("ann") == [(1, "b1", 1), (2, "b2", 2), (3, "b3", 3)]
-        assert outbox.store.state == outbox_format.OutboxState(outbox.store.state.commit, 5, 1, 3)
+        assert outbox.store.state == outbox_format.OutboxState(
+            outbox.store.state.commit, 5, 1, 3, alerts=outbox.store.state.alerts
+        )
         assert outbox.store.state.commit >= 9 and not outbox.status()["damaged_records"]
 
 

@@ -22,7 +22,7 @@ from pubsub_cluster.coordinator.delivery.durable import (
     intake,
     outbox_format,
     outbox_store,
-    service,
+    recorder,
 )
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
@@ -381,7 +381,7 @@ def test_damaged_record_is_skipped_and_the_next_is_delivered(tmp_path: Path) -> 
 
 def test_slow_disk_makes_publishers_wait(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     harness.listen(b"c")
-    monkeypatch.setattr(service, "OUTSTANDING_MAX", 2)
+    monkeypatch.setattr(recorder, "OUTSTANDING_MAX", 2)
     harness.publish("b1", 1)
     harness.publish("b2", 1)
     with pytest.raises(BusyError):

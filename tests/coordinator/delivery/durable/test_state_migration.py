@@ -15,6 +15,7 @@ from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.alerts.pairs import DTYPES
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable import outbox_migration
 from pubsub_cluster.coordinator.delivery.durable.news.policies import tenant_mask
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import LogRange, OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
@@ -29,14 +30,14 @@ ENTRIES, FINISHED, UNFINISHED = 12, 77, 78
 KEYLESS = own_keys(np.array([9], np.uint64), np.array([1], np.uint32)).item()
 
 
-def write_format_5(folder, seed, lost=None):
+def write_log(folder, seed, lost=None, name="5"):
     """Return the pairs that replaying the log gives."""
     draw, model = random.Random(seed), {}
     with Site(folder) as site:
         site.driver.create_queue("q", key="k")
     with closing(sqlite3.connect(folder / OUTBOX_FILE)) as connection, connection:
-        for name in schema.TABLES:
-            connection.execute(f"DROP TABLE {name}")
+        for table in schema.TABLES:
+            connection.execute(f"DROP TABLE {table}")
         connection.execute(LOG_TABLE)
         for number in range(1, ENTRIES + 1):
             names = [
@@ -56,7 +57,7 @@ def write_format_5(folder, seed, lost=None):
             connection,
             msgspec.structs.replace(read_state(connection, OutboxState), pairs=LogRange(1, ENTRIES)),
         )
-        write_meta(connection, "format", "5")
+        write_meta(connection, "format", name)
     return sorted(row for row in model.values() if row[2] == 1 and any(row[3:5]))  # queue 2 is deleted
 
 
@@ -73,7 +74,7 @@ def small_steps(monkeypatch):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_every_pair_is_kept_although_each_start_fails_a_statement_later(tmp_path, monkeypatch, caplog, seed):
-    expected, left, connect = write_format_5(tmp_path, seed), [0], sqlite3.connect
+    expected, left, connect = write_log(tmp_path, seed), [0], sqlite3.connect
     caplog.set_level(logging.INFO, "pubsub_cluster")
 
     class Failing(sqlite3.Connection):
@@ -100,8 +101,17 @@ def test_every_pair_is_kept_although_each_start_fails_a_statement_later(tmp_path
 
 
 def test_what_precedes_a_damaged_entry_is_forgotten_with_a_warning(tmp_path, caplog):
-    expected = write_format_5(tmp_path, 0, lost=8)
+    expected = write_log(tmp_path, 0, lost=8)
     assert find_damage(tmp_path).outbox == 1
     with closing(OutboxStore(tmp_path, "normal")) as store:
         assert pairs_of(store) == expected and store.alerts().counts == {1: len(expected)}
         assert store.health.damaged_records == 1 and "news once more" in caplog.text
+
+
+def test_format_4_is_kept_too_and_then_refused_by_earlier_releases(tmp_path, monkeypatch):
+    expected = write_log(tmp_path, 0, name="4")
+    with closing(OutboxStore(tmp_path, "normal")) as store:
+        assert pairs_of(store) == expected
+    monkeypatch.setattr(outbox_migration, "READABLE_FORMATS", tuple("12345"))
+    with pytest.raises(StoreError, match="unsupported format"):
+        OutboxStore(tmp_path, "normal")

@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.client.queue_items import items_of
 from pubsub_cluster.coordinator.delivery.durable import intake, outbox_store
 from pubsub_cluster.coordinator.delivery.durable.news import memory
+from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state import table, writing
@@ -54,7 +55,7 @@ def site_with(folder, names, quotas=None):
 
 
 def steps_of(site, events, batch_id=None):
-    return site.driver.service.keep_storm(site.publication(events, batch_id))
+    return site.driver.service.recorder.keep_storm(site.publication(events, batch_id))
 
 
 def by_owner(site, name):
@@ -178,7 +179,7 @@ def test_other_work_goes_on_between_the_steps(tmp_path, seed):
                 service.outbox.checkpoint_again(
                     Checkpoint([], [], [], [], has_loss=True)
                 )  # looks for orphans
-                others.append(finished(service.keep(Catalogue("acme").matched("acme", [[0]]))))
+                others.append(finished(service.recorder.keep(Catalogue("acme").matched("acme", [[0]]))))
                 site.driver.until(lambda: neighbour.waiting_count == len(others))
 
         ended = []  # the storm is stepped by hand, so another task occupies its line
@@ -220,13 +221,13 @@ def test_a_digest_that_is_taken_during_a_storm_has_each_thing_once(tmp_path, ste
 def test_the_largest_step_does_not_grow_with_the_storm(tmp_path, monkeypatch, name, key_count):
     monkeypatch.setattr(buckets, "STEP_MATCHES", 300)
     monkeypatch.setattr(writer, "WRITE_SIZE_BYTES", 20_000)
-    work, decide, build_rows = [0], news.decide, intake.build_rows
+    work, decide, build_rows = [0], Judge.decide, intake.build_rows
 
     def counted(size, result):
         work[-1] += size
         return result
 
-    monkeypatch.setattr(news, "decide", lambda *given: counted(len(given[4].rule), decide(*given)))
+    monkeypatch.setattr(Judge, "decide", lambda *given: counted(len(given[4].rule), decide(*given)))
     monkeypatch.setattr(intake, "build_rows", lambda *given: counted(len(given[3]), build_rows(*given)))
     with site_with(tmp_path, [name]) as site:
         events = [event(n, n % key_count, *range(30)) for n in range(100)]
@@ -239,10 +240,12 @@ def test_many_queues_or_many_remembered_pairs_make_a_storm_of_few_matches(tmp_pa
     monkeypatch.setattr(memory, "AT_ONCE_PAIRS_MAX", 20)
     with site_with(tmp_path, ["keyed", "digest"]) as site:
         for events, size in [([event(0, 0, *range(15))], 30), ([event(1, 0)], 0)]:
-            next(steps := site.driver.service.keep(site.publication(events)))
-            assert site.driver.service._storms
-            site.driver.run(steps)
-            assert site.memory.table.size == size
+            service, storms = site.driver.service, {}
+            site.driver.run(
+                service.recorder.keep(site.publication(events)),
+                partial(storms.update, service.recorder._storms),
+            )
+            assert storms and site.memory.table.size == size
 
 
 @pytest.mark.parametrize("limit", ["RECORD_SIZE_BYTES_MAX", "routing_bytes_max", "backlog_max"])
@@ -264,7 +267,7 @@ def test_large_texts_cost_only_their_owners_queue(tmp_path, monkeypatch):
     monkeypatch.setattr(intake, "PERSONAL_TEXT_BYTES_MAX", 5_000)
     with Site(tmp_path) as site:
         service = site.driver.service
-        service._intake._rule_texts = lambda _, rows, __: [
+        service.recorder.intake._rule_texts = lambda _, rows, __: [
             None,
             *((b"1" * (9 if row % 6 else 900), None) for row in rows),
         ]
@@ -278,19 +281,6 @@ def test_large_texts_cost_only_their_owners_queue(tmp_path, monkeypatch):
         site.driver.until(lambda: queues[-1].is_open)
         site.driver.run(steps_of(site, STORM))
         assert [(queue.waiting_count, queue.dropped) for queue in queues] == [(0, 10), (10, 0)]
-
-
-def test_an_outbox_of_format_4_is_kept_and_then_refused_by_releases_without_storms(tmp_path, monkeypatch):
-    with site_with(tmp_path, ["keyed"]) as site:
-        site.publish([event(0, "x", 0)])
-    with contextlib.closing(sqlite3.connect(site.driver.store.path)) as connection, connection:
-        connection.execute("UPDATE meta SET value = '4' WHERE key = 'format'")
-    with Site(tmp_path) as site:
-        site.driver.run(steps_of(site, [event(1, "x", 0), event(2, "y", 0)]))
-        assert site.drain("keyed") == [(0, 0), (2, 0)]
-    monkeypatch.setattr(outbox_store.outbox_migration, "READABLE_FORMATS", ("1", "2", "3", "4"))
-    with pytest.raises(StoreError, match="unsupported format"):
-        outbox_store.check_outbox(tmp_path, "full")
 
 
 @pytest.mark.parametrize("name", QUEUES)

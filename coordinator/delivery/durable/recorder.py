@@ -1,0 +1,396 @@
+"""Turns matched publications into records, and follows these until their commit. Start at `keep`."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import secrets
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from itertools import accumulate, chain
+from typing import NamedTuple
+
+from pubsub_cluster.alerts.decision import NO_DECISION
+from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
+from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
+from pubsub_cluster.coordinator.delivery.durable.intake import (
+    Matched,
+    QueueIntake,
+    Routed,
+    check_record_size,
+)
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Change, Memory, NewsPlan
+from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
+from pubsub_cluster.coordinator.delivery.durable.outbox_store import (
+    Job,
+    OutboxStore,
+)
+from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    RecordHeader,
+    StoredMember,
+)
+from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
+from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
+from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
+from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
+from pubsub_cluster.coordinator.runner import Line, Runner
+from pubsub_cluster.coordinator.steps import Steps, awaited
+from pubsub_cluster.protocol.blocks import Block
+
+OUTSTANDING_MAX = 4_096
+OUTSTANDING_SIZE_BYTES_MAX = 64 << 20
+AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that others need not wait for it
+DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
+BUSY_RETRY_AFTER_S = 0.02
+JOINT_SIZE_BYTES_MAX = 256 << 10
+_NO_ROWS = Block("", "", 0, {}, [])  # the chunk of a record that only changes what queues remember
+
+
+class _Built(NamedTuple):
+    """What identifies a storm, its notifications by queue, and its size."""
+
+    content: object
+    counts: list[tuple[int, int]]
+    size_bytes: int
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class Recorder:
+    """The records that are being built or written.
+
+    Attributes
+    ----------
+    refused : Counter of str
+        Publications refused by full queues, by tenant.
+    """
+
+    store: OutboxStore
+    outbox: Outbox
+    intake: QueueIntake
+    memory: Memory
+    cache: ChunkCache
+    consumers: Consumers
+    sender: DurableSender
+    runner: Runner
+    run: Callable[[Job], Steps[None]]  # carries out a job of the store, and raises its error
+    turn_s: Callable[[], float]
+    on_small_record: Callable[[float], None]  # a checkpoint may share its commit
+    on_backlog: Callable[[Queue], None]
+    on_kept: Callable[[int, StoreError | None], None]
+
+    def __post_init__(self) -> None:
+        self._storms: dict[str, Budget] = {}  # by tenant
+        self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
+        self._when_shown: dict[int, Callable[[StoreError | None], None]] = {}  # by the record of a storm
+        self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
+        self._outstanding_bytes = 0
+        self._failure: StoreError | None = None  # while later records have yet to fail with it
+        self.refused: Counter[str] = Counter()
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether any record waits for its commit."""
+        return bool(self._outstanding)
+
+    def keep(self, matched: Matched) -> Steps[int]:
+        """Store a publication's notifications; return the record its reply must wait for, or 0.
+
+        It must run in its tenant's line. A small record leaves the line before its commit, so that the next
+        can share that. A storm is committed when this returns.
+
+        Raises
+        ------
+        BusyError
+            A refusing queue or the write queue is full.
+        LimitError
+            The record is too large.
+        StoreError
+            A storm, or an earlier record, could not be written.
+        """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        if (small := (yield from self._build_small(matched))) is None:
+            yield from self.keep_storm(matched)
+            return 0
+        return self._store_small(matched, *small)
+
+    def keep_group(self, matched: Matched) -> Steps[int | None]:
+        """Do `keep` for several publications, which share one decision and one record.
+
+        If this returns None or raises, nothing has changed, and each must be kept by itself.
+        """
+        if not self.outbox.queues.of_tenant(tenant_of(matched.publisher)):
+            return 0
+        # While writes fail, a publication that needs none must still succeed.
+        if self.store.health.write_error or any(
+            [self.outbox.queues_with(*one[:3]) for one in matched.members]
+        ):
+            return None
+        if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
+            return None
+        return self._store_small(matched, *small)
+
+    def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
+        if self._failure is not None and (plan is not None or routed.blocks):
+            # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
+            raise copy.copy(self._failure)
+        if not routed.blocks and (
+            plan is None or (plan.decision is NO_DECISION and not self.memory.needs_record(plan))
+        ):
+            if plan is not None:
+                self.memory.origins.pass_over(plan.origins + plan.passed)
+            return 0
+        if matched.members and not routed.members:
+            routed = routed._replace(members=[StoredMember(*one[:3], []) for one in matched.members])
+        number = self.store_routed(*matched[:3], routed, plan)
+        for share in routed.left_out:
+            self.outbox.not_stored(self.outbox.queues[share.queue], share.count)
+        return number
+
+    def _build_small(self, matched: Matched) -> Steps[tuple[Routed, NewsPlan | None] | None]:
+        """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
+        memory, intake = self.memory, self.intake
+        if intake.is_storm(matched):
+            return None
+        origins, plan = memory.unseen_origins(matched), None
+        if origins is not None and len(origins) < len(matched.members):
+            return None
+        for _ in range(DECISIONS_MAX):
+            failure_count = memory.table.failure_count
+            if origins:
+                if (plan := (yield from memory.plan(matched, origins, intake))) is None:
+                    return None
+                if memory.table.failure_count != failure_count:
+                    continue
+            routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
+            if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
+                return None
+            if plan is None or memory.table.failure_count == failure_count:
+                return routed, plan
+        return None
+
+    def store_routed(
+        self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
+    ) -> int:
+        """Do what `keep` does once the notifications are built."""
+        nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
+        for block in routed.blocks:
+            block.nonce = nonce
+        chunks = list(map(outbox_format.encode, blocks))
+        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in blocks))
+        size_bytes = sum(sizes)
+        check_record_size(size_bytes)
+        self._check_write_queue(size_bytes)
+        header = RecordHeader(
+            0,
+            publisher,
+            batch_id,
+            fingerprint,
+            routed.shares,
+            ends,
+            sizes,
+            time.time(),
+            members=routed.members,
+        )
+        header, now_s = self.outbox.without_known(header), time.monotonic()
+        change = plan and self.memory.change_of(plan, header.shares, routed.news_offsets, now_s)
+        if not (header.shares or (plan and self.memory.needs_record(plan))):
+            if plan is not None and change is not None:
+                self.memory.count(change)
+                self.memory.origins.pass_over(plan.origins + plan.passed)
+            return 0
+        if self.outbox.queues.named_count:
+            withdrawals = change.update.withdrawals if change else ()
+            withdrawn = Counter(one.queue for one in withdrawals) if withdrawals else {}
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._check_room(counts, size_bytes, withdrawn, is_group=bool(routed.members))
+        if change is not None:
+            change.update.nonce = nonce
+        number = self._write(header, chunks, change, now_s)
+        for chunk, block in enumerate(routed.blocks):
+            self.cache.put((number, chunk), block, sizes[chunk])
+        return number
+
+    def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
+        self.store.check_room()
+        header = self.outbox.stage(header, now_s)
+        if change is not None:
+            self.memory.stage(header.number, change)
+        self.store.put(StoredRecord(header, chunks, change and change.update))
+        size_bytes = sum(header.chunk_sizes)
+        if header.shares and size_bytes <= JOINT_SIZE_BYTES_MAX:
+            self.on_small_record(self.turn_s())  # at once, before the thread can take the record alone
+        if change is not None:
+            size_bytes += change.update.size_bytes
+        self._outstanding[header.number] = size_bytes
+        self._outstanding_bytes += size_bytes
+        return header.number
+
+    def _check_write_queue(self, size_bytes: int) -> None:
+        if len(self._outstanding) >= OUTSTANDING_MAX or (
+            self._outstanding and self._outstanding_bytes + size_bytes > OUTSTANDING_SIZE_BYTES_MAX
+        ):
+            raise BusyError(
+                "the outbox write queue is full",
+                seen=len(self._outstanding),
+                limit=OUTSTANDING_MAX,
+                remedy="Retry after `retry_after_s`.",
+                retry_after_s=BUSY_RETRY_AFTER_S,
+            )
+
+    def _check_room(
+        self,
+        counts: Iterable[tuple[int, int]],
+        size_bytes: int,
+        withdrawn: Mapping[int, int],
+        is_group: bool = False,
+    ) -> None:
+        outbox = self.outbox
+        for number, added in counts:
+            if (queue := outbox.queues[number]).refuses:
+                count = added - withdrawn.get(number, 0)
+                if is_group:  # its members are tried alone, and only their refusals count
+                    if queue.held_count + added > queue.defined.settings.backlog_max:
+                        raise BusyError("the group does not fit")  # an empty queue takes any one batch
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, added, size_bytes)
+                    continue
+                try:
+                    outbox.usage.check_room(outbox.bounds, outbox.queues, queue, count, size_bytes)
+                except BusyError:
+                    consumed = self.consumers.of(queue)
+                    consumed.refused += 1
+                    consumed.last_refused = Refused(count, size_bytes, self.turn_s())
+                    if consumed.take_found_empty():  # a digest may now have something for its webhook
+                        self.on_backlog(queue)
+                    self.refused[queue.tenant] += 1
+                    outbox.overflowing.add(queue)
+                    raise
+
+    # ---- storms --------------------------------------------------------------------------------
+
+    def keep_storm(self, matched: Matched) -> Steps[None]:
+        """Do `keep` for a publication of any size, and wait for the commit."""
+        tenant = tenant_of(matched.publisher)
+        budget = self._storms[tenant] = Budget(
+            self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
+        )
+        writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self.run, self.cache)
+        try:
+            last = next(reversed(self._outstanding), 0)
+            yield lambda: last not in self._outstanding  # what it builds on must not be taken back
+            yield from self._write_storm(matched, budget, writer)
+        except Exception:
+            self._end_storm(tenant)
+            yield from self._discard(writer)
+            raise
+        self._end_storm(tenant)
+        yield from self._discard(writer)
+
+    def _write_storm(self, matched: Matched, budget: Budget, writer: StormWriter) -> Steps[None]:
+        outbox, news = self.outbox, StormNews(matched, self.intake, self.memory, budget)
+        record = StormRecord(matched, self.intake, news, budget)
+        yield from record.plan()
+        tenant, content = tenant_of(matched.publisher), (matched[:3], record.counts, outbox.queues.revision)
+        # Check now, or a batch that waits for room would be written with each retry. Only an earlier attempt
+        # knows the size with events and texts, and whether a resent batch has the same matches as before.
+        if (refused := self._refused_storms.get(tenant)) is not None and refused.content == content:
+            self._check_room(refused.counts, refused.size_bytes, news.withdrawn)
+        known = outbox.queues_with(*matched[:3])
+        counts = [one for one in (+record.counts).items() if one[0] not in known]
+        self._check_room(counts, record.size_bytes_min, news.withdrawn)
+        yield from record.build(writer.add)
+        yield from writer.flush() if writer.ends else writer.add(copy.copy(_NO_ROWS))
+        header = RecordHeader(
+            writer.number, *matched[:3], record.shares, writer.ends, writer.sizes, time.time()
+        )
+        header, now_s = outbox.without_known(header), time.monotonic()
+        yield from news.complete(header.shares, record.news_offsets)
+        if is_stored := bool(header.shares or news.updates):
+            counts = [(one.queue, one.count) for one in header.shares]
+            self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
+            self._check_room(counts, writer.size_bytes, news.withdrawn)
+            del self._refused_storms[tenant]
+            if news.updates:
+                self.consumers.paused_tenants.add(tenant)
+                yield from writer.add_pairs(news.updates, self.memory.table.written_ahead)
+            yield from self._commit_storm(
+                StoredRecord(header, [writer.first], news.last_update(writer.nonce)), now_s
+            )
+            writer.committed()
+        yield from news.apply(writer.nonce if is_stored else None)
+        outbox.apply_bounds(outbox.queues[share.queue] for share in header.shares)
+        for share in record.left_out:
+            outbox.not_stored(outbox.queues[share.queue], share.count)
+
+    def _commit_storm(self, record: StoredRecord, now_s: float) -> Steps[None]:
+        self.store.check_room()
+        number = self.outbox.stage(record.header, now_s).number
+        if record.pairs is not None:
+            self.memory.stage(number, Change(record.pairs))
+        self.store.put(record)
+        self._outstanding[number] = 0
+        yield from awaited(partial(self._when_shown.__setitem__, number))
+
+    def _discard(self, writer: StormWriter) -> Steps[None]:
+        if not (yield from writer.discard()):  # its tenant must not wait for the disk to recover
+            with contextlib.suppress(BusyError):  # after thousands, the next start deletes the rest
+                self.runner.check_room(line := Line("sweep", name="chunks"))
+                self.runner.start(line, writer.discard_later())
+
+    def _end_storm(self, tenant: str) -> None:
+        self.consumers.resume(tenant)
+        del self._storms[tenant]
+
+    # ---- commits -------------------------------------------------------------------------------
+
+    def on_record(self, number: int, error: StoreError | None) -> None:
+        """Show a committed record to its queues, or take back one that has failed."""
+        self._outstanding_bytes -= self._outstanding.pop(number)
+        if error is None:
+            now_s = time.monotonic()
+            if number in self._when_shown:
+                grown = self.outbox.show(number)
+                self.memory.committed(number)
+            else:
+                grown = self.outbox.committed(number, lambda: self.memory.committed(number))
+            for queue, count in grown:
+                if queue.definition is None:
+                    self.sender.wake(queue)
+                    continue
+                consumed = self.consumers.of(queue)
+                consumed.queued.add(count, now_s)
+                consumed.leases.ages.note_successors()
+                if 0 < consumed.last_refused.added_count <= count:
+                    consumed.last_refused = Refused()
+                self.consumers.wake(queue)
+                if consumed.take_found_empty() or queue.waiting_count - queue.dead_count <= count:
+                    self.on_backlog(queue)
+        else:
+            self._failure = error if self._outstanding else None
+            self.memory.failed()
+            self.outbox.failed(number)
+            self.cache.forget(number)
+            if not self._outstanding:
+                self.store.resume()
+        if (done := self._when_shown.pop(number, None)) is not None:
+            done(error)
+        else:
+            self.on_kept(number, error)
+
+
+def _new_nonce() -> int:
+    return 1 << 62 | secrets.randbits(62)
+
+
+def _text_bytes(block: Block) -> int:
+    return sum(map(len, chain(block.events.values(), block.metadata.values(), block.expr.values())))
