@@ -21,6 +21,7 @@ from pubsub_cluster.coordinator.delivery.durable.state.reading import count_dama
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
 from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file
+from pubsub_cluster.coordinator.storage.reserve import Reserve
 from pubsub_cluster.coordinator.storage.settings_file import SETTINGS_FILE
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     SQLITE_ERRORS,
@@ -29,6 +30,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     read_state,
     table_definitions,
 )
+from pubsub_cluster.coordinator.storage.sqlite_file import WAL_SIZE_BYTES_KEPT
 from pubsub_cluster.coordinator.storage.statistics_file import STATISTICS_PATTERN
 from pubsub_cluster.protocol.paths import FACTS_FILE
 from pubsub_cluster.registry.snapshots import SNAPSHOT_DIR, SNAPSHOT_KIND, SNAPSHOT_PATTERN
@@ -38,6 +40,7 @@ from pubsub_cluster.shm.files.watermarks import MARKS_FILE, read_marks
 from pubsub_cluster.tuner.messages import STATISTICS_KIND
 
 PROMPT_PAIRS_MAX = 1_000_000  # reading more would compete with a cluster that is catching up after its start
+INSTRUCTIONS_PER_LOOK = 100_000  # of SQLite, between looks at the free space
 EXAMPLES_MAX = 8
 EXAMPLE_LENGTH_MAX = 500
 RECORD_NUMBERS_MAX = 1_000  # the report must fit into a pipe
@@ -56,7 +59,7 @@ class DamageReport(msgspec.Struct):
     malformed_alerts : int or None
         See `DurableService.damage_found`.
     is_partial : bool
-        The alert state and the outbox's structure were skipped.
+        Some of the outbox was skipped.
     """
 
     change_log: int = 0
@@ -93,13 +96,13 @@ class DamageReport(msgspec.Struct):
             self.add(part, f"{error.condition}: {error.seen}")
 
 
-def find_damage(data_dir: Path, may_skip_alerts: bool = False) -> DamageReport:
-    """Check all stored files."""
+def find_damage(data_dir: Path, may_skip_alerts: bool = False, may_stop: bool = False) -> DamageReport:
+    """Check all stored files. The flags allow a report that `is_partial`."""
     report = DamageReport()
     with report.counting("change_log"):
         _check_change_log(data_dir, report)
     with report.counting("outbox"):
-        _check_outbox(data_dir, report, may_skip_alerts)
+        _check_outbox(data_dir, report, may_skip_alerts, may_stop)
     checks: dict[str, Callable[[Path], object]] = {
         MARKS_FILE: lambda _: read_marks(data_dir),
         ACCOUNTS_FILE: lambda _: read_server_key(data_dir, read_accounts(data_dir)),
@@ -129,12 +132,17 @@ def _check_change_log(data_dir: Path, report: DamageReport) -> None:
             check_structure(connection)
 
 
-def _check_outbox(data_dir: Path, report: DamageReport, may_skip_alerts: bool = False) -> None:
+def _check_outbox(
+    data_dir: Path, report: DamageReport, may_skip_alerts: bool = False, may_stop: bool = False
+) -> None:
     if not (data_dir / OUTBOX_FILE).exists():
         if read_marks(data_dir).outbox_commit:
             report.add("outbox", f"{OUTBOX_FILE} is missing")
         return
-    with check_outbox(data_dir, "full").peeking() as connection:
+    with (
+        check_outbox(data_dir, "full").peeking() as connection,
+        _sparing_disk(connection, data_dir, report) if may_stop else contextlib.nullcontext(),
+    ):
         connection.execute("BEGIN")  # the counts and the rows must be of one moment
         state = read_state(connection, outbox_format.OutboxState)
         outbox_format.read_queues(connection, state)
@@ -160,8 +168,24 @@ def _check_outbox(data_dir: Path, report: DamageReport, may_skip_alerts: bool = 
             report.add("outbox", f"{OUTBOX_FILE}: what queues remember of keys is damaged", damaged_count)
         if damaged_count := sum(one is None for one in command_log.scan(connection)):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} stored requests are damaged", damaged_count)
-        if not (report.outbox or report.is_partial):
+        if state.alerts.has_tables and not (report.outbox or report.is_partial):
             check_structure(connection)
+
+
+@contextlib.contextmanager
+def _sparing_disk(connection: sqlite3.Connection, data_dir: Path, report: DamageReport) -> Iterator[None]:
+    """End the block once the write-ahead log, which grows during a read, has taken half of the free space."""
+    wal, reserve = data_dir / f"{OUTBOX_FILE}-wal", Reserve(data_dir)
+    connection.set_progress_handler(
+        lambda: wal.exists() and wal.stat().st_size > max(reserve.free_bytes(), WAL_SIZE_BYTES_KEPT),
+        INSTRUCTIONS_PER_LOOK,
+    )
+    try:
+        yield
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_INTERRUPT:
+            raise
+        report.is_partial = True
 
 
 def _damaged_alerts(

@@ -70,7 +70,9 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
         case "snapshot":
             return _snapshot(task)
         case "check":
-            return msgspec.structs.asdict(find_damage(Path(task.data_dir), task.is_after_start))
+            return msgspec.structs.asdict(
+                find_damage(Path(task.data_dir), task.is_after_start, may_stop=True)
+            )
         case "backup":
             with table(task.store_path) as connection:
                 found = live_changes(connection, task.store_path, task.version)

@@ -78,7 +78,9 @@ def last_commit(connection: sqlite3.Connection) -> int:
     if not table_definitions(connection):
         return 0
     if (found := _format(connection)) == OUTBOX_FORMAT:
-        check_tables(connection, TABLES | schema.TABLES)
+        check_tables(connection, TABLES)
+        if read_state(connection, OutboxState).alerts.has_tables:
+            check_tables(connection, schema.TABLES)
     elif found in ("4", "5"):
         check_tables(connection, TABLES | {"pair_log": LOG_TABLE})
     elif found == "3":
@@ -90,12 +92,12 @@ def prepare(connection: sqlite3.Connection) -> bool:
     """Bring the file to the current format; return False if alert state was lost to damage."""
     if not table_definitions(connection):
         with transaction(connection):
-            create_tables(connection, TABLES, OUTBOX_FORMAT, state := OutboxState())
-            schema.create(connection, state.alerts)
+            create_tables(connection, TABLES, OUTBOX_FORMAT, OutboxState())
+            schema.create(connection)
     elif (found := _format(connection)) in ("3", "4", "5"):
         with transaction(connection):
-            write_state(connection, state := read_state(connection, OutboxState))  # now with a secret
-            schema.create(connection, state.alerts)
+            write_state(connection, read_state(connection, OutboxState))  # now with a secret
+            schema.create(connection)
             write_meta(connection, "format", OUTBOX_FORMAT)
     elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage
@@ -133,7 +135,7 @@ def _begin(connection: sqlite3.Connection, found: str) -> None:
     connection.execute("DROP TABLE meta")
     connection.execute("ALTER TABLE records RENAME TO old_records")
     create_tables(connection, tables, OUTBOX_FORMAT, state)
-    schema.create(connection, state.alerts)
+    schema.create(connection)
     for receiver in receivers:
         outbox_format.insert_queue(connection, receiver)
 

@@ -19,6 +19,7 @@ import contextlib
 import copy
 import logging
 import sqlite3
+import threading
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -29,7 +30,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration, thinning
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.state import reading
+from pubsub_cluster.coordinator.delivery.durable.state import reading, reset
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read, Removal, Reset, Tally, Update
 from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
 from pubsub_cluster.coordinator.delivery.durable.state.writing import MalformedError, writing
@@ -191,6 +192,7 @@ class OutboxStore:
         self._connection: sqlite3.Connection | None = None  # owned by the commit thread once that runs
         self._failure: StoreError | None = None  # set by the thread, cleared by `resume`
         self.free_pages, self._has_lost_alerts = 0, False
+        self._alerts_lock = threading.Lock()  # their tables must not vanish during a read
         self._tallies: list[Tally] = []  # not yet reported
         if not self.path.exists():
             self._marks.outbox_committed(0)
@@ -286,7 +288,7 @@ class OutboxStore:
             except SQLITE_ERRORS as error:
                 if not is_damage(error):
                     raise
-                self._commit([Reset(self.state.alerts.reset_count)])
+                self._abandon_alerts()
                 self.alerts_damaged(self._tallies.pop().damaged_count)
                 restored = reading.restore(connection, self.state.alerts)
         self.alerts_damaged(sum(some is None for _, some in restored.withdrawals))
@@ -413,14 +415,27 @@ class OutboxStore:
         return [JobResult(one, None) for one in tallies] + self._reports(jobs, add_error, delete_error)
 
     def _commit(self, jobs: Sequence[Addition | Deletion]) -> None:
+        if any(isinstance(job, Reset) and job.reset_count == self.state.alerts.reset_count for job in jobs):
+            self._abandon_alerts()
         try:
-            self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
+            tally = self._write(jobs)
         except MalformedError:
-            reset = Reset(self.state.alerts.reset_count)
-            self.state = _write(self._own_connection(), [reset, *jobs], self.state, tally := Tally())
+            self._abandon_alerts()
+            tally = self._write(jobs)
         if tally.pairs or tally.damaged_count or tally.is_reset:
             self._tallies.append(tally)
         self._marks.outbox_committed(self.state.commit)
+
+    def _write(self, jobs: Sequence[Addition | Deletion]) -> Tally:
+        if not self.state.alerts.has_tables and any(_of_alerts(jobs)):
+            self.state = reset.create_tables(self._own_connection(), self.state)
+        self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
+        return tally
+
+    def _abandon_alerts(self) -> None:
+        with self._alerts_lock:
+            self.state = reset.abandon_tables(self._own_connection(), self.state)
+        self._tallies.append(Tally(damaged_count=1, is_reset=True))
 
     def _delete(self, jobs: list[Deletion]) -> None:
         """Commit deletions; on a full disk, in steps that fit in the reserve."""
@@ -512,22 +527,22 @@ class OutboxStore:
         except StoreError as error:
             return JobResult(job, error)
         except MemoryError:
-            remedy = "Free memory, or raise the coordinator's limit; then retry. Nothing is lost."
-            return JobResult(
-                job, StoreError("there is no memory to read stored notifications", remedy=remedy)
-            )
+            return JobResult(job, _no_memory("stored notifications"))
         return JobResult(job, None, found)
 
     def _read_alerts(self, jobs: list[Read]) -> list[JobResult]:
         found = []
         for job in jobs:
             try:
-                with self._file.explained("read"):
-                    job.page = reading.read_page(self._read_connection, job, self.state.alerts)
+                with self._file.explained("read"), self._alerts_lock:
+                    if self.state.alerts.has_tables:
+                        job.page = reading.read_page(self._read_connection, job, self.state.alerts)
                 found.append(JobResult(job, None))
             except StoreError as error:
                 self.health.write_failures += 1  # it refuses a publication just as well
                 found.append(JobResult(job, error.detached()))
+            except MemoryError:
+                found.append(JobResult(job, _no_memory("the alert state")))
         return found
 
     def _own_connection(self) -> sqlite3.Connection:
@@ -587,8 +602,7 @@ def _write(
 def _write_alerts(
     connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: Totals, tally: Tally
 ) -> Totals:
-    updates = [job.pairs for job in jobs if isinstance(job, StoredRecord) and job.pairs is not None]
-    others = [job for job in jobs if isinstance(job, _OfAlerts)]
+    updates, others = _of_alerts(jobs)
     if not (updates or others):
         return before
     with writing(connection, before, tally) as writer:
@@ -599,6 +613,17 @@ def _write_alerts(
                 writer.remove(job)
         writer.update(updates)
     return writer.totals
+
+
+def _of_alerts(jobs: Sequence[Addition | Deletion]) -> tuple[list[Update], list[_OfAlerts]]:
+    """Return the updates of records, and the other jobs for the alert state."""
+    updates = [job.pairs for job in jobs if isinstance(job, StoredRecord) and job.pairs is not None]
+    return updates, [job for job in jobs if isinstance(job, _OfAlerts)]
+
+
+def _no_memory(what: str) -> StoreError:
+    remedy = "Free memory, or raise the coordinator's limit; then retry. Nothing is lost."
+    return StoreError(f"there is no memory to read {what}", remedy=remedy)
 
 
 def _commands_of(job: Addition | Deletion) -> Sequence[Command]:

@@ -138,6 +138,8 @@ class Recorder:
             return None
         if (small := (yield from self._build_small(matched))) is None or small[0].left_out:
             return None
+        if any([self.outbox.queues[share.queue].definition is None for share in small[0].shares]):
+            return None  # a push to a durable receiver is of one record, and names one publication
         return self._store_small(matched, *small)
 
     def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:

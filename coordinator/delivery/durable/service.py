@@ -393,7 +393,7 @@ class DurableService:
     def damage_found(self, count: int, numbers: Sequence[int], malformed: int | None = None) -> None:
         """Take the result of a check: `count` damaged or missing rows, with these records among them.
 
-        `malformed` is the `Totals.reset_count` of alert state that must be set aside.
+        `malformed` is the `Totals.reset_count` of alert state that must be replaced.
         """
         if malformed is not None:
             with contextlib.suppress(StoreError):

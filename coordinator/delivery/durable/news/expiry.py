@@ -22,6 +22,7 @@ from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps
 
 INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
+FULL_INTERVAL_S = 60.0
 # A pass is due once it has earned all pairs: so many for each second, and for each added or orphaned pair.
 PAIRS_PER_S, PAIRS_PER_ADDED = 10_000, 8
 PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 1_024, 128 << 10, 0.002
@@ -65,7 +66,8 @@ class Expiry:
         elapsed_s = max(now_s - began_s, (now_us - began_us) / 1e6)
         earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * (table.added_count - self._added_count)
         is_needed = earned >= table.size or memory.is_filling or self._is_disk_full()
-        if is_needed and (self._is_requested or elapsed_s >= INTERVAL_S):
+        is_urgent = self._is_disk_full() and (self._added_count == -math.inf or elapsed_s >= FULL_INTERVAL_S)
+        if is_needed and (self._is_requested or is_urgent or elapsed_s >= INTERVAL_S):
             self._began, self._added_count, self._is_requested = (now_s, now_us), table.added_count, False
             self._runner.start(LINE, self._pass())
 

@@ -190,7 +190,7 @@ class Memory:
         told = decision.is_news.nonzero()[0]
         news = News(event[told], rows[told], offered.queue[told], np.zeros(len(told), np.bool_))
         if cleared is not None:
-            news = News._make(map(np.concatenate, zip(news, cleared, strict=True)))
+            news = News._make(np.append(getattr(news, one), getattr(cleared, one)) for one in News._fields)
         has_effect = np.zeros(len(origins), np.bool_)
         if matched.members:
             has_effect[matched.members_of(np.append(news.event, events[is_among(keys, changed_keys)]))] = True

@@ -57,10 +57,16 @@ class Update(msgspec.Struct):
         return self.packs.size_bytes + WITHDRAWAL_SIZE_BYTES * len(self.withdrawals)
 
 
-class Trim(NamedTuple):
-    """Replace packs by smaller ones or by None, by row number. A row that is gone stays so."""
+@dataclass(slots=True)
+class Trim:
+    """Replace packs by smaller ones or by None, by row number. A row that is gone stays so.
+
+    `sizes` are those that were read. A row that another job has trimmed since stays too, and `has_conflict`.
+    """
 
     values: dict[int, bytes | None]
+    sizes: dict[int, int]
+    has_conflict: bool = False
 
 
 @dataclass(slots=True)

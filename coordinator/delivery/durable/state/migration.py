@@ -1,7 +1,8 @@
 """Moves the alert state of the outbox's formats 4 and 5 into its tables.
 
-Those formats have a log of changed pairs, ``pair_log``. Each transaction applies its oldest rows and deletes
-them. So the migration needs little free space, and the next start continues it after any failure.
+Those formats have a log of changed pairs, ``pair_log``. It is replayed for one range of keys at a time, to
+save memory. Keys are written whole and ascending, so after any failure the next start continues behind the
+last. The log stays until the end.
 """
 
 from __future__ import annotations
@@ -10,20 +11,21 @@ import logging
 import sqlite3
 import time
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.packing import pack, unpack
-from pubsub_cluster.alerts.pairs import DTYPES, Pairs, joined
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.pairs import DTYPES, Pairs, counts_by_queue, joined
 from pubsub_cluster.alerts.timeline import own_keys
-from pubsub_cluster.base.grouping import distinct
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
 from pubsub_cluster.coordinator.delivery.durable.news.policies import tenant_mask
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import LogRange, OutboxState, read_queues
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Tally, Update, Withdrawal
-from pubsub_cluster.coordinator.delivery.durable.state.schema import LISTED, as_json, read_rows, signed
 from pubsub_cluster.coordinator.delivery.durable.state.writing import writing
+from pubsub_cluster.coordinator.steps import slices_of
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     check_structure,
     read_state,
@@ -34,9 +36,11 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
 LOG_TABLE = (
     "CREATE TABLE pair_log (number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL)"
 )
-STEP_PAIRS, ENTRY_PAIRS = 1 << 17, 16  # an entry is as much work as so many pairs
+STEP_PAIRS = 1 << 17  # of one transaction
+RANGE_PAIRS_MIN, RANGES_MAX = 1 << 20, 8
 PROGRESS_S = 2.0
 
+_QUEUE = Pairs._fields.index("queue")  # this column has no zeros
 _STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES]
 
 log = logging.getLogger("pubsub_cluster.coordinator")
@@ -54,13 +58,10 @@ class Entry(msgspec.Struct, array_like=True):
     ahead: int = 0
     completes: int = 0
 
-    def pairs(self) -> Pairs:
-        """Return the pairs that it adds, changes or, if they are blank, removes."""
-        stored = list(zip(self.columns, _STORED_DTYPES, strict=True))
-        size = max(len(data) // kind.itemsize for data, kind in stored)
-        return Pairs._make(
-            np.frombuffer(data, kind) if data else np.zeros(size, kind) for data, kind in stored
-        )
+    @property
+    def pair_count(self) -> int:
+        """The number of pairs that it adds, changes or, if they are blank, removes."""
+        return len(self.columns[_QUEUE]) // _STORED_DTYPES[_QUEUE].itemsize
 
 
 _decode = msgspec.msgpack.Decoder(Entry).decode
@@ -77,73 +78,100 @@ def scan_log(connection: sqlite3.Connection, stored: LogRange) -> Iterator[Entry
 
 def move_log(connection: sqlite3.Connection) -> bool:
     """Move all of the log and drop it; return whether it was intact."""
-    state, completed, total, is_intact = read_state(connection, OutboxState), {0}, 0, True
-    for entry in scan_log(connection, state.pairs):
-        if entry is None:
-            is_intact = False
+    state, completed, total = read_state(connection, OutboxState), {0}, 0
+    if (rows := state.pairs).first <= rows.last:
+        log.info("upgrading the alert state: reading %s log entries", f"{rows.last - rows.first + 1:,}")
+    for number, entry in enumerate(scan_log(connection, rows), rows.first):
+        if entry is None:  # it may have ended any match, so all that precedes it must be news again
+            rows = LogRange(number + 1, rows.last)
         else:
             completed.add(entry.completes)
-            total += entry.pairs().size
-    if not is_intact:
+            total += entry.pair_count
+    if not (is_intact := rows == state.pairs):
         check_structure(connection)
-    masks = {
-        queue.number: tenant_mask(state.alerts.secret, definition.tenant)
-        for queue, definition in read_queues(connection, state)
-        if definition is not None
-    }
-    moved, due_s = 0, time.monotonic()
-    while state.pairs.first <= state.pairs.last:
-        if time.monotonic() >= due_s:
-            due_s = time.monotonic() + PROGRESS_S
-            log.info("upgrading the alert state: %s of %s changes done", f"{moved:,}", f"{total:,}")
-        with transaction(connection):
-            moved += _move_some(connection, state, completed, masks)
+
+    def entries(rows: LogRange) -> Iterator[Entry]:
+        return (one for one in scan_log(connection, rows) if one is not None and one.ahead in completed)
+
+    _move_pairs(connection, state, partial(entries, rows), min(1 + total // RANGE_PAIRS_MIN, RANGES_MAX))
+    last = _without_pairs(entries(state.pairs))
     with transaction(connection):
+        state.pairs = LogRange()
+        _store(connection, state, last)
         connection.execute("DROP TABLE pair_log")
     if total:
         log.info("the alert state is upgraded, and has %s pairs", f"{state.alerts.pair_count:,}")
     return is_intact
 
 
-def _move_some(
-    connection: sqlite3.Connection, state: OutboxState, completed: set[int], masks: Mapping[int, int]
-) -> int:
-    """Move the next entries, and return how many pairs they had."""
-    parts, updates, entry_count, pair_count = list[Pairs](), list[Update](), 0, 0
-    with writing(connection, state.alerts, Tally()) as writer:
-        for entry in scan_log(connection, state.pairs):
-            entry_count += 1
-            if entry is None:  # it may have ended any match, so all that precedes it must be news again
-                writer.forget_all()
-                parts = []
-                continue
-            pair_count += (pairs := entry.pairs()).size
-            if entry.ahead in completed:
-                parts.append(pairs)
-                updates.append(
-                    Update(withdrawals=entry.withdrawals, origins=entry.origins, passed=entry.passed)
-                )
-            if pair_count + ENTRY_PAIRS * entry_count >= STEP_PAIRS:
-                break
-        state.pairs = msgspec.structs.replace(state.pairs, first=state.pairs.first + entry_count)
-        connection.execute("DELETE FROM pair_log WHERE number < ?", (state.pairs.first,))
-        writer.update([*updates, _merged(connection, _masked(joined(parts), masks))])
-    state.alerts = writer.totals
-    write_state(connection, state)
-    return pair_count
+def _move_pairs(
+    connection: sqlite3.Connection,
+    state: OutboxState,
+    entries: Callable[[], Iterator[Entry]],
+    range_count: int,
+) -> None:
+    masks = {
+        queue.number: tenant_mask(state.alerts.secret, definition.tenant)
+        for queue, definition in read_queues(connection, state)
+        if definition is not None
+    }
+    (moved,) = connection.execute("SELECT max(key) FROM alerts").fetchone()
+    width, due_s = -(-(2**64) // range_count), time.monotonic()
+    for low in range(INT64_MIN if moved is None else moved + 1, INT64_MAX + 1, width):
+        pairs = _changes_between(entries(), masks, low, min(low + width - 1, INT64_MAX))
+        order = pairs.key.view(np.int64).argsort(kind="stable")
+        keys, start = pairs.key.view(np.int64)[order], 0
+        while start < len(keys):
+            if time.monotonic() >= due_s:
+                due_s = time.monotonic() + PROGRESS_S
+                log.info("upgrading the alert state: %d%% done", 100 * (keys.item(start) - INT64_MIN) >> 64)
+            stop = int(keys.searchsorted(keys[: start + STEP_PAIRS][-1], "right"))
+            latest_first, start = pairs.take(order[start:stop][::-1]), stop
+            _, latest = np.unique(latest_first.identities(), return_index=True)
+            with transaction(connection):
+                _store(connection, state, Update(packs=pack(latest_first.take(np.sort(latest)))))
+        del pairs, order, keys
+
+
+def _changes_between(entries: Iterator[Entry], masks: Mapping[int, int], low: int, high: int) -> Pairs:
+    """Return the changes, in order, of the signed keys from `low` to `high`."""
+    parts = []
+    for some in slices_of(entries, lambda entry: entry.pair_count, STEP_PAIRS, STEP_PAIRS):
+        pairs = Pairs._make(
+            np.frombuffer(
+                b"".join([one.columns[at] or bytes(one.pair_count * kind.itemsize) for one in some]), kind
+            )
+            for at, kind in enumerate(_STORED_DTYPES)
+        )
+        keys = (pairs := _masked(pairs, masks)).key.view(np.int64)
+        parts.append(pairs.take(((keys >= low) & (keys <= high)).nonzero()[0]))
+    return joined(parts)
 
 
 def _masked(pairs: Pairs, masks: Mapping[int, int]) -> Pairs:
     """Return the pairs of existing queues, under their present keys."""
-    pairs = pairs.take(np.isin(pairs.queue, list(masks)))
-    queues, at = np.unique(pairs.queue, return_inverse=True)
-    mask = np.array([masks[queue] for queue in queues.tolist()], np.uint64)[at]
+    queues = [queue for queue, _ in counts_by_queue(pairs.queue)]
+    if not masks.keys() >= set(queues):
+        pairs = pairs.take(np.isin(pairs.queue, list(masks.keys() & queues)))
+    mask = np.array([masks.get(queue, 0) for queue in queues], np.uint64)[
+        np.searchsorted(queues, pairs.queue)
+    ]
     return pairs._replace(key=pairs.key ^ mask * (pairs.key != own_keys(pairs.rule, pairs.queue)))
 
 
-def _merged(connection: sqlite3.Connection, changes: Pairs) -> Update:
-    keys = distinct(changes.key).tolist()
-    stored = read_rows(connection, f"key IN {LISTED}", [as_json(signed(keys))])
-    pairs = joined([unpack(stored.packs), changes])
-    _, from_end = np.unique(pairs.identities()[::-1], return_index=True)
-    return Update(keys, pack(pairs.take(np.sort(pairs.size - 1 - from_end))))
+def _without_pairs(entries: Iterator[Entry]) -> Update:
+    withdrawals, origins, passed = [], dict[int, None](), dict[int, None]()
+    for entry in entries:
+        withdrawals += entry.withdrawals
+        if entry.ends_rewrite:  # it has all of them again
+            origins, passed = {}, {}
+        origins.update(dict.fromkeys(entry.origins))
+        passed.update(dict.fromkeys(entry.passed))
+    return Update(withdrawals=withdrawals, origins=list(origins), passed=list(passed))
+
+
+def _store(connection: sqlite3.Connection, state: OutboxState, update: Update) -> None:
+    with writing(connection, state.alerts, Tally()) as writer:
+        writer.update([update])
+    state.alerts = writer.totals
+    write_state(connection, state)

@@ -21,7 +21,6 @@ from pubsub_cluster.coordinator.delivery.durable.state.schema import (
     Totals,
     as_json,
     decode_integers,
-    index_name,
     integers,
     read_rows,
     signed,
@@ -107,9 +106,11 @@ class Restored(NamedTuple):
 
 def restore(connection: sqlite3.Connection, totals: Totals) -> Restored:
     """Read the small tables; raises `DamagedError` if it is unknown which rows count."""
+    if not totals.has_tables:
+        return Restored(Counter(), [], [], [], [])
     if connection.execute(f"SELECT 1 FROM alert_marks WHERE checksum IS NOT {MARK_CHECKSUM}").fetchone():
         raise DamagedError("the marks of a storm are damaged")
-    connection.execute(f"SELECT 1 FROM alerts INDEXED BY {index_name(totals)} WHERE key = 0")
+    connection.execute("SELECT 1 FROM alerts INDEXED BY alert_keys WHERE key = 0")
     slots, (origins, passed) = _mapping(connection, "origins", "slot", "origin"), (list[int](), list[int]())
     for kind, (own, count) in enumerate(zip((origins, passed), totals.origin_counts, strict=True)):
         used = [2 * (at % ORIGINS_KEPT) + kind for at in range(max(0, count - ORIGINS_KEPT), count)]
@@ -156,10 +157,7 @@ def count_damaged(connection: sqlite3.Connection, totals: Totals) -> int:
     # SQLite's own comparison of an index with its table seeks once for each row.
     sums = "SELECT count(*), sum((key % 2147483647) * (number % 65521 + 1) % 2147483647) FROM alerts"
     of_table = connection.execute(f"{sums} NOT INDEXED").fetchone()
-    if (
-        of_table
-        != connection.execute(f"{sums} INDEXED BY {index_name(totals)} WHERE key NOT NULL").fetchone()
-    ):
+    if of_table != connection.execute(f"{sums} INDEXED BY alert_keys WHERE key NOT NULL").fetchone():
         raise DamagedError("the index of the alert state differs from its table")
     restored = restore(connection, totals)
     damaged_count += sum(some is None for _, some in restored.withdrawals)

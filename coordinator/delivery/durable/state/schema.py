@@ -60,6 +60,8 @@ class Totals(msgspec.Struct, forbid_unknown_fields=True):
         The same sum with each count multiplied by its queue's number.
     origin_counts : tuple of int
         All origins that were ever stored, of each kind.
+    has_tables : bool
+        False between the two steps of `reset`.
     """
 
     secret: int = msgspec.field(default_factory=lambda: secrets.randbits(62))
@@ -70,18 +72,15 @@ class Totals(msgspec.Struct, forbid_unknown_fields=True):
     open_storms: tuple[int, ...] = ()
     origin_counts: tuple[int, int] = (0, 0)
     reset_count: int = 0
+    has_tables: bool = True
 
 
-def create(connection: sqlite3.Connection, totals: Totals) -> None:
-    """Create the tables. An index cannot be renamed with a malformed table, so each has another name."""
+def create(connection: sqlite3.Connection) -> None:
+    """Create the tables."""
     for definition in TABLES.values():
         connection.execute(definition)
-    connection.execute(f"CREATE INDEX {index_name(totals)} ON alerts (key)")
-
-
-def index_name(totals: Totals) -> str:
-    """Return the name of the index by key."""
-    return f"alert_keys_{totals.reset_count}"
+    connection.execute("CREATE INDEX alert_keys ON alerts (key)")
+    connection.execute("CREATE INDEX alert_storms ON alert_marks (nonce, is_new)")
 
 
 def as_json(value: object) -> str:

@@ -135,7 +135,7 @@ class PairTable:
             key_filter.add_listed(page.listed, len(page.listed) < reading.LISTED_KEYS)
         if page.damaged:
             with contextlib.suppress(StoreError):  # deleting them also reports them
-                yield from self.run(Trim(dict.fromkeys(page.damaged)))
+                yield from self.run(Trim(dict.fromkeys(page.damaged), {}))
         return page
 
     # ---- changing ------------------------------------------------------------------------------
@@ -170,11 +170,16 @@ class PairTable:
         numbers = distinct(pairs.key[~is_kept])
         values: dict[int, bytes | None] = dict.fromkeys(numbers.tolist())
         values.update(zip(*pack(pairs.take(is_kept & is_among(pairs.key, numbers))), strict=True))
-        yield from self.run(Trim(values))
+        yield from self.run(
+            job := Trim(values, dict(zip(page.numbers, map(len, page.packs.values), strict=True)))
+        )
         self._trim_count += 1
         self._evict(
             key for number, key in zip(page.numbers, page.packs.keys, strict=True) if number in values
         )
+        if job.has_conflict:
+            keys = distinct(np.array(page.packs.keys, np.uint64))
+            yield from self.visit(keys, lambda again: self.trim(again, is_needed))
 
     def count(self, tally: Tally) -> None:
         """Take what a transaction has done."""

@@ -6,18 +6,17 @@ import contextlib
 import copy
 import sqlite3
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import accumulate
 
 import msgspec
 
 from pubsub_cluster.alerts.packing import Packs, pair_counts
-from pubsub_cluster.coordinator.delivery.durable.state import schema
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
     DropWithdrawals,
     EndStorm,
+    Page,
     Removal,
-    Reset,
     Tally,
     Trim,
     Update,
@@ -35,7 +34,8 @@ from pubsub_cluster.coordinator.delivery.durable.state.schema import (
 )
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS, DamagedError, is_damage
 
-DELETED_ROWS, DELETED_MARKS = 256, 16_384  # by one `EndStorm`; the pages that it writes must fit the reserve
+# Of one `EndStorm`. The pages that it writes must fit the reserve.
+DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
 
 _PUT = (
     "INSERT OR REPLACE INTO alerts SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), "
@@ -105,30 +105,22 @@ class Writer:
         self._add_withdrawals(update)
 
     def remove(self, job: Removal) -> None:
-        """Carry out a job that adds no data."""
+        """Carry out a job that adds no data. The store does a `Reset` itself, outside the transaction."""
         match job:
-            case Trim(values):
-                self._trim(values)
+            case Trim():
+                self._trim(job)
             case EndStorm():
                 job.is_done = self._end_storm(job.nonce)
             case DropWithdrawals(nonces):
                 self._connection.execute(
                     f"DELETE FROM withdrawals WHERE nonce IN {LISTED}", [as_json(nonces)]
                 )
-            case Reset(self.totals.reset_count):
-                self._reset()
 
     def recount(self, counts: Counter[int]) -> None:
         """Replace the stored counts."""
         self._connection.execute("DELETE FROM alert_counts")
         self.totals.pair_count = self.totals.counts_checksum = 0
         self._tally.pairs, self._tally.is_reset = counts, True
-
-    def forget_all(self) -> None:
-        """Delete all pairs."""
-        self._connection.execute("DELETE FROM alerts")
-        self.totals.row_count = 0
-        self.recount(Counter())
 
     def store_counts(self) -> None:
         """Add the tally to the stored counts, once and last."""
@@ -156,26 +148,40 @@ class Writer:
             self.totals.row_count += len(rows)
             self._tally.pairs.update(pair_counts(packs.values))
 
-    def _delete(self, condition: str, *parameters: object) -> dict[int, int]:
-        """Delete rows; return the keys of the intact ones by number."""
+    def _delete(self, condition: str, *parameters: object) -> Page:
+        """Delete rows, and return them."""
         page = read_rows(self._connection, condition, parameters)
         if numbers := page.numbers + page.damaged:
             self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
             self.totals.row_count -= len(numbers)
             self._tally.pairs.subtract(pair_counts(page.packs.values))
             self._tally.damaged_count += len(page.damaged)
-        return dict(zip(page.numbers, page.packs.keys, strict=True))
+        return page
 
-    def _trim(self, values: Mapping[int, bytes | None]) -> None:
-        keys = self._delete(f"number IN {LISTED}", as_json(list(values)))
-        kept = {number: value for number in keys if (value := values.get(number)) is not None}
-        self._insert(list(kept), Packs([keys[number] for number in kept], list(kept.values())))
+    def _trim(self, job: Trim) -> None:
+        page = self._delete(f"number IN {LISTED}", as_json(list(job.values)))
+        numbers, keys, values = [], [], []
+        for number, key, stored in zip(page.numbers, *page.packs, strict=True):
+            is_current = job.sizes.get(number, len(stored)) == len(stored)
+            job.has_conflict |= not is_current
+            if (value := job.values.get(number) if is_current else stored) is not None:
+                numbers.append(number)
+                keys.append(key)
+                values.append(value)
+        self._insert(numbers, Packs(keys, values))
 
     def _end_storm(self, nonce: int) -> bool:
         connection, has_failed = self._connection, nonce in self.totals.open_storms
         some = "number IN (SELECT number FROM alert_marks WHERE nonce = ? AND is_new = ? ORDER BY 1 LIMIT ?)"
-        self._delete(some, nonce, has_failed, DELETED_ROWS)
-        connection.execute(f"DELETE FROM alert_marks WHERE {some}", (nonce, has_failed, DELETED_ROWS))
+        query = f"SELECT total(length(value)), count(*) FROM alerts WHERE {some}"
+        size_bytes, found = connection.execute(query, (nonce, has_failed, DELETED_ROWS)).fetchone()
+        count = (
+            DELETED_ROWS
+            if size_bytes <= DELETED_SIZE_BYTES
+            else 1 + int(found * DELETED_SIZE_BYTES / size_bytes)
+        )
+        self._delete(some, nonce, has_failed, count)
+        connection.execute(f"DELETE FROM alert_marks WHERE {some}", (nonce, has_failed, count))
         connection.execute(f"DELETE FROM alert_marks WHERE {some}", (nonce, not has_failed, DELETED_MARKS))
         if connection.execute("SELECT 1 FROM alert_marks WHERE nonce = ? LIMIT 1", (nonce,)).fetchone():
             return False
@@ -204,15 +210,3 @@ class Writer:
             statement = "INSERT OR REPLACE INTO origins SELECT CAST(key AS INTEGER), value FROM json_each(?)"
             self._connection.execute(statement, [as_json(slots)])
             self.totals.origin_counts = counts[0] + len(origins), counts[1] + len(passed)
-
-    def _reset(self) -> None:
-        """Set the tables aside. Dropping them would follow their pointers, perhaps into other tables."""
-        connection, totals = self._connection, self.totals
-        if not connection.in_transaction:  # Python begins none for these statements
-            connection.execute("BEGIN IMMEDIATE")
-        totals.reset_count, totals.row_count = totals.reset_count + 1, 0
-        for name in schema.TABLES:
-            connection.execute(f"ALTER TABLE {name} RENAME TO malformed_{name}_{totals.reset_count}")
-        schema.create(connection, totals)
-        self.recount(Counter())
-        self._tally.damaged_count += 1

@@ -24,6 +24,7 @@ from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.state import schema, table
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read
 from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
@@ -395,3 +396,15 @@ def test_nothing_succeeds_while_a_batch_is_taken_back_but_not_yet_refused(tmp_pa
             site.stage([event(2, "x")])
         site.driver.service.recorder.on_record(alarm, StoreError("no room"))
         assert site.stage([event(1, "x", 0)])
+
+
+def test_two_trims_of_one_row_do_not_undo_each_other(tmp_path):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        site.publish([event(0, "x", 0, 1, 2)])
+        site.drain("q")
+        page = site.driver.result_of(site.memory.table.read(Read(None, 1_000)))
+        site.driver.result_of(site.memory.table.trim(page, lambda pairs: pairs.handles() != 1))
+        site.driver.result_of(site.memory.table.trim(page, lambda pairs: pairs.handles() != 2))
+        site.publish([event(1, "x", 0, 1, 2)])
+        assert site.drain("q") == [(1, 0), (1, 1)]

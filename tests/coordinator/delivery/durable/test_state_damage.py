@@ -7,8 +7,10 @@ from contextlib import closing
 
 import pytest
 
+from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
-from pubsub_cluster.coordinator.delivery.durable.state import schema
+from pubsub_cluster.coordinator.delivery.durable.state import reset, schema
+from pubsub_cluster.coordinator.maintenance import damage as checks
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from tests.coordinator.delivery.durable.test_news import Site, event
 
@@ -20,8 +22,8 @@ MATCHING, ENDING = [event(n, n, 0) for n in KEYS], [event(n, n) for n in KEYS]
 def original(tmp_path_factory):
     with Site(folder := tmp_path_factory.mktemp("state")) as site:
         site.driver.create_queue("q", key="k")
-        site.publish(MATCHING)
-        site.drain("q")
+        for first in KEYS[::20]:  # so that the tables take the pages which a new table would need
+            news_count(site, MATCHING[first : first + 20])
     return folder
 
 
@@ -33,6 +35,13 @@ def folder(original, tmp_path):
 def execute(folder, statement):
     with closing(sqlite3.connect(folder / OUTBOX_FILE)) as connection, connection:
         return connection.execute(statement).fetchall()
+
+
+def zero_root_page(folder, name):
+    ((page,),) = execute(folder, f"SELECT rootpage FROM sqlite_master WHERE name = '{name}'")
+    with open(folder / OUTBOX_FILE, "r+b") as file:
+        file.seek((page - 1) * PAGE_SIZE_BYTES)
+        file.write(bytes(PAGE_SIZE_BYTES))
 
 
 def check(site):
@@ -75,16 +84,14 @@ def test_damaged_counts_are_counted_again(folder, damage):
     assert not find_damage(folder).outbox
 
 
-@pytest.mark.parametrize("name", [*schema.TABLES, "alert_keys_0"])
-def test_a_malformed_table_is_set_aside(folder, name, caplog):
-    ((page,),) = execute(folder, f"SELECT rootpage FROM sqlite_master WHERE name = '{name}'")
-    with open(folder / OUTBOX_FILE, "r+b") as file:
-        file.seek((page - 1) * PAGE_SIZE_BYTES)
-        file.write(bytes(PAGE_SIZE_BYTES))
+@pytest.mark.parametrize("name", [*schema.TABLES, "alert_keys"])
+def test_a_malformed_table_is_replaced(folder, name, caplog):
+    zero_root_page(folder, name)
     with Site(folder) as site:
         assert news_count(site, MATCHING) == len(KEYS) and "news once more" in caplog.text
         site.restart()
         assert news_count(site, MATCHING) == 0 and site.memory.table.size == len(KEYS)
+    assert not find_damage(folder).outbox
 
 
 @pytest.mark.parametrize("seed", range(24))
@@ -99,3 +106,30 @@ def test_a_flipped_bit_in_a_key_silences_nothing(folder, seed):
             site.publish(ENDING)
             site.restart()
             assert news_count(site, MATCHING) == len(KEYS)
+
+
+def test_without_room_for_new_tables_the_backlog_can_still_be_consumed(folder, monkeypatch):
+    def full(*_):
+        raise sqlite3.OperationalError("database or disk is full")
+
+    with Site(folder) as site:
+        site.publish([event(-1, -1, 0)])
+    zero_root_page(folder, "alerts")
+    monkeypatch.setattr(reset, "create_tables", full)
+    with Site(folder) as site:
+        with pytest.raises(StoreError, match="full"):
+            site.publish(MATCHING)
+        site.restart()
+        assert site.drain("q") == [(-1, 0)]
+        monkeypatch.undo()
+        assert [news_count(site, MATCHING) for _ in range(2)] == [len(KEYS), 0]
+
+
+def test_a_background_check_stops_before_its_read_fills_the_disk(folder, monkeypatch):
+    with Site(folder) as site:
+        site.publish([event(-1, -1, 0)])
+        monkeypatch.setattr(checks, "INSTRUCTIONS_PER_LOOK", 1_000)
+        monkeypatch.setattr(checks, "WAL_SIZE_BYTES_KEPT", 0)
+        assert not find_damage(folder, may_stop=True).is_partial
+        monkeypatch.setattr(checks.Reserve, "free_bytes", lambda _: 0)
+        assert (report := find_damage(folder, may_stop=True)).is_partial and not report.outbox
