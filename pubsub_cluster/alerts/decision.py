@@ -76,8 +76,10 @@ def decide(line: Timeline, ends: I8) -> Decision:
 
     state, of_offer = np.where(has_ended[:size], END.state[mode, initial], initial), mode[pair]
     before_offer = _states_before_offers(line, state, of_offer, has_ended[size:])
-    is_report = MATCH.action[of_offer, before_offer] == Action.REPORT.value
-    state[: len(tails)] = _OFFER_AND_GAP[has_ended[size:].view(np.int8), of_offer, before_offer][tails]
+    is_report = MATCH.action.take(len(STATES) * of_offer + before_offer) == Action.REPORT.value
+    state[: len(tails)] = _OFFER_AND_GAP[
+        has_ended[size + tails].view(np.int8), of_offer[tails], before_offer[tails]
+    ]
     state[line.is_edited] = 0
 
     cleared = _NO_INDICES
@@ -120,20 +122,24 @@ def _states_before_offers(line: Timeline, first: Codes, mode: Codes, has_ended: 
     """Return the state that each offer meets, given the one that each pair's first offer meets.
 
     An offer with its gap maps states to states. A prefix scan composes these maps, so that a thousand events
-    of one key take ten rounds.
+    of one key take ten rounds at most. From its third use in a row a map changes nothing, and is skipped.
     """
     states: Codes = first[line.pair]
     if len(line.heads) == len(states):
         return states
-    maps, earlier_count = _OFFER_AND_GAP[has_ended.view(np.int8), mode], np.arange(len(states))
-    earlier_count -= line.heads[line.pair]
-    at = later = earlier_count.nonzero()[0]
+    step, is_used = 2 * line.pair + has_ended, np.ones(len(states), np.bool_)
+    is_used[2:] = (step[2:] != step[1:-1]) | (step[2:] != step[:-2])
+    used, places = is_used.nonzero()[0], is_used.cumsum() - 1
+    maps = _OFFER_AND_GAP[has_ended.view(np.int8)[used], mode[used]]
+    earlier_count = np.arange(len(used)) - places[line.heads][line.pair[used]]
+    at = earlier_count.nonzero()[0]
     distance = 1
     while len(at):
         maps[at] = maps.take(len(STATES) * at[:, None] + maps.take(at - distance, axis=0))
         distance *= 2
         at = at[earlier_count[at] >= distance]
-    states[later] = maps[later - 1, states[later]]
+    states[1:] = maps.take(len(STATES) * places[:-1] + states[1:])
+    states[line.heads] = first[: len(line.heads)]
     return states
 
 

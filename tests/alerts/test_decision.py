@@ -6,6 +6,7 @@ from collections import defaultdict
 import numpy as np
 import pytest
 
+from pubsub_cluster.alerts import decision
 from pubsub_cluster.alerts.decision import decide, decide_new
 from pubsub_cluster.alerts.packing import Packs, pack, unpack
 from pubsub_cluster.alerts.pairs import NO_PAIRS, joined
@@ -81,3 +82,8 @@ def test_codes_are_the_indices_of_states_and_modes():
     codes = state_codes(phase != Phase.NORMAL, phase == Phase.WAITING, is_cooling > 0)
     assert codes.tolist() == list(range(len(STATES)))
     assert mode_codes(*np.array(MODES).T).tolist() == list(range(len(MODES)))
+
+
+def test_an_offer_and_its_gap_change_nothing_the_third_time_in_a_row():
+    for step in decision._OFFER_AND_GAP.reshape(-1, len(STATES)):
+        assert step[step[step]].tolist() == step[step].tolist()
