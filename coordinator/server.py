@@ -274,7 +274,9 @@ class Coordinator:
         parts.ledger.tick(now_s)
         parts.building.epochs.tidy_up()
         parts.load.tick(now_s)
-        self.carry_out(parts.scheduler.tick(now_s))
+        task_of = parts.resources.task_of
+        in_upkeep = [idx for idx in parts.scheduler.workers if task_of(idx) == worker_wire.UPKEEP_TASK]
+        self.carry_out(parts.scheduler.tick(now_s, in_upkeep))
         if not parts.publishing.is_in_use(now_s):
             rows = parts.registry.catalogue.counts().rows
             self.carry_out(parts.scheduler.catch_up(rows, parts.registry.version))

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import logging
 import mmap
-import signal
 import struct
 import time
 from collections import defaultdict
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import cached_property
 from typing import NamedTuple
 
@@ -31,6 +28,7 @@ from pubsub_cluster.workers.matching.costs import CostScan
 from pubsub_cluster.workers.reached import first_reached
 from pubsub_cluster.workers.strings import comparisons, word_table
 from pubsub_cluster.workers.tasks import TaskMatcher
+from pubsub_cluster.workers.upkeep import ForkObserver, observer
 
 NAME_LENGTH_MAX = 1_000
 RANKINGS_MIN, RANKINGS_MAX = 2.5, 8
@@ -87,28 +85,33 @@ class DeadlineCause(Watch):
         self._name, self._started_s, self._most_s = first_step, 0.0, 0.0
         interval_s = RANKING_INTERVAL_S_PER_ROW * CatalogueCounts(*task.counts).rows
         self._interval_s = min(max(interval_s, deadline_s / RANKINGS_MAX), deadline_s / RANKINGS_MIN)
-        self._rank_at_s, self._ranking_s = self._interval_s, 0.0
+        self._rank_at_s, self._observer = self._interval_s, ForkObserver()
         self._running = _SharedRecord()  # its number is the CPU time that was not spent on this name
         self._costliest_step, self._costliest_row = _SharedRecord(), _SharedRecord()
         self._running.write(0.0, first_step)
 
     def __enter__(self) -> None:
         super().__enter__()
-        scan = self._matcher.cost_scan(self._task)
-        self._costs_before = scan and scan.snapshot()
+        self._observer_token = observer.set(self._observer)
+        with self._observer.untimed():
+            scan = self._matcher.cost_scan(self._task)
+            self._costs_before = scan and scan.snapshot()
+
+    def __exit__(self, *_: object) -> None:
+        observer.reset(self._observer_token)
+        super().__exit__()
 
     def step(self, name: str, worst_s: float) -> None:
         """Charge the time since the last call to the step that it announced."""
-        now_s = time.process_time() - self._ranking_s  # a fork's clock starts at zero
+        now_s = time.process_time() - self._observer.untimed_s  # a fork's clock starts at zero
         self._spent_s[self._name] += now_s - self._started_s
         if self._spent_s[self._name] > self._most_s:
             self._most_s = self._spent_s[self._name]
             self._costliest_step.write(self._most_s, self._name)
         if now_s >= self._rank_at_s:
             self._rank_at_s = now_s + self._interval_s
-            with _timer_stopped():  # the deadline is for the batch's own work
+            with self._observer.untimed():  # the deadline is for the batch's own work
                 self._rank_rows()
-            self._ranking_s = time.process_time() - now_s
         self._name, self._started_s = name, now_s
         self._running.write(now_s - self._spent_s[name], name)
 
@@ -184,16 +187,6 @@ class DeadlineCause(Watch):
     def _costliest_own(self, ns: F8) -> tuple[float, int]:
         own = ns * self._matcher.own_rows(self._task)
         return (own.max() / ns.sum(), int(own.argmax())) if own.any() else (0.0, _NO_ROW)
-
-
-@contextmanager
-def _timer_stopped() -> Iterator[None]:
-    left_s, _ = signal.getitimer(signal.ITIMER_PROF)
-    if left_s:  # one that is about to expire reads as zero, and could not be started again
-        signal.setitimer(signal.ITIMER_PROF, 0)
-    yield
-    if left_s:
-        signal.setitimer(signal.ITIMER_PROF, left_s)
 
 
 def _has_text(predicate: Predicate, name: str) -> bool:

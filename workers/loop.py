@@ -39,6 +39,7 @@ from pubsub_cluster.workers.slow_task import Output, SlowTask, as_storm
 from pubsub_cluster.workers.strings.relevance import skipped
 from pubsub_cluster.workers.swap import SLICE_ROWS, SwapWork
 from pubsub_cluster.workers.tasks import Matched, TaskMatcher
+from pubsub_cluster.workers.upkeep import PROGRESS_INTERVAL_S, WorkerObserver, observer, upkeep
 
 LOOKUPS_REPORTED_MAX = 256
 COUNT_INTERVAL_S = 0.01
@@ -93,7 +94,7 @@ class WorkerLoop:
         self._running = True
         self._count_at_s = 0.0
         self._counted_ns = 0
-        self._heartbeat_at_s = 0.0
+        self._heartbeat_s, self._heartbeat_at_s = HEARTBEAT_S, 0.0
         self._has_freed = False
 
     def run(self) -> int:
@@ -132,7 +133,7 @@ class WorkerLoop:
         poller.register(self._socket, zmq.POLLIN)
         for slow in self._parked.values():
             poller.register(slow.descriptor, zmq.POLLIN)
-        ready = dict(poller.poll(0 if self._has_work else int(HEARTBEAT_S * 1_000)))
+        ready = dict(poller.poll(0 if self._has_work else int(self._heartbeat_s * 1_000)))
         for task_id, slow in list(self._parked.items()):
             if slow.descriptor in ready and slow.read():
                 self._finished[task_id] = self._parked.pop(task_id)
@@ -143,7 +144,7 @@ class WorkerLoop:
         """Send a heartbeat, throttled during other work, and release freed memory when idle."""
         now_s, is_idle = time.monotonic(), not self._has_work
         if is_idle or now_s >= self._heartbeat_at_s:
-            self._heartbeat_at_s = now_s + HEARTBEAT_S
+            self._heartbeat_at_s = now_s + self._heartbeat_s
             self._send(wire.Heartbeat())
             if self._counted_ns:  # configured
                 self._count_busy()
@@ -155,9 +156,9 @@ class WorkerLoop:
     @fault_point("worker.message")
     def _handle(self, message: wire.ToWorker) -> None:
         if type(message) is wire.Task:
-            self._counters.begin(message.task_id)  # lets the coordinator attribute a crash to this task
+            self._observer.begin(message.task_id)
             self._answer(message)
-            self._counters.begin(0)
+            self._observer.begin(0)
             return
         match message:
             case wire.Continue(task_id):
@@ -171,7 +172,8 @@ class WorkerLoop:
             case wire.SchemaExtended(schema):
                 self._matcher.engine.schema = Schema.from_json(schema)
             case wire.AttachLayout():
-                self._map_layout(message)
+                with upkeep():
+                    self._map_layout(message)
             case wire.DropLayout(generation):
                 self._unmap(self._swap.retire(generation))
             case wire.Shutdown():
@@ -202,18 +204,23 @@ class WorkerLoop:
 
     def _unmap(self, generations: list[int]) -> None:
         for generation in generations:
-            self._costs.before_drop(self._matcher, generation)
-            self._matcher.drop(generation)
-            self._has_freed = True
+            with upkeep():
+                self._costs.before_drop(self._matcher, generation)
+                self._matcher.drop(generation)
+                self._has_freed = True
 
     @fault_point("worker.configure")
     def _configure(self, setup: wire.Setup) -> None:
         self._setup = setup
+        # A parked task is subject to `task_timeout_s`, which may be as short as the deadline.
+        self._heartbeat_s = min(HEARTBEAT_S, max(setup.batch_deadline_s / 4, PROGRESS_INTERVAL_S))
         self._pages = ResultPages(ResultSlots.attach(setup.results_segment))
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
         cold = self._load_kernels(Catalogues(setup.catalogue_segment))
         if not self._running:
             return
+        self._observer = WorkerObserver(self._counters.begin, self._send)
+        observer.set(self._observer)
         gc.freeze()  # scanning Numba's long-lived objects would stall a batch for 0.1 s
         release_memory()
         self._counted_ns = time.process_time_ns()
@@ -249,7 +256,8 @@ class WorkerLoop:
 
     def _take_over(self, cold: ColdStart) -> None:
         for attach, layout in cold.layouts.values():
-            self._map_layout(attach, layout)
+            with upkeep():
+                self._map_layout(attach, layout)
             for attached in self._swap.work():  # at once: the coordinator may already drop it
                 self._send(attached)
         for message in cold.postponed:
@@ -309,6 +317,7 @@ class WorkerLoop:
         except OutOfTime as step:
             if task.sharing is wire.Sharing.BATCH:  # the coordinator retries its publications one by one
                 raise ClusterError("a coalesced batch is slow") from None
+            self._matcher.prepare_for_fork(task)
             work = partial(self._match_in_fork, task, catalogue, isinstance(step, Storm))
             if isinstance(step, Storm):
                 work = partial(as_storm, work, self._storm_lock.fileno(), SLICE_S)

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     import zmq
 
 BATCH_DEADLINE_S = 8.0  # within a client's default timeout
+UPKEEP_TASK = 1 << 62
+"""Stands for a worker's current task while it does work that belongs to no batch (`workers.upkeep`)."""
 
 Counts: TypeAlias = tuple[int, ...]
 AttributeLookup: TypeAlias = tuple[str, str, int, str, int]
@@ -285,7 +287,7 @@ class TaskReady(_Message, tag="task_ready", frozen=True):
 
 
 class Heartbeat(_Message, tag="heartbeat", frozen=True):
-    """Worker: alive and idle."""
+    """Worker: idle, or making progress with long work."""
 
 
 ToWorker: TypeAlias = (

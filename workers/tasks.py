@@ -122,6 +122,12 @@ class TaskMatcher:
         check_match_count(len(matched.rows), self._matches_max)
         return matched
 
+    def prepare_for_fork(self, task: wire.Task) -> None:
+        """Index a long delta now. Otherwise every fork would, and the result would be lost with it."""
+        if self._has_layouts and task.matches_events:
+            generation = self.engine.generation_at(task.generation, task.now_us)
+            self.engine.index_backlog(generation, self.counts.rows, self._shard, task.version)
+
     def cost_scan(self, task: wire.Task) -> CostScan | None:
         """Return what each row has cost so far in the task's generation; other matchers measure nothing."""
         if not self._has_layouts:

@@ -11,6 +11,7 @@ explore any interleaving. The invariants:
 - Tests of `clear_when` are a batch with one task, for its leader. It goes ahead of all others.
 - A dead worker's tasks are requeued. The task it recorded in shared memory is the suspect, and a batch
   suspected in two deaths on one shard is refused as poison. The death of its fork counts as one.
+  A death in upkeep (`workers.upkeep`) has no suspect.
 - A slow task is *parked*: it stays with its worker but gives up its result slot until it is ready.
 - Changing the shard count starts a new pool, which becomes active when all its workers are ready.
 - A generation becomes current when every ready worker has mapped it. One built over a new catalogue segment
@@ -21,12 +22,12 @@ explore any interleaving. The invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 import msgspec
 
 from pubsub_cluster.base.backoff import backoff_s
-from pubsub_cluster.base.errors import PoisonBatchError, PubSubError
+from pubsub_cluster.base.errors import BusyError, PoisonBatchError, PubSubError
 from pubsub_cluster.base.limits import WORKER_START_S_MAX
 from pubsub_cluster.coordinator.config import TASKS_PER_WORKER_MAX
 from pubsub_cluster.coordinator.scheduling.generations import Generation, Generations
@@ -46,6 +47,7 @@ from pubsub_cluster.system.memory import GrowingBuffer
 from pubsub_cluster.workers import messages as wire
 
 KILLS_PER_TASK_MAX = 2
+UPKEEP_DEATHS_MAX = 3
 STARTS_APART_S = 0.25  # stagger starts: a new process briefly runs at normal priority
 RESPAWN_DELAY_S_MIN = 0.05
 RESPAWN_DELAY_S_MAX = 5.0
@@ -158,6 +160,8 @@ class Scheduler(Generations):
             batch.running.discard(worker.shard_idx)
             if run.task_id == at_task:
                 _suspect(batch, worker)
+            elif at_task == wire.UPKEEP_TASK:
+                _count_upkeep_death(batch)
             if batch.error is None:
                 batch.waiting.add(worker.shard_idx)
         requeued = [run.batch_no for run in runs if self.batches[run.batch_no].error is None]
@@ -180,14 +184,20 @@ class Scheduler(Generations):
             out.append(SpawnWorker(worker_idx, delay_s))
         return out + self._advance() + self._retire() + self._schedule(now_s)
 
-    def tick(self, now_s: float) -> list[Instruction]:
-        """Kill workers that exceed their start-up, task or heartbeat timeout."""
+    def tick(self, now_s: float, in_upkeep: Container[int] = ()) -> list[Instruction]:
+        """Kill workers that exceed their start-up, task or heartbeat timeout.
+
+        For the workers `in_upkeep`, a step may take as long as a start.
+        """
         out: list[Instruction] = []
         for worker in self.workers.values():
             timeout_s = self.task_timeout_s if worker.running else self.idle_silence_s
             timeout_s = timeout_s if worker.ready or worker.dismissed else WORKER_START_S_MAX
             is_stuck = worker.compiling and now_s - worker.compiled_at_s > WORKER_START_S_MAX
-            if worker.alive and (is_stuck or now_s - worker.heard_at_s > timeout_s):
+            if worker.worker_idx in in_upkeep and now_s - worker.heard_at_s <= WORKER_START_S_MAX:
+                worker.upkeep_at_s = now_s
+            silent_s = now_s - max(worker.heard_at_s, worker.upkeep_at_s)
+            if worker.alive and (is_stuck or silent_s > timeout_s):
                 worker.heard_at_s = now_s  # avoid repeating the kill
                 out.append(KillWorker(worker.worker_idx))
         return out
@@ -484,6 +494,19 @@ def _suspect(batch: Batch, worker: Worker) -> None:
             remedy="The batch is saved in the poison folder of the data directory; include it in a "
             "bug report.",
             history=list(worker.history)[-8:],
+        )
+
+
+def _count_upkeep_death(batch: Batch) -> None:
+    """Hand a batch back at the limit. It is bound to its generation, while a retry may find a newer one."""
+    batch.upkeep_deaths += 1
+    if batch.upkeep_deaths >= UPKEEP_DEATHS_MAX and batch.error is None:
+        batch.error = BusyError(
+            "workers keep dying while they index subscriptions",
+            seen=batch.upkeep_deaths,
+            limit=UPKEEP_DEATHS_MAX - 1,
+            remedy="The batch is not at fault; publish it again. Check the host for a lack of memory.",
+            retry_after_s=1.0,
         )
 
 

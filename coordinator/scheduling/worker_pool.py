@@ -51,6 +51,7 @@ class Worker:
     quick_deaths: int = 0
     started_at_s: float = 0.0
     heard_at_s: float = 0.0
+    upkeep_at_s: float = 0.0  # when it was last seen in upkeep
     compiled_at_s: float = 0.0  # when it last reported one more kernel
     surplus: bool = False  # takes no more tasks and leaves after those it has
     dismissed: bool = False  # asked to exit, so its death is expected
@@ -271,6 +272,7 @@ class Batch(msgspec.Struct):
     running: set[int] = set()
     results: list[bytes] = []  # of each shard, then the merged one
     kills: dict[int, int] = {}  # by shard
+    upkeep_deaths: int = 0  # of workers that it waited for
     error: PubSubError | None = None
 
     @property

@@ -29,6 +29,7 @@ from pubsub_cluster.workers.encoding.encoder import EncodedBatch
 from pubsub_cluster.workers.encoding.gate import LayoutBits
 from pubsub_cluster.workers.events.batch import EventBatch
 from pubsub_cluster.workers.spent import Spent
+from pubsub_cluster.workers.upkeep import upkeep
 
 PART_MATCH_STEPS = 20_000
 PART_BUILD_STEPS = 200_000
@@ -36,6 +37,8 @@ PART_BUILD_STEPS = 200_000
 MERGE_FACTOR = 2
 MERGE_WORK_MAX = 150_000
 """Of the parts that one merge compiles again: some tens of milliseconds."""
+PART_ROWS_MAX = 65_536
+"""Bounds the time between two signs of progress, and the memory that building a part takes."""
 PART_ROW_STEPS = 2
 """What a row of a bitmap part costs a single event."""
 SINGLE_ROW_STEPS = 32
@@ -136,7 +139,7 @@ class DeltaIndex:
             budget = self._steps_until_build + (SINGLE_ROW_STEPS * row_count if batch.event_count == 1 else 0)
             left = direct.match(batch, first, counts, version, budget, self._pairs)
             if left == GAVE_UP:
-                self.prepare(counts.rows, self._shard, version, counts.rows)
+                self._index_all(counts.rows, self._shard, version)
             else:
                 self._steps_until_build = min(self._steps_until_build, left)
         for part in self._parts:
@@ -160,7 +163,19 @@ class DeltaIndex:
         """Bring the keyed rows up to date. Bitmaps are too expensive to build before a batch needs them."""
         if self._keyed is not None:
             self._extend(row_stop, shard, version)
-            self._keyed.prune_if_due(version)
+            with upkeep():
+                self._keyed.prune_if_due(version)
+
+    def index_backlog(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
+        """Index all rows below `row_stop` for a batch at `version`, if more than `INDEX_ROWS` are left."""
+        self._extend(0, shard, version)  # an older version starts the delta afresh
+        if self._direct.count - self._rows_in_parts() + max(row_stop - self.row_stop, 0) > INDEX_ROWS:
+            self._index_all(row_stop, shard, version)
+
+    def _index_all(self, row_stop: int, shard: tuple[int, int], version: int) -> None:
+        self._extend(row_stop, shard, version)
+        while self._rows_in_parts() < self._direct.count:
+            self._add_part(PART_ROWS_MAX)
 
     def _extend(
         self, row_stop: int, shard: tuple[int, int], version: int, rows_max: int | None = None
@@ -179,7 +194,8 @@ class DeltaIndex:
             rows = np.arange(direct.stop, stop, dtype=np.int32)
             direct.advance(stop, rows[rows % shard[1] == shard[0]])
         else:
-            direct.advance(stop, keyed.extend(stop, version))
+            with upkeep():
+                direct.advance(stop, keyed.extend(stop, version))
         if stop == row_stop:
             self._steps_until_index = INDEX_STEPS
 
@@ -211,7 +227,8 @@ class DeltaIndex:
                 break
             self._spent = Spent.joined([self._spent, last.spent()])
             rows = np.concatenate((self._parts.pop().rows, rows))
-        part = BitmapPart(self._catalogue, rows, self._defer is not None, self._layout_bits)
+        with upkeep():
+            part = BitmapPart(self._catalogue, rows, self._defer is not None, self._layout_bits)
         if self._defer is not None:
             self._defer(part.deferred)
         self._parts.append(part)

@@ -10,6 +10,7 @@ from pubsub_cluster.base.arrays import I4
 from pubsub_cluster.workers.delta.keyed import PRUNE_SHARE, KeyedRows
 from pubsub_cluster.workers.delta.pairs import Pairs
 from pubsub_cluster.workers.encoding.encoder import EncodedBatch
+from pubsub_cluster.workers.upkeep import progress, untimed
 
 PART_SIZE = 32_768
 """A part ends at this many clauses, or rows of its shard, keyed or not."""
@@ -63,6 +64,7 @@ class KeyedParts:
             if self._size_of(part) <= REVIEW_SIZE_MAX and part.rows.review():
                 part.rows.clear()
                 part.rows.add(part.first, part.stop, self._shard, version)  # leaves the same rows out
+            progress()
         self._count()
         return np.concatenate(left)
 
@@ -73,7 +75,11 @@ class KeyedParts:
             self._prune_in, self._prune_turn = PRUNE_INTERVAL, (self._prune_turn + 1) % len(self._parts)
             self._prune(self._parts[self._prune_turn], version)
         for part in self._parts:
-            part.rows.match(encoded, row_stop, version, pairs)
+            if part is self._parts[-1]:  # as a rule the only one, and too quick to be worth the clock
+                part.rows.match(encoded, row_stop, version, pairs)
+                continue
+            with untimed():
+                part.rows.match(encoded, row_stop, version, pairs)
 
     def prune_if_due(self, version: int) -> None:
         """Prune all parts. That reads all rows, so it waits for enough changes to be worthwhile."""

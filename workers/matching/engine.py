@@ -163,6 +163,10 @@ class MatchEngine:
         """Index a generation's new rows while no events arrive; see `DeltaIndex.catch_up`."""
         self._generations[generation].delta.catch_up(row_count, shard, version)
 
+    def index_backlog(self, generation: int, row_count: int, shard: tuple[int, int], version: int) -> None:
+        """Index all of a generation's new rows, unless they are few."""
+        self._generations[generation].delta.index_backlog(row_count, shard, version)
+
     def indexed_rows(self, generation: int) -> int:
         """Return how many rows a generation has indexed; that may be more than a batch can see."""
         return self._generations[generation].delta.row_stop

@@ -16,10 +16,10 @@ import numpy as np
 import numpy.typing as npt
 
 from pubsub_cluster.base.arrays import I4, I8
-from pubsub_cluster.base.deadline import outside_slice
 from pubsub_cluster.language.predicate import Predicate, PredicateKind
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.codec import TEXT_OPERATOR_NAMES
+from pubsub_cluster.workers.upkeep import untimed
 
 skipped: ContextVar[Callable[[Predicate], bool] | None] = ContextVar("skipped", default=None)
 _OPERATORS = ("matches", "like")
@@ -111,11 +111,12 @@ class PatternUse:
 
     @cached_property
     def _unused(self) -> _Patterns:
-        return outside_slice(self._patterns, False)  # or a storm's patterns would seem slow
+        return self._patterns(False)
 
     @cached_property
     def _used(self) -> _Patterns:
-        return outside_slice(self._patterns, True)
+        return self._patterns(True)
 
     def _patterns(self, is_used: bool) -> _Patterns:
-        return _Patterns(self._catalogue, np.flatnonzero((self._is_used == is_used) & self._is_pattern))
+        with untimed():  # it reads the whole catalogue, whatever the batch
+            return _Patterns(self._catalogue, np.flatnonzero((self._is_used == is_used) & self._is_pattern))
