@@ -216,6 +216,7 @@ class WorkerLoop:
         self._heartbeat_s = min(HEARTBEAT_S, max(setup.batch_deadline_s / 4, PROGRESS_INTERVAL_S))
         self._pages = ResultPages(ResultSlots.attach(setup.results_segment))
         self._counters = CounterWriter.attach(setup.counters_segment, setup.counter_slot)
+        self._counters.begin(0)  # a predecessor may have died in upkeep
         cold = self._load_kernels(Catalogues(setup.catalogue_segment))
         if not self._running:
             return

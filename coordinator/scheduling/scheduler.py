@@ -194,7 +194,8 @@ class Scheduler(Generations):
             timeout_s = self.task_timeout_s if worker.running else self.idle_silence_s
             timeout_s = timeout_s if worker.ready or worker.dismissed else WORKER_START_S_MAX
             is_stuck = worker.compiling and now_s - worker.compiled_at_s > WORKER_START_S_MAX
-            if worker.worker_idx in in_upkeep and now_s - worker.heard_at_s <= WORKER_START_S_MAX:
+            is_in_upkeep = worker.ready and worker.worker_idx in in_upkeep
+            if is_in_upkeep and now_s - worker.heard_at_s <= WORKER_START_S_MAX:
                 worker.upkeep_at_s = now_s
             silent_s = now_s - max(worker.heard_at_s, worker.upkeep_at_s)
             if worker.alive and (is_stuck or silent_s > timeout_s):

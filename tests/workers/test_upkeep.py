@@ -23,6 +23,7 @@ from pubsub_cluster.workers.matching.warm_up import one_event
 from pubsub_cluster.workers.upkeep import ForkObserver, WorkerObserver, observer
 
 # Each file beside it makes one build or match of a delta's part slow, fatal or endless.
+# The file `park` sends every task to a fork before it has reached the delta.
 SITECUSTOMIZE = """
 import os, pathlib, sys, time
 
@@ -41,6 +42,15 @@ if "pubsub_cluster.workers.process" in sys.orig_argv:
     from pubsub_cluster.workers.delta.bitmaps import BitmapPart
     BitmapPart.__init__ = disturbed(BitmapPart.__init__, "build")
     BitmapPart.match = disturbed(BitmapPart.match, "match")
+    from pubsub_cluster.workers.tasks import OutOfTime, TaskMatcher
+
+    def match_or_park(*arguments, match=TaskMatcher.match, **in_fork):
+        if not in_fork and pathlib.Path(__file__).with_name("park").exists():
+            arguments[0].counts = arguments[0].counts._make(arguments[1].counts)
+            raise OutOfTime("a slow pattern of the layout")
+        return match(*arguments, **in_fork)
+
+    TaskMatcher.match = match_or_park
 if "pubsub_cluster.tuner.process" in sys.orig_argv:
     from pubsub_cluster.tuner import builder
     builder.build_layout = lambda *_, **__: time.sleep(600)
@@ -142,3 +152,6 @@ def test_only_its_own_work_makes_a_batch_poison(tmp_data_dir, tmp_path, monkeypa
         with pytest.raises(PoisonBatchError):
             publish("match.1.die", "match.2.600")
         assert client.status()["watchdog"]["killed"] == 1
+
+        client.subscribe_many({"expr": f"x < -{number}"} for number in range(5_000))
+        assert publish("park", "build.1.die", "build.2.die") == [2] * 5_000
