@@ -254,9 +254,11 @@ BLOCKS: dict[str, Callable[[], str]] = {
             "keyed / plain, all news": "keyed / plain, if every match is news",
             "keyed / plain, no news": "keyed / plain, if none is",
             "restart": "restart of the coordinator, CPU s",
-            "memory": "memory, bytes per pair",
+            "disk": "disk, bytes per pair",
+            "one starts to match": "an event that changes one of the key's pairs, CPU ms",
             "clearing / keyed": "with `clear_when` and `notify_cleared` / keyed",
         },
+        optional=("disk", "one starts to match"),
         is_part=True,
     ),
     "webhooks": Table(

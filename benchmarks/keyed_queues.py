@@ -1,16 +1,18 @@
 """What a queue with a key costs beside a plain one: ``python -m benchmarks.keyed_queues``.
 
-Times are CPU time of the client and all cluster processes together. Each event matches at most one rule, and
-half of the listings do. The number of queued notifications is checked after every run.
+Times are CPU time of the client and all cluster processes together. Half of the listings match one
+rule each. The number of queued notifications is checked after every run.
 """
 
 from __future__ import annotations
 
 import itertools
 import os
+import tempfile
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 
 import orjson
 import psutil
@@ -140,18 +142,40 @@ def alarms(sensor_count: int, rounds: int) -> Results:
     return results
 
 
-def memory(pair_count: int) -> Results:
-    """Return the growth of the coordinator's resident memory for each remembered pair."""
+def disk(pair_count: int) -> Results:
+    """Return the size of a stopped cluster's outbox, without a backlog, for each remembered pair."""
     results, key_count = Results("remembered pairs", pair_count), pair_count // PAIRS_PER_KEY
-    with Cluster() as cluster, open_tenant(cluster, "keyed", "id", PAIRS_PER_KEY) as client:
-        with cluster.client() as operator:
-            coordinator = psutil.Process(operator.status()["pid"])
-        before = coordinator.memory_info()
-        publish(client, batches(range(0, 2 * key_count, 2)), key_count)
-        wait_until_idle(os.getpid())
-        after = coordinator.memory_info()
-        grown = after.rss - after.shared - (before.rss - before.shared)
-        results.add("memory", "bytes per pair", grown / client.queue_get("q")["remembered"])
+    with tempfile.TemporaryDirectory(prefix="psc-keyed-") as folder:
+        with Cluster(folder) as cluster, open_tenant(cluster, "keyed", "id", PAIRS_PER_KEY) as client:
+            publish(client, batches(range(0, 2 * key_count, 2)), key_count)
+            client.queue_discard("q", all_owners=True)
+            remembered = client.queue_get("q")["remembered"]
+        size_bytes = sum(path.stat().st_blocks * 512 for path in Path(folder).glob("outbox*"))
+    results.add("disk", "bytes per pair", size_bytes / remembered)
+    return results
+
+
+def one_key(pair_count: int, rounds: int) -> Results:
+    """Time the ticks of one symbol that `pair_count` rules watch."""
+    results = Results("one key", pair_count)
+    steps = (  # the price, and the notifications that it causes
+        ("all but one start to match", 150, pair_count - 1),
+        ("no news", 151, 0),
+        ("one starts to match", 250, 1),
+        ("all stop matching", 50, 0),
+    )
+    with Cluster() as cluster, cluster.client(timeout_s=300) as client:
+        client.subscribe_many(
+            {"expr": f"price > {100 if at else 200}", "owner": f"user{at}"} for at in range(pair_count)
+        )
+        client.queue_put("q", key="symbol", backlog_max=2 * pair_count)
+        client.tune_now()
+        for turn in range(1 + rounds):
+            for name, price, expected in steps:
+                seconds = publish(client, [orjson.dumps({"symbol": "ACME", "price": price})], expected)
+                if turn:  # the first warms up
+                    results.add(name, "ms per event", 1e3 * seconds)
+            client.queue_discard("q", all_owners=True)
     return results
 
 
@@ -164,7 +188,8 @@ def main(options: Options) -> Iterator[Results]:
         large.add_ratio(f"ten times the keys: {name}", large.values[name, unit], small.values[name, unit])
     yield large
     yield alarms(options.keys, options.rounds)
-    yield memory(PAIRS_PER_KEY * options.keys)
+    yield disk(PAIRS_PER_KEY * options.keys)
+    yield one_key(options.keys, options.rounds)
 
 
 if __name__ == "__main__":

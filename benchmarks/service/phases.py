@@ -216,13 +216,13 @@ class Run:
         return answers
 
 
-def main() -> None:
+def main(kind: type[Run] = Run, client_count: int = 3) -> None:
     """Start the clients' processes once for all phases, and run these."""
     with contextlib.ExitStack() as cleanup:
         spawn = multiprocessing.get_context("spawn")
-        clients = [cleanup.enter_context(ProcessPoolExecutor(1, spawn)) for _ in range(3)]
+        clients = [cleanup.enter_context(ProcessPoolExecutor(1, spawn)) for _ in range(client_count)]
         started = [client.submit(prepare) for client in clients]
-        run = Run(TrafficPlan(*json.loads(sys.argv[1])), clients)
+        run = kind(TrafficPlan(*json.loads(sys.argv[1])), clients)
         for one in started:
             one.result()
         for phase in run.phases():

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 from benchmarks.service.meter import MIB, Figures
 from benchmarks.service.traffic import TrafficPlan
 from pubsub_cluster.benchmarks.runner import Results
@@ -16,6 +19,15 @@ TARGETS = {
 }
 LARGE_RULES = 1_000_000
 LARGE_TARGETS = {"peak memory above empty": "<= 1800", "worker's private memory / empty": "<= 1.5"}
+CAPACITY_TARGETS = {
+    "repeats": "<= 0",
+    "coordinator's private memory, old / young": "<= 1.3",
+    "coordinator's CPU in a restart, with / without pairs": "<= 1.5",
+    "coordinator's CPU per notification, digest / plain": "<= 2",
+    "coordinator's / workers' CPU, batches": "<= 1.5",
+    "coordinator's CPU per event, singles / baseline": "<= 0.5",
+}
+CPU_S_MIN = 0.01  # the clock's resolution; a very small phase may read as zero
 
 
 def summary(phases: Phases, size: int) -> Figures:
@@ -54,6 +66,38 @@ def summary(phases: Phases, size: int) -> Figures:
     }
 
 
+def capacity_summary(phases: Phases) -> Figures:
+    """As `summary`, for the capacity phases."""
+
+    def cpu_s(*names: str, kind: str = "coordinator") -> float:
+        return max(CPU_S_MIN, sum(phases[name][f"{kind} CPU [s]"] for name in names))
+
+    if not (notifications := phases["plain drained"]["notifications"]):
+        raise SystemExit("a phase had no notification to time: raise --sizes or --events")
+    figures: Figures = {}
+    for name in ("batches", "singles"):
+        figures[f"rate of {name} [events/s]"] = phases[name]["events"] / phases[name]["time [s]"]
+        figures[f"coordinator's CPU per event, {name} [us]"] = 1e6 * cpu_s(name) / phases[name]["events"]
+    plain_s, digest_s = (cpu_s(f"{name} filled", f"{name} drained") for name in ("plain", "digest"))
+    figures |= {
+        "coordinator's / workers' CPU, batches": cpu_s("batches") / cpu_s("batches", kind="workers"),
+        "coordinator's CPU per notification, plain [us]": 1e6 * plain_s / notifications,
+        "coordinator's CPU per notification, digest [us]": 1e6 * digest_s / notifications,
+        "coordinator's CPU per notification, digest / plain": digest_s / plain_s,
+        "coordinator's CPU in draining, digest / plain": cpu_s("digest drained") / cpu_s("plain drained"),
+    }
+    if again := phases.get("saved again"):
+        old_mib, young_mib = (phases[name]["coordinator private [MiB]"] for name in ("old", "young"))
+        with_s, without_s = cpu_s("restart with pairs"), cpu_s("restart without pairs")
+        figures |= {
+            "repeats": again["repeats"],
+            "coordinator's private memory, old / young": old_mib / young_mib,
+            "coordinator's CPU in a restart, with / without pairs": with_s / without_s,
+            "outbox on disk [bytes per pair]": again["outbox [MiB]"] * MIB / max(1, again["pairs"]),
+        }
+    return figures
+
+
 def name_and_unit(label: str) -> tuple[str, str]:
     """Split a key of `Figures`."""
     name, _, unit = label.removesuffix("]").partition(" [")
@@ -65,13 +109,25 @@ def results_of(plan: TrafficPlan, rounds: list[Phases], baseline: list[Phases]) 
     targets = TARGETS | (LARGE_TARGETS if plan.size >= LARGE_RULES else {})
     results = Results(plan.site, plan.size, plan.seed, targets)
     results.add("planned time of a phase", "s", plan.seconds)
+    return _filled(results, partial(summary, size=plan.size), rounds, baseline)
+
+
+def capacity_results_of(plan: TrafficPlan, rounds: list[Phases], baseline: list[Phases]) -> Results:
+    """As `results_of`. The workload has its own name, so recording it keeps the site's other rows."""
+    results = Results(f"{plan.site} at capacity", plan.size, plan.seed, CAPACITY_TARGETS)
+    return _filled(results, capacity_summary, rounds, baseline)
+
+
+def _filled(
+    results: Results, summarise: Callable[[Phases], Figures], rounds: list[Phases], baseline: list[Phases]
+) -> Results:
     for phases in rounds:
         details = {f"{phase}: {name}": value for phase in phases for name, value in phases[phase].items()}
-        for label, value in (details | summary(phases, plan.size)).items():
+        for label, value in (details | summarise(phases)).items():
             results.add(*name_and_unit(label), value)
     for phases, other in zip(rounds, baseline, strict=False):
-        ours = summary(phases, plan.size)
-        for label, value in summary(other, plan.size).items():
+        ours = summarise(phases)
+        for label, value in summarise(other).items():
             name, unit = name_and_unit(label)
             results.add(f"baseline: {name}", unit, value)
             if unit and value:

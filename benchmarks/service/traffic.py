@@ -32,6 +32,8 @@ class TrafficPlan(NamedTuple):
     seed: int
     timeout_s: int
     folder: str = ""
+    event_count: int = 0  # this and `pairs` are for the capacity phases
+    pairs: int = 0
 
     @property
     def data_dir(self) -> Path:

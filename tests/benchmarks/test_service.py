@@ -14,6 +14,7 @@ from benchmarks.service.__main__ import main
 from benchmarks.service.meter import Meter
 from benchmarks.service.oracle import Oracle
 from benchmarks.service.sites import SITES
+from benchmarks.service.summary import CAPACITY_TARGETS
 from pubsub_cluster import Engine
 from pubsub_cluster.benchmarks import record
 from pubsub_cluster.benchmarks.checksums import WrongAnswer
@@ -90,3 +91,24 @@ def test_a_run_fills_the_tables_and_keeps_other_rows(tmp_path: Path, monkeypatch
     assert "|  | price-alerts, 2,000 |" in figures.BLOCKS["service"]()
     assert "\n| marketplace, 7 |" in figures.BLOCKS["sizing"]()
     assert "\n| price-alerts, 2,000 |" in figures.BLOCKS["sizing"]()
+
+
+def test_ageing_needs_the_capacity_phases(capsys) -> None:
+    with pytest.raises(SystemExit):
+        main(["--pairs=5"])
+    assert "--pairs needs --phases capacity" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_capacity_is_recorded_beside_the_tables(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "service.csv").write_bytes((record.RESULTS / "service.csv").read_bytes())
+    monkeypatch.setattr(record, "RESULTS", tmp_path)
+    monkeypatch.setattr("pubsub_cluster.benchmarks.quiet.OTHER_CORES_MAX", float("inf"))
+    tables = {name: figures.BLOCKS[name]() for name in ("service", "sizing")}
+    sizes = ["--sizes=1000", "--events=400", "--pairs=3000", "--rounds=1"]
+    assert main(["--keep", "--phases=capacity", "--sites=price-alerts", *sizes]) == 0
+    found = {line["figure"]: float(line["value"]) for line in record.read("service")}
+    assert found["repeats"] == 0 < found["saved again: matches"] and found["saved again: pairs"] >= 3_000
+    assert all(name in found for name in CAPACITY_TARGETS if "baseline" not in name)
+    assert tables == {name: figures.BLOCKS[name]() for name in tables}
