@@ -25,7 +25,8 @@
 #   make kafka-faults         kill Kafka bridge and coordinator; BRIDGE_KILLS=50     make bench-kafka   its rate
 #   make durable-faults       kill coordinator and durable receivers, look for what is lost
 #   make queue-faults         500 kills around three queues, with poison, quotas, resets and restores
-#   make soak                 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
+#   make site-soak            90 days of a site's alerts and mails, against a model; SITE_FLAGS='--users 10000'
+#   make soak                 that, and 30 minutes beside a tenant with storms and large rules; SOAK_FLAGS=--help
 #
 # Variables: PYTHON=python3.12 (interpreter for .venv), DEMO_FLAGS='--flights 40000', PYTEST_FLAGS='-k name'.
 # DEMO_FLAGS=--no-spark skips the demo's Spark step, and the download of Spark and Java.
@@ -180,7 +181,11 @@ DURABLE_KILLS := 50,50
 queue-faults: $(VENV)/.installed-dev
 	$(BIN)/python tests/faults/queue_faults.py
 
-soak: $(VENV)/.installed-dev
+.PHONY: site-soak
+site-soak: $(VENV)/.installed-dev
+	$(BIN)/python tests/faults/site_soak.py $(SITE_FLAGS)
+
+soak: $(VENV)/.installed-dev $(if $(filter --help,$(SOAK_FLAGS)),,site-soak)
 	$(BIN)/python tests/faults/soak.py $(SOAK_FLAGS)
 
 PEERS_FLAGS ?= --keep
