@@ -15,8 +15,8 @@ import msgspec
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_accounts, read_server_key
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format
+from pubsub_cluster.coordinator.delivery.durable.alert_migration import scan_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
-from pubsub_cluster.coordinator.delivery.durable.state.migration import scan_log
 from pubsub_cluster.coordinator.delivery.durable.state.reading import count_damaged
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows

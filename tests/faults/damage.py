@@ -26,9 +26,15 @@ import numpy as np
 import zmq
 
 from pubsub_cluster import Cluster
+from pubsub_cluster.alerts.packing import pack
+from pubsub_cluster.alerts.pairs import Pairs
 from pubsub_cluster.base.errors import StartError, StoreError
+from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.access.accounts import Accounts
+from pubsub_cluster.coordinator.delivery.durable.news.memory import Change
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
+from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage.change_log import ChangeLog, Origin
 from pubsub_cluster.coordinator.storage.poison_file import read_poison_file, write_poison_file
@@ -47,6 +53,7 @@ GOOD = INTACT, REFUSED, REPORTED = "intact", "refused", "reported"
 OWNERS = ("ann", "bob")
 REQUESTS = 60
 STATISTICS, POISON = f"statistics-{'0' * 32}.packed", "poison/1.batch"
+KEYS = np.sort(mixed(np.arange(1, 400, dtype=np.uint64)))
 TRUNCATED_SHARE = 0.2
 PAGE_HEADER_SIZE_BYTES = 24
 SERVER_KEY = b"JTKVSB%%)wK0E.X)V>+}o?pNmC{O&4W4b!Ni{Lh6"  # from the ZeroMQ manual
@@ -59,6 +66,7 @@ class Opened(NamedTuple):
     queues: dict[str, list[Any]]
     dropped: int
     is_reported: bool
+    pairs: frozenset = frozenset()
 
 
 def build(root: Path) -> list[Path]:
@@ -103,11 +111,21 @@ def build(root: Path) -> list[Path]:
             events = [{"x": number, "pad": "p" * (6_000 if number % 8 == 7 else 150)}, {"x": -number}]
             outbox.publish(f"b{number}", events, ("ann", "gone") if number % 2 else (*OWNERS, "gone"))
         outbox.forget("gone")
+        add_alert_state(outbox)
         outbox.acknowledge("bob", 3)
         for owner in OWNERS:
             outbox.acknowledge(owner, outbox.receive(owner)[0][0])
         crashed = copy_of(data_dir, root / "crashed")
     return [crashed, data_dir]
+
+
+def add_alert_state(outbox: OutboxDriver) -> None:
+    outbox.create_queue("keyed", key="k")
+    pairs, recorder = Pairs.zeros(len(KEYS))._replace(key=KEYS, rule=KEYS), outbox.service.recorder
+    pairs.queue[:], pairs.seen[:] = outbox.service.outbox.queues.named("default", "keyed").number, 2**32 - 1
+    header = RecordHeader(0, "p", "keyed", 0, [], [0], [1])
+    recorder._write(header, [b"-"], Change(Update(KEYS.tolist(), pack(pairs))), 0.0)
+    outbox.until(lambda: not recorder.is_writing)
 
 
 def copy_of(data_dir: Path, target: Path) -> Path:
@@ -176,7 +194,10 @@ def open_stores(data_dir: Path) -> Opened:
                 (one["owner"], one["acknowledged"]) for one in outbox.status()["receivers"]
             )
             queues = {owner: outbox.receive(owner) for owner, _ in data["receivers"]}
-            return Opened(data, queues, outbox.status()["dropped"], bool(warnings))
+            pairs = frozenset(
+                zip(*outbox.result_of(outbox.service.memory.table.find(KEYS, 1 << 20)), strict=True)
+            )
+            return Opened(data, queues, outbox.status()["dropped"], bool(warnings), pairs)
 
 
 def open_cluster(data_dir: Path) -> Opened:
@@ -199,8 +220,11 @@ def judge(data_dir: Path, expected: Opened, read: Callable[[Path], Opened]) -> s
         found = read(data_dir)
     except (StoreError, StartError):
         return REFUSED if is_found else "refused, but not found by verify"
+    # A lookup cannot tell a lost key from a new one, so the check after each start reports that.
+    if found.pairs != expected.pairs and not (is_found and found.pairs < expected.pairs):
+        return "wrong alert state"
     if found[:3] == expected[:3]:
-        return REPORTED if found.is_reported else INTACT
+        return REPORTED if found.is_reported or found.pairs != expected.pairs else INTACT
     if not (found.is_reported and is_found):
         return "not found by verify" if found.is_reported else "silent loss"
     # Only settings and notifications may be missing, and the latter must be counted.

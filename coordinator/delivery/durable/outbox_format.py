@@ -45,7 +45,7 @@ Value = TypeVar("Value", StoredQueue, Definition, RecordHeader)
 
 
 class LogRange(msgspec.Struct, frozen=True):
-    """The rows of ``pair_log`` that `state.migration` has yet to move."""
+    """The rows of ``pair_log`` that `alert_migration` has yet to move."""
 
     first: int = 1
     last: int = 0

@@ -4,7 +4,7 @@ Format 1 has plain columns, and format 2 checksummed values. In both, a record h
 of each owner. Records move in small transactions, which need little free space, and the next start resumes
 after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields. Format 4 is a subset of 5,
 which may have pairs that were written ahead, and blank rows. Format 6 has tables for the alert state instead
-of that log (`state.migration`), and records that several publications share.
+of that log (`alert_migration`), and records that several publications share.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import msgspec
 
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.alert_migration import LOG_TABLE, move_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import (
     OUTBOX_FORMAT,
     TABLES,
@@ -25,7 +26,6 @@ from pubsub_cluster.coordinator.delivery.durable.outbox_format import (
     StoredRecord,
 )
 from pubsub_cluster.coordinator.delivery.durable.state import schema
-from pubsub_cluster.coordinator.delivery.durable.state.migration import LOG_TABLE, move_log
 from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, StoredQueue, StoredShare
 from pubsub_cluster.coordinator.storage.sqlite_checks import (
     DamagedError,

@@ -27,10 +27,16 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format, outbox_migration, thinning
+from pubsub_cluster.coordinator.delivery.durable import (
+    alert_reset,
+    command_log,
+    outbox_format,
+    outbox_migration,
+    thinning,
+)
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.state import reading, reset
+from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read, Removal, Reset, Tally, Update
 from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
 from pubsub_cluster.coordinator.delivery.durable.state.writing import MalformedError, writing
@@ -428,13 +434,13 @@ class OutboxStore:
 
     def _write(self, jobs: Sequence[Addition | Deletion]) -> Tally:
         if not self.state.alerts.has_tables and any(_of_alerts(jobs)):
-            self.state = reset.create_tables(self._own_connection(), self.state)
+            self.state = alert_reset.create_tables(self._own_connection(), self.state)
         self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
         return tally
 
     def _abandon_alerts(self) -> None:
         with self._alerts_lock:
-            self.state = reset.abandon_tables(self._own_connection(), self.state)
+            self.state = alert_reset.abandon_tables(self._own_connection(), self.state)
         self._tallies.append(Tally(damaged_count=1, is_reset=True))
 
     def _delete(self, jobs: list[Deletion]) -> None:

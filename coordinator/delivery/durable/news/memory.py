@@ -105,14 +105,14 @@ class Memory:
         self.withdrawn_nonces: list[int] = []
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their pairs
-        self._policies, self._revision = QueuePolicies((), 0), -1
+        self._policies, self._revision = QueuePolicies((), table.totals()), -1
 
     @property
     def policies(self) -> QueuePolicies:
         """The present settings of the open queues."""
         if self._revision != self._queues.filter_revision:
             queues = list(self._queues.filtering())
-            self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals().secret)
+            self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals())
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
 

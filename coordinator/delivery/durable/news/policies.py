@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable
 from typing import NamedTuple
 
-import msgspec
 import numpy as np
 
 from pubsub_cluster.alerts.pairs import NO_KEY
@@ -14,6 +12,7 @@ from pubsub_cluster.alerts.policies import Policies
 from pubsub_cluster.base.arrays import U8
 from pubsub_cluster.base.grouping import mixed
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
+from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals, stable_hash
 from pubsub_cluster.protocol.queues import Key
 
 
@@ -33,7 +32,7 @@ class KeySource(NamedTuple):
 class QueuePolicies(Policies):
     """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list."""
 
-    def __init__(self, queues: Iterable[Queue], secret: int) -> None:
+    def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
         ordered = sorted(queues, key=lambda queue: queue.number)
         super().__init__({queue.number: queue.defined.settings for queue in ordered})
         self.sources: dict[str, list[KeySource]] = {}
@@ -44,15 +43,6 @@ class QueuePolicies(Policies):
             name = queue.tenant, queue.defined.settings.key, queue.defined.key_changes
             self.source[slot] = at = indexes.setdefault(name, len(own))
             if at == len(own):
-                mask = tenant_mask(secret, queue.tenant)
-                own.append(KeySource(name[1], np.uint64(_hash(*name)), np.uint64(mask), []))
+                mask = totals.mask_of(queue.tenant)
+                own.append(KeySource(name[1], np.uint64(stable_hash(*name)), np.uint64(mask), []))
             own[at].queues.append(queue.number)
-
-
-def tenant_mask(secret: int, tenant: str) -> int:
-    """Return what a tenant's keys are combined with; see `Totals.secret`."""
-    return _hash(secret, tenant)
-
-
-def _hash(*parts: object) -> int:
-    return int.from_bytes(hashlib.blake2b(msgspec.json.encode(parts), digest_size=8).digest())

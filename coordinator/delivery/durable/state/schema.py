@@ -11,6 +11,7 @@ Python waits for the GIL after every row of a statement, so lists go in and out 
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 import sqlite3
 import zlib
@@ -61,7 +62,7 @@ class Totals(msgspec.Struct, forbid_unknown_fields=True):
     origin_counts : tuple of int
         All origins that were ever stored, of each kind.
     has_tables : bool
-        False between the two steps of `reset`.
+        False between the two steps of `alert_reset`.
     """
 
     secret: int = msgspec.field(default_factory=lambda: secrets.randbits(62))
@@ -73,6 +74,15 @@ class Totals(msgspec.Struct, forbid_unknown_fields=True):
     origin_counts: tuple[int, int] = (0, 0)
     reset_count: int = 0
     has_tables: bool = True
+
+    def mask_of(self, tenant: str) -> int:
+        """Return what a tenant's keys are combined with."""
+        return stable_hash(self.secret, tenant)
+
+
+def stable_hash(*parts: object) -> int:
+    """Return a 64-bit hash that may be stored."""
+    return int.from_bytes(hashlib.blake2b(_encode(parts), digest_size=8).digest())
 
 
 def create(connection: sqlite3.Connection) -> None:

@@ -8,8 +8,9 @@ from contextlib import closing
 import pytest
 
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable import alert_reset
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
-from pubsub_cluster.coordinator.delivery.durable.state import reset, schema
+from pubsub_cluster.coordinator.delivery.durable.state import schema
 from pubsub_cluster.coordinator.maintenance import damage as checks
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from tests.coordinator.delivery.durable.test_news import Site, event
@@ -115,7 +116,7 @@ def test_without_room_for_new_tables_the_backlog_can_still_be_consumed(folder, m
     with Site(folder) as site:
         site.publish([event(-1, -1, 0)])
     zero_root_page(folder, "alerts")
-    monkeypatch.setattr(reset, "create_tables", full)
+    monkeypatch.setattr(alert_reset, "create_tables", full)
     with Site(folder) as site:
         with pytest.raises(StoreError, match="full"):
             site.publish(MATCHING)

@@ -15,12 +15,11 @@ from pubsub_cluster.alerts.packing import unpack
 from pubsub_cluster.alerts.pairs import DTYPES
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable import outbox_migration
-from pubsub_cluster.coordinator.delivery.durable.news.policies import tenant_mask
+from pubsub_cluster.coordinator.delivery.durable import alert_migration, outbox_migration
+from pubsub_cluster.coordinator.delivery.durable.alert_migration import LOG_TABLE, Entry
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import LogRange, OutboxState
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, OutboxStore
-from pubsub_cluster.coordinator.delivery.durable.state import migration, schema
-from pubsub_cluster.coordinator.delivery.durable.state.migration import LOG_TABLE, Entry
+from pubsub_cluster.coordinator.delivery.durable.state import schema
 from pubsub_cluster.coordinator.maintenance.damage import find_damage
 from pubsub_cluster.coordinator.storage.sqlite_checks import read_state, write_meta, write_state
 from tests.alerts.test_packing import rows_of
@@ -63,14 +62,14 @@ def write_log(folder, seed, lost=None, name="5"):
 
 def pairs_of(store):
     pairs = unpack(schema.read_rows(store._connection, "1", ()).packs)
-    pairs.key[pairs.key != np.uint64(KEYLESS)] ^= np.uint64(tenant_mask(store.state.alerts.secret, "default"))
+    pairs.key[pairs.key != np.uint64(KEYLESS)] ^= np.uint64(store.state.alerts.mask_of("default"))
     return rows_of(pairs)
 
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
-    monkeypatch.setattr(migration, "STEP_PAIRS", 15)
-    monkeypatch.setattr(migration, "RANGE_PAIRS_MIN", 50)
+    monkeypatch.setattr(alert_migration, "STEP_PAIRS", 15)
+    monkeypatch.setattr(alert_migration, "RANGE_PAIRS_MIN", 50)
 
 
 @pytest.mark.parametrize("seed", range(3))

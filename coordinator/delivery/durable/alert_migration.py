@@ -21,7 +21,6 @@ from pubsub_cluster.alerts.packing import pack
 from pubsub_cluster.alerts.pairs import DTYPES, Pairs, counts_by_queue, joined
 from pubsub_cluster.alerts.timeline import own_keys
 from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
-from pubsub_cluster.coordinator.delivery.durable.news.policies import tenant_mask
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import LogRange, OutboxState, read_queues
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Tally, Update, Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.state.writing import writing
@@ -111,7 +110,7 @@ def _move_pairs(
     range_count: int,
 ) -> None:
     masks = {
-        queue.number: tenant_mask(state.alerts.secret, definition.tenant)
+        queue.number: state.alerts.mask_of(definition.tenant)
         for queue, definition in read_queues(connection, state)
         if definition is not None
     }
