@@ -190,6 +190,7 @@ def open_stores(data_dir: Path) -> Opened:
         except ValueError as error:
             raise StoreError("cluster.json is damaged") from error
         with OutboxDriver(data_dir) as outbox:
+            outbox.service.expiry.tick = lambda _: None  # it would need the subscriptions
             data["receivers"] = sorted(
                 (one["owner"], one["acknowledged"]) for one in outbox.status()["receivers"]
             )
