@@ -3,6 +3,7 @@
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, StoreError
+from pubsub_cluster.coordinator.delivery.durable.news import expiry
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.state import table
 from pubsub_cluster.coordinator.maintenance import damage, jobs
@@ -149,3 +150,16 @@ def test_listeners_get_their_own_events_of_a_group(cluster, client, options):
     for first, listener in enumerate(listeners):
         expected = [(f"b{n}", batches[n][0]) for n in range(first, 13, 2)]
         assert [(one.batch_id, one.event) for one in listener] == expected
+
+
+def test_discards_do_not_have_a_large_state_read_again_and_again(cluster, client):
+    cluster.patch.setattr(expiry, "PAIRS_PER_S", 1)
+    cluster.disk.on_read = (reads := []).append
+    for first in range(0, 500, 100):
+        client.publish(listings(first, first + 100))
+        client.queue_discard("q", all_owners=True)
+        cluster.advance(2)
+    assert not reads
+    client.queue_delete("q")
+    cluster.advance(2)
+    assert not cluster.parts.durable.memory.table.size

@@ -24,8 +24,8 @@ from pubsub_cluster.coordinator.steps import Condition, Steps
 INTERVAL_S, PAUSE_S = 600.0, 1.0  # between passes; the second if one is requested
 FULL_INTERVAL_S = 60.0
 # A pass is due once it has earned all pairs: so many for each second, and for each added or orphaned pair.
-PAIRS_PER_S, PAIRS_PER_ADDED = 10_000, 8
-PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 1_024, 128 << 10, 0.002
+PAIRS_PER_S, PAIRS_PER_ADDED = 10_000, 4
+PAGE_ROWS, PAGE_SIZE_BYTES, PAGE_PAUSE_S = 512, 256 << 10, 0.002
 TIGHT_PAGE_ROWS = 64  # on a full disk, the pages that a deletion writes must fit the reserve
 LINE = Line("sweep")
 
@@ -49,12 +49,14 @@ class Expiry:
         self._memory, self._runner, self._removed, self._is_disk_full = memory, runner, removed, is_disk_full
         self._began: tuple[float, int] | None = None  # on the monotonic clock, and on that of the lifetimes
         self._added_count = -math.inf  # at that time. The first pass is owed: the last one's age is unknown
-        self._is_requested = memory.has_orphans()
+        self._is_requested, self._orphaned_count = memory.has_orphans(), 0.0
+        if self._is_requested:
+            self._orphaned_count = math.inf
 
     def request(self, orphaned_count: int = 0) -> None:
-        """Have the next pass begin as soon as it has been earned, given the pairs of a queue that is gone."""
+        """Have the next pass begin early if it is cheap, given the pairs of a queue that is gone."""
         self._is_requested = True
-        self._added_count -= orphaned_count
+        self._orphaned_count += orphaned_count
 
     def tick(self, now_s: float) -> None:
         """Begin a pass, if one is due."""
@@ -63,13 +65,20 @@ class Expiry:
             return
         now_us = memory.now().at_us
         began_s, began_us = self._began = self._began or (now_s, now_us)
-        elapsed_s = max(now_s - began_s, (now_us - began_us) / 1e6)
-        earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * (table.added_count - self._added_count)
-        is_needed = earned >= table.size or memory.is_filling or self._is_disk_full()
-        is_urgent = self._is_disk_full() and (self._added_count == -math.inf or elapsed_s >= FULL_INTERVAL_S)
-        if is_needed and (self._is_requested or is_urgent or elapsed_s >= INTERVAL_S):
-            self._began, self._added_count, self._is_requested = (now_s, now_us), table.added_count, False
+        if self._is_due(max(now_s - began_s, (now_us - began_us) / 1e6)):
+            self._began, self._added_count = (now_s, now_us), table.added_count
+            self._is_requested, self._orphaned_count = False, 0.0
             self._runner.start(LINE, self._pass())
+
+    def _is_due(self, elapsed_s: float) -> bool:
+        table = self._memory.table
+        added_count = table.added_count - self._added_count
+        if self._is_disk_full():
+            return self._is_requested or added_count == math.inf or elapsed_s >= FULL_INTERVAL_S
+        earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * self._orphaned_count
+        if elapsed_s < INTERVAL_S:
+            return self._is_requested and earned >= table.size
+        return self._memory.is_filling or earned + PAIRS_PER_ADDED * added_count >= table.size
 
     def _pass(self) -> Steps[None]:
         table, is_removed = self._memory.table, (yield from self._removed())
