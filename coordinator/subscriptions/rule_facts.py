@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import logging
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import compress
+from itertools import compress, islice
 from typing import NamedTuple
 
 import numpy as np
@@ -16,7 +16,7 @@ from pubsub_cluster.alerts.pairs import Mask
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import PubSubError
 from pubsub_cluster.base.tenants import qualified
-from pubsub_cluster.coordinator.delivery.durable.retest import StoredMatch
+from pubsub_cluster.coordinator.delivery.durable.retest import Named, StoredMatch
 from pubsub_cluster.coordinator.events.clear_when import TASK_SIZE_BYTES, ClearWhenService
 from pubsub_cluster.coordinator.events.event_keys import event_keys
 from pubsub_cluster.coordinator.resources import Resources
@@ -51,6 +51,24 @@ class RuleFacts:
     ) -> None:
         self._resources, self._registry, self._texts, self._workers = resources, registry, texts, workers
         self._testing: set[str] = set()  # tenants; each may keep one fork of a worker busy
+
+    def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
+        """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""
+        if versions <= {self._registry.version}:
+            return False
+        version = min(versions)
+        matches = (
+            StoredMatch(name, handle, version, b"", 0)
+            for own in sorted(named)
+            for handle, name in zip(*own, strict=True)
+        )
+        while some := list(islice(matches, STEP_MATCHES)):
+            _, is_gone, is_edited = self._look_up(tenant, some)
+            if (is_gone | is_edited).any():
+                return True
+            if len(some) == STEP_MATCHES:
+                yield None
+        return False
 
     def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
         """Return the matches whose subscriptions are gone, or edited and not matching.

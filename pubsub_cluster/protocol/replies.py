@@ -211,6 +211,7 @@ class Leased(TypedDict):
     include: list[str]
     digests: bool
     more: bool
+    indexed: NotRequired[int]
     states: NotRequired[list[Literal["matched", "cleared"]]]
     version: NotRequired[int]
     due_in_s: NotRequired[float | None]

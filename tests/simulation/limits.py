@@ -6,21 +6,23 @@ import sys
 
 TINY = {
     "delivery.durable.chunk_cache": {"CACHE_SIZE_BYTES_MAX": (4_000, 30_000), "READ_CHUNKS_MAX": (1, 4)},
-    "delivery.durable.consumers": {"INDEXED_PER_TURN": (3, 20), "STEP_CHUNKS": (2,)},
+    "delivery.durable.consumers": {"INDEXED_PER_TURN": (3, 20), "LOOKED_AHEAD": (2,)},
+    "delivery.durable.gathering": {"STEP_CHUNKS": (2,)},
     "delivery.durable.dead_letters": {"STEP_ITEMS": (1, 3)},
     "delivery.durable.intake": {
         "AT_ONCE_MATCHES_MAX": (4, 20),
         "CHUNK_SIZE_BYTES": (100, 600),
         "SPLIT_ROWS": (2,),
     },
-    "delivery.durable.leases": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
+    "delivery.durable.lanes": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
     "delivery.durable.news.memory": {
         "AT_ONCE_PAIRS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),
         "AT_ONCE_KEYS_MAX": (3,),
     },
     "delivery.durable.news.expiry": {"PAGE_ROWS": (8,), "INTERVAL_S": (0.5,), "PAUSE_S": (0.1,)},
-    "delivery.durable.outbox": {"STEP_SHARES": (1, 3)},
+    "delivery.durable.outbox": {"STEP_SHARES": (1, 3), "NARROWED_ENTRIES_MIN": (2,), "NARROWED_RATIO": (2,)},
+    "delivery.durable.progress": {"CHECKPOINT_CREDIT": (0, 4)},
     "delivery.durable.outbox_store": {"FREE_PAGES_KEPT": (0,), "PAGES_PER_SHRINK": (2,)},
     "delivery.durable.retest": {"STEP_MATCHES": (2,)},
     "delivery.durable.searches": {"STEP_ROWS": (30,)},

@@ -11,21 +11,17 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-import msgspec
-
 from pubsub_cluster.client.queue_items import items_of
+from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk
 from pubsub_cluster.coordinator.delivery.durable.news.origins import origins_of
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.language.reference import naive
-from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
 from pubsub_cluster.workers.tasks import payload_of
 from tests.simulation.model import Catalogue, Span
 from tests.simulation.queues import Notification, Violation, require
-
-_decode_block = msgspec.msgpack.Decoder(Block).decode
 
 
 class Attempt(NamedTuple):
@@ -197,7 +193,7 @@ class Oracle(logging.Handler):
             elif isinstance(job, AddChunks) and job.chunks:
                 self.seen["storm"] += 1
                 self._chunks[job.record].update(enumerate(job.chunks, job.first))
-                if (batch := self.batches.get(_decode_block(job.chunks[0]).batch_id)) is not None:
+                if (batch := self.batches.get(decode_chunk(job.chunks[0]).batch_id)) is not None:
                     batch.has_chunks = True
             elif isinstance(job, Update):
                 self._storms.add(job.nonce)
@@ -216,7 +212,7 @@ class Oracle(logging.Handler):
 
     def _notifications(self, batch, header, chunks):
         attempt, found = batch.attempts[-1], {}
-        blocks = [_decode_block(chunks[at]) for at in range(len(header.chunk_ends))]
+        blocks = [decode_chunk(chunks[at]).whole() for at in range(len(header.chunk_ends))]
         rows = [
             (row.owner, row.handles, batch.events[row.event_index], block.is_cleared(row))
             if block.batch_id == batch.id

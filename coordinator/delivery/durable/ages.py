@@ -28,7 +28,9 @@ class Ages:
         if share is None or share.first > self.queue.kept:
             return None
         self.note_successors()
-        return min(share.record.queued_s, self._oldest_successor_s())
+        is_merged = share.record.chunk_delays_s is not None
+        since_s = share.earliest_s(self.queue.head) if is_merged else share.record.queued_s
+        return min(since_s, self._oldest_successor_s())
 
     def note_successors(self) -> None:
         """Look at the new shares. Doing so at each commit keeps `oldest_s` short."""

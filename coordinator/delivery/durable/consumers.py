@@ -2,41 +2,43 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import compress, groupby, islice
-from operator import attrgetter, itemgetter
 from typing import Any
 
-from pubsub_cluster.base.errors import BusyError, CallerError, PubSubError, StoreError
+from pubsub_cluster.base.errors import BusyError, PubSubError, StoreError
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused, needs_room
-from pubsub_cluster.coordinator.delivery.durable.leases import Item, Leases
+from pubsub_cluster.coordinator.delivery.durable.gathering import Gathering
+from pubsub_cluster.coordinator.delivery.durable.lanes import Lanes
+from pubsub_cluster.coordinator.delivery.durable.leases import Lease, Leases
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, unknown_queue
-from pubsub_cluster.coordinator.delivery.durable.retest import Retest, in_steps
+from pubsub_cluster.coordinator.delivery.durable.receipts import read_receipts
+from pubsub_cluster.coordinator.delivery.durable.retest import Retest
 from pubsub_cluster.coordinator.delivery.durable.searches import Search
-from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
+from pubsub_cluster.coordinator.delivery.durable.shares import Run
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Steps, guarded
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.protocol.blocks import Block, Row, encode_blocks
 from pubsub_cluster.protocol.messages import Buffer
-from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, WAIT_S_MAX, DeadLetters, Receive, Settle
+from pubsub_cluster.protocol.queues import ERROR_LENGTH_MAX, DeadLetters, Receive, Settle
 from pubsub_cluster.protocol.replies import Settled
 
 INDEXED_PER_TURN = 4_000
-STEP_CHUNKS = 256
+ROWS_PER_VISIT = 10  # finding a chunk costs about as much as indexing this many rows
+LOOKED_AHEAD = 256  # beyond what a receive takes, to see whether a few owners have most notifications
+INDEX_LINE = Line("sweep", name="digests")
 INDEXING_S_MAX = 0.4  # beyond `wait_s`; then the consumer is told to ask again
 WAITERS_MAX = 10_000  # per queue
 CONSUMER_S = 60.0
 RATE_S = 10.0  # the time constant of rates
 REJECTED = "the consumer rejected it"
-_ids = attrgetter("ids")
 
 
 @dataclass(slots=True)
@@ -82,6 +84,7 @@ class Consumed:
     last_refused: Refused = field(default_factory=Refused)
     last_error: dict[str, Any] | None = None
     was_found_empty: bool = False  # by the last `receive`
+    is_indexing_ahead: bool = False
 
     def consumer_count(self, now_s: float) -> int:
         """Return how many connections have asked for notifications recently."""
@@ -106,21 +109,6 @@ class Consumed:
     def failed(self, message: str) -> None:
         """Remember why a delivery failed."""
         self.last_error = {"at": time.time_ns() // 1_000, "message": message[:ERROR_LENGTH_MAX]}
-
-
-@dataclass(slots=True, eq=False)
-class _Gathering:
-    """A reply whose notifications are being read. `lease` is None for a listing."""
-
-    consumed: Consumed
-    identity: bytes
-    request: str
-    lease: int | None
-    missing: deque[tuple[OutboxRecord, int, list[Item]]]
-    blocks: list[Block] = field(default_factory=list)
-    items: list[Item] = field(default_factory=list)
-    fields: dict[str, Any] = field(default_factory=dict)  # further ones for the reply
-    versions: list[int] = field(default_factory=list)  # of the catalogue, when each block was matched
 
 
 class Consumers:
@@ -169,12 +157,17 @@ class Consumers:
         """Note that a queue may have something for its waiters."""
         if (consumed := self.of(queue)).waiters:
             self._ready[consumed] = None
+        if not consumed.is_indexing_ahead and self._is_behind(consumed.leases.lanes):
+            consumed.is_indexing_ahead = True
+            self._runner.start(INDEX_LINE, self._index_ahead(consumed))
 
     def resume(self, tenant: str) -> None:
         """Take a tenant out of `paused_tenants`."""
         if tenant in self.paused_tenants:
             self.paused_tenants.remove(tenant)
-            self._ready.update((one, None) for one in self._active if one.leases.queue.tenant == tenant)
+            for queue in self._outbox.queues.of_tenant(tenant):
+                if queue in self._consumed:
+                    self.wake(queue)
 
     def remove(self, queue: Queue) -> Leases | None:
         """Forget a deleted queue and fail its waiters; return its leases, which the caller must `free`."""
@@ -203,32 +196,30 @@ class Consumers:
 
     def settle(self, queue: Queue, fields: Settle, now_s: float) -> Settled:
         """Apply receipts and count them; raise `CallerError`, and change nothing, if one is invalid."""
-        consumed, held = self.of(queue), _read_receipts(queue, fields.receipts)
-        leases, settled = consumed.leases, 0
-        if fields.action == "ack":
-            removed = 0
-            for number, own in groupby(held, itemgetter(0)):
-                leased_count, open_count = leases.ack_all(number, [sequence for _, sequence in own], now_s)
+        consumed, settled = self.of(queue), 0
+        leases = consumed.leases
+        error = (fields.error or REJECTED)[:ERROR_LENGTH_MAX] if fields.action == "nack" else None
+        for number, sequences in read_receipts(queue, fields.receipts).items():
+            if fields.action == "ack":
+                leased_count, open_count = leases.ack(number, sequences, now_s)
                 settled += leased_count
-                removed += open_count
-            consumed.acknowledged.add(removed, now_s)
-        elif fields.action == "extend":
-            settled = leases.extend(held, now_s + fields.lease_s)
-        else:
-            error = (fields.error or REJECTED)[:ERROR_LENGTH_MAX] if fields.action == "nack" else None
-            for one in held:
+                consumed.acknowledged.add(open_count, now_s)
+            elif fields.action == "extend":
+                settled += leases.extend(number, sequences, now_s + fields.lease_s)
+            else:
                 settled += leases.nack(
-                    *one,
+                    number,
+                    sequences,
                     fields.delay_s,
                     error,
                     now_s,
                     is_final=fields.is_final or None,
-                    is_singled_out=len(held) == 1,
+                    is_singled_out=len(fields.receipts) == 1,
                 )
-            if settled and error is not None:
-                consumed.failed(error)
+        if settled and error is not None:
+            consumed.failed(error)
         self.wake(queue)
-        return {"settled": settled, "late": len(held) - settled}
+        return {"settled": settled, "late": len(fields.receipts) - settled}
 
     def dead_letters(self, queue: Queue, identity: bytes, request: str, options: DeadLetters) -> Steps[None]:
         """Answer with a page of dead letters."""
@@ -239,8 +230,8 @@ class Consumers:
     def list_waiting(self, queue: Queue, identity: bytes, request: str, search: Search) -> None:
         """Answer with the notifications that a search has found, now or once they are read."""
         items = search.leases.waiting(search.listed)
-        is_cut_short = bool(items) and items[-1].sequence < search.listed[-1]
-        following = items[-1].sequence if is_cut_short else search.next
+        is_cut_short = bool(items) and items[-1] < search.listed[-1]
+        following = items[-1] if is_cut_short else search.next
         self._gather(self.of(queue), identity, request, None, items, next=following)
 
     # ---- serving -------------------------------------------------------------------------------
@@ -277,144 +268,119 @@ class Consumers:
             try:
                 is_indexing = not self._index(consumed, waiter, now_s)
             except StoreError as error:
+                leases.lanes.put_back(leases.lanes.take_fresh(), now_s)
                 self.fail_waiters(consumed, error)
                 return
-            if not leases.ready_count or (is_indexing and _lacks_digest_parts(leases, waiter)):
+            if not leases.lanes.ready_count or (is_indexing and _lacks_digest_parts(leases.lanes, waiter)):
                 break
-            number, items = leases.lease(waiter.options.max, now_s, waiter.options.lease_s)
-            if items:
+            lease = leases.lease(waiter.options.max, now_s, waiter.options.lease_s)
+            if lease.owners:
                 waiters.popleft()
-                self._gather(consumed, waiter.identity, waiter.request, number, items)
+                self._gather(consumed, waiter.identity, waiter.request, lease, sorted(lease.owners))
         end_s = now_s - is_indexing * INDEXING_S_MAX
-        if any(waiter.deadline_s <= end_s for waiter in waiters):
+        if waiters and any(waiter.deadline_s <= end_s for waiter in waiters):
             consumed.waiters = deque(waiter for waiter in waiters if waiter.deadline_s > end_s)
             for waiter in waiters:
                 if waiter.deadline_s <= end_s:
-                    empty = _Gathering(consumed, waiter.identity, waiter.request, 0, deque())
-                    self._answer(empty, more=is_indexing)
+                    progress = {"indexed": leases.lanes.indexed} if is_indexing else {}
+                    reply = Gathering(leases, Lease(0, now_s), []).reply(is_indexing, **progress)
+                    self._offer(waiter.identity, reply.frames(waiter.request))
                     consumed.was_found_empty = True
 
     def _index(self, consumed: Consumed, waiter: Waiter, now_s: float) -> bool:
         """Index what a waiter needs; return False if that continues later."""
-        leases, count = consumed.leases, waiter.options.max
-        is_digest, left = leases.queue.defined.settings.is_digest, INDEXED_PER_TURN
-        leases.wake(count, now_s)
-        while (is_digest or leases.ready_count < count) and (found := leases.unindexed()) is not None:
-            if left <= 0:
-                self._ready[consumed] = None
-                return False
-            share, sequence, count_max = found
-            chunk, rows = share.run(sequence, min(count_max, left))
-            selected = self._cache.select(share.record, chunk, rows)
-            if selected is None:
-                self._cache.request(chunks_since(leases.queue, sequence))
+        lanes, queue, count = consumed.leases.lanes, consumed.leases.queue, waiter.options.max
+        is_digest = queue.defined.settings.is_digest
+        lanes.wake(count, now_s)
+        if (run := self._index_some(lanes, None if is_digest else count, now_s)) is not None:
+            if self._cache.get(run.share.record, run.chunk) is None:
+                self._cache.request(chunks_since(queue, run.sequences[0]))
                 self._reading[consumed] = None
-                return False
-            leases.index(share, sequence, [row.owner for row in selected[1]], now_s)
-            left -= len(rows)
+            else:
+                self._ready[consumed] = None
+            return False
         if is_digest:
-            outbox, queue, refused = self._outbox, leases.queue, consumed.last_refused
-            leases.wake_early(
-                count, now_s, lambda leaving: needs_room(outbox, queue, leaving, refused, now_s)
+            outbox, leased, refused = self._outbox, consumed.leases.leased_count, consumed.last_refused
+            lanes.wake_early(
+                count, now_s, lambda ready: needs_room(outbox, queue, ready + leased, refused, now_s)
             )
         return True
+
+    def _index_some(self, lanes: Lanes, count: int | None, now_s: float) -> Run | None:
+        """Index until `count` notifications are ready, or all; return the next if that is cut short."""
+        left, wanted = INDEXED_PER_TURN, 0
+        while count is None or (wanted := count - lanes.ready_count) > 0:
+            run = lanes.unindexed(max(1, min(left, wanted + LOOKED_AHEAD) if wanted else left))
+            if run is None or left <= 0 or (chunk := self._cache.get(run.share.record, run.chunk)) is None:
+                return run
+            left -= len(run.rows) + (0 if wanted else ROWS_PER_VISIT)
+            lanes.index(run, chunk.owners(run.rows), now_s, wanted)
+        return None
+
+    def _is_behind(self, lanes: Lanes) -> bool:
+        """Return whether a digest has a step's worth to index, and may do so."""
+        queue = lanes.queue
+        return (
+            queue.kept - lanes.indexed >= INDEXED_PER_TURN
+            and queue.defined.settings.is_digest
+            and queue in self._outbox.queues
+        )
+
+    def _index_ahead(self, consumed: Consumed) -> Steps[None]:
+        """Index a digest while its chunks are cached, so that its mailer need not wait for that."""
+        lanes, queue, through = consumed.leases.lanes, consumed.leases.queue, consumed.leases.queue.kept
+        yield None
+        with contextlib.suppress(StoreError):  # a receive reports it
+            while (
+                self._is_behind(lanes)
+                and lanes.indexed <= through
+                and queue.tenant not in self.paused_tenants
+            ):
+                run = self._index_some(lanes, None, -math.inf)  # only a receive finds anything due
+                if run is not None and self._cache.get(run.share.record, run.chunk) is None:
+                    yield from self._cache.fetch(
+                        run.share.record, run.chunk, chunks_since(queue, run.sequences[0])
+                    )
+                else:
+                    yield None
+        consumed.is_indexing_ahead = False
+        if lanes.indexed > through and queue in self._outbox.queues:  # other queues have their turn first
+            self.wake(queue)
 
     def _gather(
         self,
         consumed: Consumed,
         identity: bytes,
         request: str,
-        lease: int | None,
-        items: list[Item],
+        lease: Lease | None,
+        sequences: list[int],
         **fields: Any,
     ) -> None:
-        ordered = sorted(items, key=attrgetter("sequence"))
-        runs = groupby(ordered, attrgetter("share.record", "chunk"))
-        missing = deque((record, chunk, list(run)) for (record, chunk), run in runs)
-        gathering, queue = (
-            _Gathering(consumed, identity, request, lease, missing, fields=fields),
-            consumed.leases.queue,
-        )
-        steps = guarded(self._complete(gathering), partial(self._outbox.queues.error_if_deleted, queue))
-        self._runner.start(
-            Line("receive", queue.tenant, gathering), steps, 0, partial(self._abandon, gathering)
-        )
+        leases, queue = consumed.leases, consumed.leases.queue
+        gathering = Gathering(leases, lease, sequences)
 
-    def _read(self, gathering: _Gathering) -> Steps[None]:
-        missing, leases = gathering.missing, gathering.consumed.leases
-        for count in range(1, len(missing) + 1):
-            if count % STEP_CHUNKS == 0:
-                yield None
-            record, chunk, items = missing[0]
-            rows = [item.row for item in items]
-            if (selected := self._cache.select(record, chunk, rows)) is None:
-                yield from self._cache.fetch(record, chunk, (one[:2] for one in islice(missing, 1, None)))
-                selected = self._cache.select(record, chunk, rows)
-            missing.popleft()
-            if selected is None:  # settled meanwhile, or damaged and dropped
-                self._release(gathering, items)
-            else:
-                _add(gathering, *selected, items)
-        if gathering.lease is not None and leases.queue.is_keyed_digest:
-            yield from self._drop_stale(gathering)
+        def complete() -> Steps[None]:
+            left_s = None
+            for pause in gathering.read(self._cache, self._retest):
+                if lease is not None and left_s is None:  # it does not run while this waits
+                    left_s = lease.deadline_s - time.monotonic()
+                    leases.move_deadline(lease, math.inf)
+                yield pause
+            if lease is not None and left_s is not None:
+                leases.move_deadline(lease, time.monotonic() + left_s)
+            if not self._offer(identity, gathering.reply(not gathering.sequences, **fields).frames(request)):
+                consumed.seen_s.pop(identity, None)
+                gathering.release()
+            elif lease is not None:
+                consumed.delivered += len(gathering.sequences)
 
-    def _drop_stale(self, gathering: _Gathering) -> Steps[None]:
-        assert self._retest is not None
-        leases, blocks, items = gathering.consumed.leases, gathering.blocks, gathering.items
-        sequences = [item.sequence for item in items]
-        if (yield from self._retest.run(leases.queue, blocks, gathering.versions, sequences)):
-            gathering.blocks, gathering.items, gathering.versions, left = [], [], [], iter(items)
-            for block, must_pause in in_steps(blocks):
-                if must_pause:
-                    yield None
-                _add(gathering, block, block.rows, list(islice(left, len(block.rows))))
+        def abandon(error: PubSubError) -> None:
+            if queue in self._outbox.queues:
+                gathering.release()
+            self._offer(identity, Reply({}, error=error).frames(request))
 
-    def _complete(self, gathering: _Gathering) -> Steps[None]:
-        """Read the notifications, and send them. Their lease does not run while this waits."""
-        leases, lease, left_s = gathering.consumed.leases, gathering.lease, None
-        for pause in self._read(gathering):
-            if lease is not None and left_s is None:
-                left_s = leases.move_deadline(lease, math.inf) - time.monotonic()
-            yield pause
-        if lease is not None and left_s is not None:
-            leases.move_deadline(lease, time.monotonic() + left_s)
-        if self._answer(gathering, more=not gathering.items):
-            gathering.consumed.delivered += len(gathering.items) if gathering.lease is not None else 0
-        else:
-            gathering.consumed.seen_s.pop(gathering.identity, None)
-            self._release(gathering, gathering.items)
-
-    def _answer(self, gathering: _Gathering, more: bool) -> bool:
-        items, definition = gathering.items, gathering.consumed.leases.queue.defined
-        sequences = [item.sequence for item in items]
-        fields = {"sequences": sequences, "attempts": [item.attempt for item in items]}
-        others: dict[str, Any] = {"include": definition.settings.include, **gathering.fields}
-        if definition.settings.notify_cleared or any([block.cleared for block in gathering.blocks]):
-            flags = [block.is_cleared(row) for block in gathering.blocks for row in block.rows]
-            if definition.settings.notify_cleared or any(flags):  # it may have been turned off since
-                others["states"] = ["cleared" if one else "matched" for one in flags]
-        if gathering.lease is None:
-            others["errors"] = [(item.share.errors or {}).get(item.sequence) for item in items]
-        else:
-            prefix = f"{definition.token}-{gathering.lease:x}-"
-            others["receipts"] = [f"{prefix}{sequence}" for sequence in sequences]
-            others |= {"digests": definition.settings.is_digest, "more": more}
-            if definition.settings.webhook is not None:
-                others |= _for_webhook_sender(gathering.consumed.leases)
-                others["nonces"] = [block.nonce for block in gathering.blocks for _ in block.rows]
-        reply = Reply(fields | others, [encode_blocks(gathering.blocks)])
-        return self._offer(gathering.identity, reply.frames(gathering.request))
-
-    def _abandon(self, gathering: _Gathering, error: PubSubError) -> None:
-        self._release(gathering, gathering.items + [item for *_, run in gathering.missing for item in run])
-        self._offer(gathering.identity, Reply({}, error=error).frames(gathering.request))
-
-    def _release(self, gathering: _Gathering, items: list[Item]) -> None:
-        """Hand back notifications that have not reached their consumer."""
-        if gathering.lease is not None and gathering.consumed.leases.queue in self._outbox.queues:
-            now_s = time.monotonic()
-            for item in items:
-                gathering.consumed.leases.nack(gathering.lease, item.sequence, 0.0, None, now_s)
+        steps = guarded(complete(), partial(self._outbox.queues.error_if_deleted, queue))
+        self._runner.start(Line("receive", queue.tenant, gathering), steps, 0, abandon)
 
     def fail_waiters(self, consumed: Consumed, error: PubSubError) -> None:
         """Answer a queue's waiting requests with an error."""
@@ -429,51 +395,7 @@ class Consumers:
             return False
 
 
-def _add(gathering: _Gathering, block: Block, rows: list[Row], items: list[Item]) -> None:
-    """Add notifications to a reply, but settle those without a subscription.
-
-    These are stale, or blanks: settled meanwhile, or before damage to the progress.
-    """
-    leases = gathering.consumed.leases
-    if not all(map(_ids, rows)):
-        for row, item in zip(rows, items, strict=True):
-            if not row.ids:
-                leases.ack(gathering.lease or 0, item.sequence, time.monotonic())
-        rows, items = list(filter(_ids, rows)), list(compress(items, map(_ids, rows)))
-    if items:
-        gathering.blocks.append(block.with_rows(rows, leases.queue.defined.settings.include))
-        gathering.versions.append(block.version)
-        gathering.items += items
-
-
-def _for_webhook_sender(leases: Leases) -> dict[str, Any]:
-    """Return what lets it notice newer settings, and sleep until something is due."""
-    queue, due_in_s = leases.queue, min(max(leases.next_due_s() - time.monotonic(), 0.0), WAIT_S_MAX)
-    return {
-        "version": queue.version,
-        "due_in_s": due_in_s if queue.waiting_count > queue.dead_count else None,
-    }
-
-
-def _lacks_digest_parts(leases: Leases, waiter: Waiter) -> bool:
+def _lacks_digest_parts(lanes: Lanes, waiter: Waiter) -> bool:
     """Return whether notifications that belong in a waiter's digests may not be indexed yet."""
-    is_behind = leases.indexed <= waiter.through or leases.is_replaying
-    return is_behind and leases.queue.defined.settings.is_digest
-
-
-def _read_receipts(queue: Queue, receipts: list[str]) -> list[tuple[int, int]]:
-    """Return the lease and the sequence of each receipt."""
-    token, held = queue.defined.token, []
-    for receipt in receipts:
-        try:
-            own, number, sequence = receipt.split("-")
-            held.append((int(number, 16), int(sequence)))
-        except ValueError:
-            own = ""
-        if own != token:
-            raise CallerError(
-                f"this is not a receipt of the queue `{queue.name}`",
-                seen=receipt,
-                remedy="Pass each item's `receipt` unchanged. None of these receipts was applied.",
-            )
-    return held
+    is_behind = lanes.indexed <= waiter.through or lanes.is_replaying
+    return is_behind and lanes.queue.defined.settings.is_digest

@@ -34,19 +34,22 @@ def visit_dead(
 
 def _candidates(queue: Queue, after: int) -> Iterator[int]:
     """Yield the dead letters of what is queued now, and a 0 for each stretch that has been searched."""
-    through = queue.kept
-    for share in queue.shares.since(after + 1):
-        if share.first > through or not queue.dead_count:
-            return
-        for first in range(max(share.first, after + 1), share.last + 1, SEARCHED_STATES):
-            if share.dead_count:
-                yield from share.dead(first, SEARCHED_STATES).tolist()
-            yield 0
+    through, start = queue.kept, after + 1
+    while queue.dead_count and (share := next(queue.shares.since(start), None)) and share.first <= through:
+        at = share.position(start)
+        found = share.dead(at, at + SEARCHED_STATES).tolist() if share.dead_count else []
+        # Only a sequence stays valid through a pause.
+        if share.dead_count and (at := at + SEARCHED_STATES) < share.entry_count:
+            start = share.first + (at if share.offsets is None else share.offsets[at])
+        else:
+            start = share.last + 1
+        yield from found
+        yield 0
 
 
 def still_dead(queue: Queue, sequences: Iterable[int]) -> Iterator[tuple[Share, int]]:
     """Yield those of some notifications that are dead letters now, each with its share."""
     for sequence in sequences:
         found = queue.shares.find(sequence) if sequence >= queue.head else None
-        if found and found.states and DEAD <= found.states[sequence - found.first] != SETTLED:
+        if found and DEAD <= found.state(sequence) != SETTLED:
             yield found, sequence

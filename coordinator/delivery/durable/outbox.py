@@ -13,6 +13,7 @@ rolled back; only then are sequence numbers reused.
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -23,12 +24,15 @@ from typing import NamedTuple
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
 from pubsub_cluster.coordinator.delivery.durable.digest_times import DigestClock
+from pubsub_cluster.coordinator.delivery.durable.progress import ProgressLog
 from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
-from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, OutboxRecord, Share
+from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, OutboxRecord, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
+    JournalEntry,
+    Narrowed,
     Progress,
     RecordHeader,
     StoredQueue,
@@ -42,6 +46,7 @@ KNOWN_SHARES_MAX = 200_000
 THINNING_SIZE_BYTES = 1 << 10  # what the statements for one chunk count as
 STEP_SHARES = 512
 TRIMMED_SHARES_MAX = 64  # with more open shares, a record is not searched for unneeded chunks
+NARROWED_ENTRIES_MIN, NARROWED_RATIO = 256, 16  # of a share's entries to its unsettled notifications
 
 
 class Push(NamedTuple):
@@ -84,7 +89,8 @@ class Outbox:
         self._redefined: set[Queue] = set()  # until `apply_limits` has ended
         # What the next checkpoint has to cover:
         self._moved: set[Queue] = set()
-        self._changed: dict[Share, Queue] = {}
+        self._progress = ProgressLog()
+        self._narrowed: dict[OutboxRecord, None] = {}
         self._thinned: set[OutboxRecord] = set()
         self._finished: list[int] = []
         self._commands: list[Command] = []
@@ -101,6 +107,7 @@ class Outbox:
         records: Iterable[tuple[RecordHeader, Mapping[int, Progress]]],
         last_queue: int,
         queued_s: Callable[[float], float] = float,
+        journal: Iterable[JournalEntry] = (),
     ) -> None:
         """Load the stored state. Notifications that no record holds count as dropped.
 
@@ -113,6 +120,7 @@ class Outbox:
             The largest number that a queue has ever had.
         queued_s : callable
             Converts `RecordHeader.stored_at` to the monotonic clock.
+        journal : iterable of JournalEntry
         """
         for row, definition in queues:
             queue = Queue(*row[:3], definition, acked=row.acked, head=row.head, is_open=True)
@@ -136,6 +144,8 @@ class Outbox:
             while known_count > KNOWN_SHARES_MAX:
                 known_count -= len(known.popitem(last=False)[1])
         self._known, self._next_queue = known, last_queue + 1
+        for entry in journal:
+            self._replay(entry)
         for row, _ in queues:
             self._count_missing(self.queues[row.number], row)
         # Headers still list the chunks that were deleted, which must not count against the limits.
@@ -152,18 +162,23 @@ class Outbox:
             # A write reported as failed reached the disk, and its sequences were reused.
             self._close(queue, refused)
         queue.kept = last = stored.first + stored.count - 1
-        start = max(0, queue.head - stored.first)
-        share = Share(record, stored.first, last, stored.size_bytes, stored.places, stored.count - start)
-        share.held_s = stored.held_s
-        if progress is not None and progress.states is None:
+        if last < queue.head or (progress is not None and progress.states is None):
             return
+        share = Share.of(record, stored)
+        share.open_count -= (start := share.position(queue.head))
         if progress is not None and progress.states is not None:
-            share.states, share.errors = array("H", progress.states), progress.errors
-            share.open_count -= share.states[start:].count(SETTLED)
-            share.dead_count = len(share.dead(queue.head))
+            share.restore(progress.states, progress.offsets)
+            share.open_count -= share.own_states()[start:].count(SETTLED)
+            share.dead_count, share.errors = len(share.dead(start)), progress.errors
         if share.open_count > 0:
             self._add(queue, share)
             self._count_committed(queue, share)
+
+    def _replay(self, entry: JournalEntry) -> None:
+        for change in entry.changes:
+            if (queue := self.queues.get(change.queue)) is not None:
+                self.set_states(queue, change.sequences, change.state, change.error)
+        self._progress.replayed(entry.number)
 
     def _count_missing(self, queue: Queue, row: StoredQueue) -> None:
         last = max(row.last, row.head - 1)
@@ -277,9 +292,7 @@ class Outbox:
         for one in header.shares:
             queue = self.queues[one.queue]
             one.first, queue.next = queue.next, queue.next + one.count
-            share = Share(record, one.first, queue.next - 1, one.size_bytes, one.places, one.count)
-            share.held_s = one.held_s
-            self._add(queue, share)
+            self._add(queue, Share.of(record, one))
         return header
 
     def committed(self, number: int, make_room: Callable[[], None] = lambda: None) -> list[tuple[Queue, int]]:
@@ -323,7 +336,8 @@ class Outbox:
                 self._close(queue, share)
 
     def _new_record(self, header: RecordHeader, queued_s: float) -> OutboxRecord:
-        record = OutboxRecord(header.number, header.chunk_ends, list(header.chunk_sizes), queued_s)
+        ends, sizes = array("I", header.chunk_ends), array("I", header.chunk_sizes)
+        record = OutboxRecord(header.number, ends, sizes, queued_s)
         self._records[record.number] = record
         self._next_record = max(self._next_record, record.number + 1)
         self.usage.size_bytes += sum(header.chunk_sizes)
@@ -381,46 +395,46 @@ class Outbox:
 
     # ---- named queues --------------------------------------------------------------------------
 
-    def changed(self, queue: Queue, share: Share) -> None:
-        """Have the next checkpoint store a share's `states`."""
-        self._changed[share] = queue
-
     def carried_out(self, command: Command) -> None:
         """Have the next checkpoint store the request that has just changed some shares."""
         self._commands.append(command)
 
-    def settle(self, queue: Queue, share: Share, sequence: int) -> bool:
-        """Settle one notification; return False if it was settled already."""
-        states, offset = share.own_states(), sequence - share.first
-        if not share.open_count or sequence < queue.head or states[offset] == SETTLED:
-            return False
-        if states[offset] >= DEAD:
-            self.count_dead(queue, share, -1)
-            if share.errors:
-                share.errors.pop(sequence, None)
-        states[offset] = SETTLED
-        self._changed[share] = queue
-        if share.open_count == 1:
-            self._close(queue, share)
-            self._advance(queue, queue.head)
-        else:
-            share.open_count -= 1
-            queue.waiting_count -= 1
-            queue.tenant_backlog.count -= 1
-            if share.dead_count:
-                queue.shares.recounted(share)
-        return True
+    def settle(self, queue: Queue, sequences: Sequence[int]) -> int:
+        """Settle distinct, ascending notifications; return how many were not settled already."""
+        return self.set_states(queue, sequences, SETTLED)
 
-    def settle_all(self, queue: Queue, share: Share, sequences: Sequence[int]) -> int:
-        """Settle distinct notifications of a share; return how many were not settled already."""
-        if len(sequences) == share.open_count == share.last - share.first + 1 and not share.dead_count:
-            return self.settle_waiting(queue, share)
-        return sum([self.settle(queue, share, sequence) for sequence in sequences])
+    def set_states(self, queue: Queue, sequences: Sequence[int], state: int, error: str | None = None) -> int:
+        """Give a state to those of some distinct, ascending notifications that are unsettled; count them.
+
+        `error` is for dead letters.
+        """
+        sequences = sequences[bisect_left(sequences, queue.head) : bisect_right(sequences, queue.kept)]
+        total, changed, share_count = 0, self._progress.changed, len(queue.shares)
+        for share, start, stop in queue.shares.grouped(sequences):
+            changed[share], dead_count = queue, share.dead_count
+            total += (count := share.set_states(sequences, start, stop, state, error))
+            queue.dead_count += share.dead_count - dead_count
+            if state == SETTLED:
+                if count == share.open_count:
+                    self._close(queue, share)
+                    continue
+                share.open_count -= count
+                queue.waiting_count -= count
+                queue.tenant_backlog.count -= count
+            if dead_count or share.dead_count:
+                queue.shares.recounted(share)
+        if total:
+            self._moved.add(queue)
+            self._progress.note(queue, sequences, state, error)
+        if len(queue.shares) < share_count:
+            self._advance(queue, queue.head)
+        return total
 
     def settle_waiting(self, queue: Queue, share: Share) -> int:
         """Settle all of a share's notifications but its dead letters; return how many."""
         count = share.open_count - share.dead_count
-        self._changed[share] = queue
+        self._moved.add(queue)
+        self._progress.save(queue, share)
         if share.dead_count:
             share.settle_waiting()
             queue.shares.recounted(share)
@@ -430,12 +444,6 @@ class Outbox:
             self._close(queue, share)
             self._advance(queue, queue.head)
         return count
-
-    def count_dead(self, queue: Queue, share: Share, count: int) -> None:
-        """Count a change in the number of a share's dead letters."""
-        share.dead_count += count
-        queue.dead_count += count
-        queue.shares.recounted(share)
 
     # ---- losses --------------------------------------------------------------------------------
 
@@ -512,13 +520,13 @@ class Outbox:
         queue.pushed = max(queue.pushed, queue.head)
 
     def _settle_front(self, queue: Queue, share: Share, head: int) -> None:
-        start = max(share.first, queue.head)
-        count = max(0, head - start)
+        start, stop = share.position(queue.head), share.position(head)
+        count = max(0, stop - start)
         if share.states is not None and count:
-            states = share.states[start - share.first : head - share.first]
-            count -= states.count(SETTLED)
+            count -= share.states[start:stop].count(SETTLED)
             if share.dead_count and count:
-                self.count_dead(queue, share, -sum(DEAD <= state != SETTLED for state in states))
+                share.dead_count -= (dead_count := len(share.dead(start, stop)))
+                queue.dead_count -= dead_count
         share.open_count -= count
         queue.waiting_count -= count
         queue.tenant_backlog.count -= count
@@ -531,7 +539,9 @@ class Outbox:
             self.usage.add_bytes(queue, -share.size_bytes)
         self.usage.add_share(queue, share, -1)
         share.open_count = share.dead_count = 0
+        share.states = share.places = share.held_s = share.errors = None  # the log may keep it for a while
         queue.shares.one_closed()
+        self._progress.closed(share)
         del record.shares[queue.number]
         if record.is_committed and len(record.shares) <= TRIMMED_SHARES_MAX:
             self._thin(record)
@@ -556,14 +566,13 @@ class Outbox:
         if is_final:
             self._moved.update(queue for queue in self.queues if queue.shares)
         before, self._failed = self._failed or Checkpoint([], [], [], []), None
-        progress = {(one.record, one.queue): one for one in before.progress}
-        for share, queue in self._changed.items():
-            self._moved.add(queue)
-            if share.record.shares and share.last >= queue.head:
-                states = share.own_states().tobytes() if share.open_count else None
-                key = share.record.number, queue.number
-                progress[key] = Progress(*key, states, dict(share.errors) if share.errors else None)
-                self._thinned.add(share.record)
+        self._thinned.update(
+            [one.record for one in self._progress.changed if one.open_count <= one.record.trim_at]
+        )
+        chunks = [chunk for record in self._thinned for chunk in self._trim(record)]
+        snapshots, journal, journal_start = self._progress.take()
+        progress = {one[:2]: one for one in before.progress + snapshots}
+        journal_start = max(journal_start, before.journal_start)
         self._moved.update(filter(None, [self.queues.get(row.number) for row in before.queues]))
         checkpoint = Checkpoint(
             [
@@ -575,11 +584,14 @@ class Outbox:
             ],
             before.finished + self._finished,
             [one for one in progress.values() if one.record in self._records],
-            before.chunks + [chunk for record in self._thinned for chunk in self._trim(record)],
+            before.chunks + chunks,
             before.has_loss or self._has_loss,
             (*before.commands, *self._commands)[-COMMANDS_MAX:],
+            [one for one in (*before.journal, *journal) if one.number >= journal_start],
+            journal_start,
+            [Narrowed(one.number, one.stored_shares()) for one in self._narrowed if one.shares],
         )
-        self._moved, self._changed, self._thinned, self._finished = set(), {}, set(), []
+        self._moved, self._narrowed, self._thinned, self._finished = set(), {}, set(), []
         self._has_loss, self._commands = False, []
         return checkpoint if any(checkpoint) else None
 
@@ -588,7 +600,7 @@ class Outbox:
         self._failed = checkpoint
 
     def _trim(self, record: OutboxRecord) -> list[tuple[int, int]]:
-        """Give up the chunks that hold only settled notifications, so that a dead letter pins little."""
+        """Give up the chunks and entries of settled notifications, so that a dead letter pins little."""
         if not 0 < len(record.shares) <= TRIMMED_SHARES_MAX:
             return []
         open_count = sum(share.open_count for share in record.shares.values())
@@ -597,6 +609,12 @@ class Outbox:
         record.trim_at = open_count // 2
         if any(self.queues[number].is_keyed_digest for number in record.shares):
             self._sparse[record] = 0
+        for number, share in record.shares.items():
+            is_sparse = share.entry_count >= max(NARROWED_ENTRIES_MIN, NARROWED_RATIO * share.open_count)
+            if is_sparse and (queue := self.queues[number]).definition is not None:
+                share.narrow(queue.head)
+                self._progress.save(queue, share)
+                self._narrowed[record] = None
         needed = {0}  # it is stored with the header
         for number, share in record.shares.items() if len(record.chunk_ends) > 1 else ():
             needed |= share.needed_chunks(self.queues[number].head)

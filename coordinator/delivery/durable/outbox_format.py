@@ -1,8 +1,8 @@
 """The outbox's tables and the checks of its rows.
 
 Each row has a MessagePack value (`stored`) with a checksum. A record's row also has its first chunk, so that
-a small publication takes one row. The state row has counts, so that a missing row is noticed. Progress rows
-are not counted: without one, notifications are only delivered again.
+a small publication takes one row. The state row has counts, so that a missing row is noticed. Rows of
+progress and of the journal are not counted: without one, notifications are only delivered again.
 
 A storm's chunks are written before its record. Meanwhile it has a progress row for the queue `NO_QUEUE`.
 That protects them from `delete_orphans`, and makes a start look for them after a crash.
@@ -16,11 +16,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
-from pubsub_cluster.coordinator.delivery.durable.stored import Progress, RecordHeader, StoredQueue
+from pubsub_cluster.coordinator.delivery.durable.stored import (
+    JournalEntry,
+    Narrowed,
+    Progress,
+    RecordHeader,
+    StoredQueue,
+)
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
 
 OUTBOX_FORMAT = "6"
@@ -34,6 +41,7 @@ TABLES = {
     "chunks": f"CREATE TABLE chunks ({_ROW})",
     "progress": "CREATE TABLE progress (record INTEGER NOT NULL, queue INTEGER NOT NULL, "
     "checksum INTEGER NOT NULL, value BLOB NOT NULL, PRIMARY KEY (record, queue))",
+    "journal": f"CREATE TABLE journal ({_ROW})",
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 NO_QUEUE = 0
@@ -41,7 +49,8 @@ _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged va
 encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
 _DEFINITIONS, _PROGRESS = msgspec.msgpack.Decoder(Definition), msgspec.msgpack.Decoder(Progress)
-Value = TypeVar("Value", StoredQueue, Definition, RecordHeader)
+_JOURNAL = msgspec.msgpack.Decoder(JournalEntry)
+Value = TypeVar("Value", StoredQueue, Definition, RecordHeader, JournalEntry)
 
 
 class LogRange(msgspec.Struct, frozen=True):
@@ -78,7 +87,7 @@ class OutboxState(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class StoredRecord(NamedTuple):
-    """A record as it is stored: its header, an encoded `Block` for each chunk, and its changes of pairs.
+    """A record as it is stored: its header, its encoded chunks, and its changes of pairs.
 
     If the other chunks have been written ahead, it has only the first.
     """
@@ -112,6 +121,42 @@ def put_progress(connection: sqlite3.Connection, progress: Iterable[Progress]) -
         connection.executemany("INSERT OR REPLACE INTO progress VALUES (?, ?, ?, ?)", rows)
 
 
+def write_journal(connection: sqlite3.Connection, entries: Sequence[JournalEntry], start: int) -> None:
+    """Append entries, and delete those before `start`."""
+    if start:
+        connection.execute("DELETE FROM journal WHERE number < ?", (start,))
+    if entries:
+        connection.executemany("REPLACE INTO journal VALUES (?, ?, ?)", map(_columns, entries))
+
+
+def narrow_header(connection: sqlite3.Connection, narrowed: Narrowed) -> None:
+    """Replace a header's shares. The closed ones keep only what recognises a resent publication."""
+    if (header := read_header(connection, narrowed.record)) is None:
+        return
+    still_open = {one.queue: one for one in narrowed.shares}
+    shares = [
+        replace(still_open[one.queue], digest=one.digest)
+        if one.queue in still_open
+        else replace(one, places=b"", held_s=None, offsets=b"")
+        for one in header.shares
+    ]
+    update_header(connection, header._replace(shares=shares))
+
+
+def read_header(connection: sqlite3.Connection, record: int) -> RecordHeader | None:
+    """Return a record's header, unless it is damaged or missing."""
+    row = connection.execute(f"SELECT {_COLUMNS} FROM records WHERE number = ?", (record,)).fetchone()
+    return None if row is None else _checked(_HEADERS, *row)
+
+
+def update_header(connection: sqlite3.Connection, header: RecordHeader, body: bytes | None = None) -> None:
+    """Replace a record's header, and perhaps its first chunk."""
+    connection.execute(
+        "UPDATE records SET checksum = ?, value = ?, body = coalesce(?, body) WHERE number = ?",
+        (*_columns(header)[1:], body, header.number),
+    )
+
+
 def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecord]) -> int:
     """Store new records; return the rows added to ``chunks``."""
     rows, others = [], list[tuple[int, int, bytes]]()
@@ -143,8 +188,7 @@ def delete_chunks(connection: sqlite3.Connection, record: int, first: int) -> in
 
 def replace_chunks(connection: sqlite3.Connection, record: int, chunks: dict[int, bytes]) -> bool:
     """Replace chunks that exist, by index; return False if the record's header is damaged or missing."""
-    row = connection.execute(f"SELECT {_COLUMNS} FROM records WHERE number = ?", (record,)).fetchone()
-    if row is None or (header := _checked(_HEADERS, *row)) is None:
+    if (header := read_header(connection, record)) is None:
         return False
     for chunk, body in chunks.items():
         header.chunk_sizes[chunk] = len(body)
@@ -152,10 +196,7 @@ def replace_chunks(connection: sqlite3.Connection, record: int, chunks: dict[int
             connection.executemany("REPLACE INTO chunks VALUES (?, ?, ?)", _chunk_rows(record, chunk, [body]))
         else:
             header = header._replace(body_crc=zlib.crc32(body))
-    connection.execute(
-        "UPDATE records SET checksum = ?, value = ?, body = coalesce(?, body) WHERE number = ?",
-        (*_columns(header)[1:], chunks.get(0), record),
-    )
+    update_header(connection, header, chunks.get(0))
     return True
 
 
@@ -224,10 +265,31 @@ def scan_progress(connection: sqlite3.Connection) -> Iterator[Progress | None]:
         yield found if found is not None and found[:2] == (record, queue) else None
 
 
+def scan_journal(connection: sqlite3.Connection) -> Iterator[tuple[int, JournalEntry | None]]:
+    """Yield each number of the journal and its entry, or None if that is damaged; oldest first."""
+    return _scan(connection, "journal", _JOURNAL)
+
+
 def scan_chunks(connection: sqlite3.Connection) -> Iterator[tuple[int, bool]]:
     """Yield the record of each row in ``chunks``, and whether the row is intact."""
     for number, checksum, value in connection.execute(f"SELECT {_COLUMNS} FROM chunks"):
         yield number >> CHUNK_BITS, _chunk_crc(number, value or b"") == checksum
+
+
+def read_chunks(
+    connection: sqlite3.Connection, keys: Sequence[tuple[int, int]]
+) -> dict[tuple[int, int], bytes | None]:
+    """Do `read_chunk` for each record and index, with one statement for all in ``chunks``."""
+    numbers = [(record << CHUNK_BITS) + chunk for record, chunk in keys]
+    statement = f"SELECT {_COLUMNS} FROM chunks WHERE number IN (SELECT value FROM json_each(?))"
+    try:
+        rows = connection.execute(statement, (msgspec.json.encode(numbers).decode(),)).fetchall()
+    except sqlite3.Error as error:
+        if not is_damage(error):
+            raise
+        rows = []  # reading them one by one shows which are damaged
+    found = {number: body for number, checksum, body in rows if body and _chunk_crc(number, body) == checksum}
+    return {key: found.get(at) or read_chunk(connection, *key) for key, at in zip(keys, numbers, strict=True)}
 
 
 def read_chunk(connection: sqlite3.Connection, record: int, chunk: int) -> bytes | None:
@@ -253,7 +315,7 @@ def _chunk_crc(number: int, chunk: bytes) -> int:
     return zlib.crc32(chunk, zlib.crc32(b"%d" % number))
 
 
-def _columns(value: StoredQueue | Definition | RecordHeader) -> tuple[int, int, bytes]:
+def _columns(value: StoredQueue | Definition | RecordHeader | JournalEntry) -> tuple[int, int, bytes]:
     encoded = encode(value)
     return value.number, zlib.crc32(encoded), encoded
 

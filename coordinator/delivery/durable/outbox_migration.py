@@ -5,6 +5,7 @@ of each owner. Records move in small transactions, which need little free space,
 after a crash. Format 3 lacks only the table ``pair_log`` and some optional fields. Format 4 is a subset of 5,
 which may have pairs that were written ahead, and blank rows. Format 6 has tables for the alert state instead
 of that log (`alert_migration`), and records that several publications share.
+It also has the table ``journal``, merged records, and `chunks` of another form; the old form is still read.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ from pubsub_cluster.protocol.blocks import Block, Row
 
 READABLE_FORMATS = ("1", "2", "3", "4", "5", OUTBOX_FORMAT)
 MIGRATION_STEP_SIZE_BYTES = 4 << 20
+_TABLES_OF_3 = {name: table for name, table in TABLES.items() if name != "journal"}
 _OLDEST_OF_1 = """
 SELECT record, publisher, batch_id, crc, CAST(shares AS BLOB), CAST(body AS BLOB) FROM old_records
 ORDER BY record LIMIT 1
@@ -82,9 +84,9 @@ def last_commit(connection: sqlite3.Connection) -> int:
         if read_state(connection, OutboxState).alerts.has_tables:
             check_tables(connection, schema.TABLES)
     elif found in ("4", "5"):
-        check_tables(connection, TABLES | {"pair_log": LOG_TABLE})
+        check_tables(connection, _TABLES_OF_3 | {"pair_log": LOG_TABLE})
     elif found == "3":
-        check_tables(connection, TABLES)
+        check_tables(connection, _TABLES_OF_3)
     return read_number(connection, "commit") if found == "1" else read_state(connection, OutboxState).commit
 
 
@@ -98,6 +100,7 @@ def prepare(connection: sqlite3.Connection) -> bool:
         with transaction(connection):
             write_state(connection, read_state(connection, OutboxState))  # now with a secret
             schema.create(connection)
+            connection.execute(TABLES["journal"])
             write_meta(connection, "format", OUTBOX_FORMAT)
     elif found != OUTBOX_FORMAT:
         check_structure(connection)  # new checksums must not hide old damage

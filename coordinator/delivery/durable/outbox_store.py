@@ -43,6 +43,7 @@ from pubsub_cluster.coordinator.delivery.durable.state.writing import MalformedE
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
+    JournalEntry,
     Progress,
     RecordHeader,
     StoredQueue,
@@ -283,6 +284,19 @@ class OutboxStore:
                     outbox_format.delete_orphans(connection, self.state)
                     write_state(connection, self.state)
 
+    def journal(self) -> Iterator[JournalEntry]:
+        """Yield the journal's intact entries, oldest first, and delete the others; raises `StoreError`."""
+        with self._file.explained("read"):
+            connection, damaged = self._own_connection(), []
+            for number, entry in outbox_format.scan_journal(connection):
+                if entry is None:
+                    damaged.append(number)
+                else:
+                    yield entry
+            self.health.damaged_records += len(damaged)
+            with connection:
+                outbox_format.delete_rows(connection, "journal", damaged)
+
     def alerts(self) -> reading.Restored:
         """Return what a start needs of the alert state, and repair that if need be; raises `StoreError`."""
         connection = self._own_connection()
@@ -465,6 +479,11 @@ class OutboxStore:
                     self._commit([Checkpoint([], finished[first : first + step], [], [])])
                 for first in range(0, len(progress), step):
                     self._commit([Checkpoint([], [], progress[first : first + step], [])])
+                for job in checkpoints:
+                    if job.journal_start:
+                        self._commit([Checkpoint([], [], [], [], journal_start=job.journal_start)])
+                    for entry in job.journal:
+                        self._commit([Checkpoint([], [], [], [], journal=[entry])])
                 for first in range(0, len(chunks), step):
                     self._commit([Checkpoint([], [], [], chunks[first : first + step])])
                 for first in range(0, len(commands), step):
@@ -529,7 +548,7 @@ class OutboxStore:
     def _read(self, job: ReadChunks) -> JobResult:
         try:
             with self._file.explained("read"):
-                found = {key: outbox_format.read_chunk(self._own_connection(), *key) for key in job.keys}
+                found = outbox_format.read_chunks(self._own_connection(), job.keys)
         except StoreError as error:
             return JobResult(job, error)
         except MemoryError:
@@ -595,6 +614,9 @@ def _write(
                 case Checkpoint(queues, finished, progress, chunks, has_loss):
                     outbox_format.update_queues(connection, queues)
                     outbox_format.put_progress(connection, progress)
+                    outbox_format.write_journal(connection, job.journal, job.journal_start)
+                    for narrowed in job.narrowed:
+                        outbox_format.narrow_header(connection, narrowed)
                     numbers = [(record << CHUNK_BITS) + chunk for record, chunk in chunks]
                     state.chunk_count -= outbox_format.delete_rows(connection, "chunks", numbers)
                     outbox_format.delete_records(connection, finished, state)

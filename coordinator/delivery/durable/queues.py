@@ -16,7 +16,7 @@ import msgspec
 
 from pubsub_cluster.base.errors import UnknownQueueError
 from pubsub_cluster.base.tenants import prefix_of, tenant_of
-from pubsub_cluster.coordinator.delivery.durable.shares import ShareLog
+from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Share, ShareLog
 from pubsub_cluster.protocol.queues import QueueSettings
 
 NO_ACCOUNT = ""
@@ -209,6 +209,25 @@ class Queue:
         if self.definition is None:
             return self.is_bound
         return self.definition.is_bound is True and not self.refuses
+
+    def state(self, sequence: int) -> int:
+        """Return a notification's entry in `Share.states`."""
+        share = self.shares.find(sequence) if sequence >= self.head else None
+        return SETTLED if share is None else share.state(sequence)
+
+    def deliverable(self, sequence: int) -> Share | None:
+        """Return a notification's share, unless it is settled or dead."""
+        share = self.shares.find(sequence) if sequence >= self.head else None
+        return share if share is not None and share.state(sequence) < DEAD else None
+
+    def first_waiting(self, start: int) -> tuple[Share, int] | None:
+        """Return the share and sequence of the first committed notification from `start` on that waits."""
+        for share in self.shares.waiting_since(start := max(start, self.head)):
+            if share.first > self.kept:
+                break
+            if (sequence := share.first_waiting(start)) is not None:
+                return share, sequence
+        return None
 
     @property
     def held_count(self) -> int:

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from pubsub_cluster.alerts.decision import NO_DECISION
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.base.tenants import tenant_of
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
+from pubsub_cluster.coordinator.delivery.durable.chunks import encode_chunk
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
 from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
 from pubsub_cluster.coordinator.delivery.durable.intake import (
@@ -188,7 +188,7 @@ class Recorder:
         nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
         for block in routed.blocks:
             block.nonce = nonce
-        chunks = list(map(outbox_format.encode, blocks))
+        chunks = list(map(encode_chunk, blocks))
         sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in blocks))
         size_bytes = sum(sizes)
         check_record_size(size_bytes)
@@ -219,8 +219,8 @@ class Recorder:
         if change is not None:
             change.update.nonce = nonce
         number = self._write(header, chunks, change, now_s)
-        for chunk, block in enumerate(routed.blocks):
-            self.cache.put((number, chunk), block, sizes[chunk])
+        for at, chunk in enumerate(chunks if header.shares else ()):
+            self.cache.put((number, at), chunk)
         return number
 
     def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:

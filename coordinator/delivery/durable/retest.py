@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from pubsub_cluster.protocol.queues import Key
 
 STEP_ROWS, STEP_MATCHES = 512, 1_024
 STEP_SIZE_BYTES = 1 << 20  # of the events whose keys are read
+Named: TypeAlias = tuple[tuple[int, ...], tuple[str, ...]]  # the handles and ids of a notification
 
 
 class StoredMatch(NamedTuple):
@@ -39,6 +40,9 @@ class Rules(Protocol):
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events."""
 
+    def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
+        """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""
+
     def stale(self, tenant: str, matches: Sequence[StoredMatch]) -> Steps[list[StoredMatch]]:
         """Return the matches whose subscriptions are gone, or edited and not matching."""
 
@@ -49,22 +53,24 @@ class Retest:
     def __init__(self, rules: Rules, memory: Memory, runner: Runner) -> None:
         self._rules, self._memory, self._runner = rules, memory, runner
 
-    def run(
-        self, queue: Queue, blocks: Sequence[Block], versions: Sequence[int], sequences: Sequence[int]
-    ) -> Steps[bool]:
-        """Replace rows of the blocks, given each block's version and each row's sequence.
+    def run(self, queue: Queue, blocks: Sequence[Block], sequences: Sequence[int]) -> Steps[bool]:
+        """Replace rows of the blocks, given each row's sequence.
 
         A row may be left without subscriptions. Return whether any has changed.
         """
+        # A digest has many matches of few subscriptions, which have mostly not changed.
+        named = {(row.handles, row.ids) for block in blocks for row in block.rows}
+        if not (yield from self._rules.any_changed(queue.tenant, named, {block.version for block in blocks})):
+            return False
         defined, numbers, matches = queue.defined, iter(sequences), list[StoredMatch]()
-        for (block, must_pause), version in zip(in_steps(blocks), versions, strict=True):
+        for block, must_pause in in_steps(blocks):
             if must_pause:
                 yield None
             for row, sequence in zip(block.rows, numbers, strict=False):
                 if sequence > defined.moved_through:
                     # A clearing's event never matched, and a match stays if its clearing may follow.
                     is_final = defined.settings.notify_cleared or (block.cleared and block.is_cleared(row))
-                    rest = INT64_MAX if is_final else version, block.events[row.event_index], sequence
+                    rest = INT64_MAX if is_final else block.version, block.events[row.event_index], sequence
                     matches += [
                         StoredMatch(name, handle, *rest)
                         for name, handle in zip(row.ids, row.handles, strict=True)

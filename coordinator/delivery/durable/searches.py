@@ -11,7 +11,7 @@ from collections import defaultdict, deque
 
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache, chunks_since
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
-from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Share
+from pubsub_cluster.coordinator.delivery.durable.shares import Share
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.protocol.queues import SearchAction, Waiting
 
@@ -57,7 +57,7 @@ class Search:
     def next_run(self) -> tuple[Share, int, int] | None:
         """Return the share and sequence of the next waiting notification, and how many to read from there."""
         if self.wanted is None:
-            found = self.leases.first_waiting(self.after + 1)
+            found = self.leases.queue.first_waiting(self.after + 1)
             if found is None or found[1] > self.through:
                 return None
             return *found, min(found[0].last, self.through) - found[1] + 1
@@ -83,10 +83,10 @@ class Search:
             else:
                 share, sequence = missing
                 following = chunks_since(self.leases.queue, sequence)
-                yield from self._cache.fetch(share.record, share.locate(sequence)[0], following)
+                yield from self._cache.fetch(share.record, share.chunk_of(sequence), following)
         if self.options.all_owners:  # the retry delays of what has been discarded must end
-            for count, owner in enumerate(self.leases.indexed_owners(), 1):
-                self.leases.tidy(owner, self.through, time.monotonic())
+            for count, owner in enumerate(self.leases.lanes.indexed_owners(), 1):
+                self.leases.lanes.tidy(owner, self.through, time.monotonic())
                 if count % (STEP_ROWS // ROWS_PER_VISIT + 1) == 0:
                     yield None
 
@@ -112,17 +112,16 @@ class Search:
             self.count += self.leases.discard_share(share)
             self.after = share.last
             return 0
-        chunk, rows = share.run(first, min(count_max, STEP_ROWS))
-        if (selected := self._cache.select(share.record, chunk, rows)) is None:
+        run = share.run(first, min(count_max, STEP_ROWS))
+        if (chunk := self._cache.get(share.record, run.chunk)) is None:
             return None
-        states = share.states
-        for sequence, row in enumerate(selected[1], first):
+        for sequence, owner in zip(run.sequences, chunk.owners(run.rows), strict=True):
             self.after = sequence
-            if options.owner in (None, row.owner) and not (states and states[sequence - share.first] >= DEAD):
+            if options.owner in (None, owner):
                 if self.action != "waiting":
-                    found[row.owner].add(sequence)
+                    found[owner].add(sequence)
                     continue
                 self.listed.append(sequence)
                 if self.is_over:
                     break
-        return len(rows)
+        return len(run.rows)

@@ -71,7 +71,7 @@ class _Message:
         for place in places:
             chunk = bisect_right(ends, place)
             if (block := blocks.get(chunk)) is None:
-                if (block := self._cache.get(self._record, chunk)) is None:
+                if (block := self._cache.decoded(self._record, chunk)) is None:
                     break
                 blocks[chunk] = block
             row = block.rows[place - ends[chunk]]  # counted from the end
@@ -90,7 +90,7 @@ class _Message:
         rows: list[Row] = []
         events: dict[int, bytes] = {}
         for chunk in range(len(self._record.chunk_ends)):
-            if (block := self._cache.get(self._record, chunk)) is None:
+            if (block := self._cache.decoded(self._record, chunk)) is None:
                 return []
             rows += block.rows
             events |= block.events

@@ -140,7 +140,11 @@ class DurableService:
         self.outbox.dropped.update(store.state.forgotten_dropped)
         now_s, wall_s = time.monotonic(), time.time()
         self.outbox.restore(
-            store.queues(), store.records(), store.state.last_receiver, lambda at: now_s - max(0, wall_s - at)
+            store.queues(),
+            store.records(),
+            store.state.last_receiver,
+            lambda at: now_s - max(0, wall_s - at),
+            store.journal(),
         )
         self._earlier_commands = store.commands()
         self.cache = ChunkCache(store.put)
@@ -246,6 +250,9 @@ class DurableService:
     def start(self) -> None:
         """Start the commit thread."""
         self._store.start()
+        for queue in self.outbox.queues:
+            if queue.definition is not None and queue.shares:
+                self.consumers.wake(queue)
         for nonce in self._earlier_storms:
             self.runner.start(Line("sweep", name="chunks"), end_storm(nonce, self._run))
 
@@ -333,16 +340,16 @@ class DurableService:
                 yield None
                 self.outbox.free_some(queue)
             if leases is not None:
-                yield from leases.free()
+                yield from leases.lanes.free()
             done(None)
 
         self._submit_for(queue, RemoveQueue(queue.number, queue.tenant, queue.dropped, command), finish)
 
     def reschedule(self, queue: Queue, ends_delays: bool) -> None:
-        """Apply the present time of digests to all that a queue holds back; see `Leases.reschedule`."""
+        """Apply the present time of digests to all that a queue holds back; see `Lanes.reschedule`."""
 
         def steps(leases: Leases) -> Steps[None]:
-            yield from leases.reschedule(ends_delays)
+            yield from leases.lanes.reschedule(ends_delays)
             if queue in self.outbox.queues:
                 self.consumers.wake(queue)
                 self.on_backlog(queue)
@@ -409,7 +416,7 @@ class DurableService:
         found = done.found or {}
         for key, chunk in reversed(found.items()):  # so that the one that is needed first stays longest
             if chunk is not None:
-                self.cache.put(key, chunk, len(chunk))
+                self.cache.put(key, chunk)
             elif self.outbox.lost(*key):
                 self._store.health.damaged_records += 1
         self.sender.on_read(done.error is not None)

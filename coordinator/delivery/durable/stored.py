@@ -39,6 +39,8 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True)
 
     Attributes
     ----------
+    count : int
+        Its sequences, including any that `offsets` leaves out.
     digest : int
         Of its events and handles, to recognise a retried publication.
     first : int
@@ -52,6 +54,7 @@ class StoredShare(msgspec.Struct, array_like=True, gc=False, omit_defaults=True)
     digest: int = 0
     first: int = 0
     held_s: bytes | None = None
+    offsets: bytes | None = None
 
 
 class StoredMember(NamedTuple):
@@ -103,12 +106,38 @@ class Progress(NamedTuple):
     ----------
     states : bytes or None
         `Share.states`; None if all are settled.
+    offsets : bytes or None
+        `Share.offsets` at that time.
     """
 
     record: int
     queue: int
     states: bytes | None
     errors: dict[int, str] | None
+    offsets: bytes | None = None
+
+
+class StateChange(msgspec.Struct, array_like=True, gc=False):
+    """Ascending notifications of a queue, and their new entry in `Share.states`; see `progress`."""
+
+    queue: int
+    sequences: Sequence[int]
+    state: int
+    error: str | None = None
+
+
+class JournalEntry(NamedTuple):
+    """The changes between two checkpoints, in order."""
+
+    number: int
+    changes: list[StateChange]
+
+
+class Narrowed(NamedTuple):
+    """A record's open shares, some of which have become smaller than its header has them."""
+
+    record: int
+    shares: list[StoredShare]
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -146,6 +175,8 @@ class Checkpoint(NamedTuple):
         A record was lost, so the stored count of chunks may be wrong.
     commands : sequence of Command
         The requests whose changes it stores.
+    journal_start : int
+        Entries with a lower number can be deleted, once `progress` is stored.
     """
 
     queues: list[StoredQueue]
@@ -154,3 +185,6 @@ class Checkpoint(NamedTuple):
     chunks: list[tuple[int, int]]
     has_loss: bool = False
     commands: Sequence[Command] = ()
+    journal: Sequence[JournalEntry] = ()
+    journal_start: int = 0
+    narrowed: Sequence[Narrowed] = ()

@@ -9,15 +9,13 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Sequence
 
-import msgspec
-
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
+from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk, encode_chunk
 from pubsub_cluster.coordinator.delivery.durable.stored import Thinned
 from pubsub_cluster.protocol.blocks import Block, Row
 
 BLANK = Row(0, "", (), ())
 STEP_SIZE_BYTES = 512 << 10  # of one transaction
-_decode = msgspec.msgpack.Decoder(Block).decode
 
 
 def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tuple[int, int], bytes | None]:
@@ -25,7 +23,7 @@ def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tupl
     by_record: dict[int, dict[int, bytes]] = {}
     for record, chunk, rows in chunks:
         if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
-            body = outbox_format.encode(_with_only(_decode(stored), rows))
+            body = encode_chunk(_with_only(decode_chunk(stored).whole(), rows))
             if len(body) < len(stored):  # a start looks at thinned chunks again
                 by_record.setdefault(record, {})[chunk] = body
     return {

@@ -149,6 +149,7 @@ class QueueCalls:
         if not isinstance(wait_s, int | float) or not wait_s >= 0:
             raise CallerError("`wait_s` must be a number of seconds, 0 or more", seen=wait_s)
         session, end_s = self._session, time.monotonic() + wait_s
+        indexed, advanced_s = None, end_s
         while True:
             poll_s = min(wait_s, POLL_S_MAX, session.timeout_s / 2)
             fields = {"name": name, "max": max, "wait_s": poll_s, "lease_s": lease_s}
@@ -163,7 +164,9 @@ class QueueCalls:
             items, wait_s = items_of(reply, raw), builtins.max(0.0, end_s - time.monotonic())
             if items or not (wait_s or reply.header["more"]):
                 return items
-            if time.monotonic() > end_s + session.timeout_s:
+            if indexed != (indexed := reply.header.get("indexed")):  # a long backlog may take any time
+                advanced_s = builtins.max(end_s, time.monotonic())
+            if time.monotonic() > advanced_s + session.timeout_s:
                 raise BusyError(
                     "the cluster is still reading the queue's backlog",
                     seen=name,

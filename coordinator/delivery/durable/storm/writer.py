@@ -11,8 +11,8 @@ from itertools import chain
 
 from pubsub_cluster.alerts.packing import Packs
 from pubsub_cluster.base.errors import StoreError
-from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
+from pubsub_cluster.coordinator.delivery.durable.chunks import encode_chunk
 from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, Job, RemoveChunks
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import EndStorm, Update
@@ -48,11 +48,11 @@ class StormWriter:
     def add(self, block: Block) -> Steps[None]:
         """Append a chunk; raises `LimitError` or `StoreError`."""
         block.nonce = self.nonce
-        chunk = outbox_format.encode(block)
+        chunk = encode_chunk(block)
         self.size_bytes += len(chunk)
         check_record_size(self.size_bytes)
         if self.size_bytes <= CACHED_SIZE_BYTES:
-            self._cache.put((self.number, len(self.sizes)), chunk, len(chunk))
+            self._cache.put((self.number, len(self.sizes)), chunk)
         if self.ends:
             self._waiting.append(chunk)
         else:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from typing import NamedTuple
 
 import pytest
 
+from pubsub_cluster.coordinator.delivery.durable import outbox, progress
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
@@ -14,6 +16,11 @@ from pubsub_cluster.coordinator.delivery.durable.stored import RecordHeader, Sto
 from pubsub_cluster.protocol.queues import QueueSettings
 from tests.coordinator.delivery.durable.test_outbox import Disk
 from tests.support.steps import finished
+
+
+class Item(NamedTuple):
+    sequence: int
+    attempt: int
 
 
 class Driver:
@@ -49,26 +56,30 @@ class Driver:
         return new
 
     def receive(self, count=100, lease_s=10.0):
-        leases = self.leases
+        leases, lanes, is_digest = self.leases, self.leases.lanes, self.queue.defined.settings.is_digest
         leases.expire(self.now_s)
         while True:
-            leases.wake(count, self.now_s)
-            is_digest = self.queue.defined.settings.digest_s > 0
-            while (is_digest or leases.ready_count < count) and (found := leases.unindexed()):
-                share, sequence, _ = found
-                assert (share.record.number, share.locate(sequence)[0]) not in self.deleted
-                leases.index(share, sequence, [self.owners[sequence]], self.now_s)
-            if not leases.ready_count:
+            lanes.wake(count, self.now_s)
+            while (is_digest or lanes.ready_count < count) and (run := lanes.unindexed(count)):
+                assert (run.share.record.number, run.chunk) not in self.deleted
+                owners = [self.owners[one] for one in run.sequences]
+                lanes.index(run, owners, self.now_s, 0 if is_digest else count - lanes.ready_count)
+            if not lanes.ready_count:
                 return 0, []
-            number, items = leases.lease(count, self.now_s, lease_s)
-            assert not self.deleted & {(item.share.record.number, item.chunk) for item in items}
-            if items:
-                return number, items
+            lease = leases.lease(count, self.now_s, lease_s)
+            runs = self.queue.shares.runs(sorted(lease.owners))
+            assert not self.deleted & {(run.share.record.number, run.chunk) for run in runs}
+            if lease.owners:
+                return lease.number, [Item(one, lease.attempts.get(one, 1)) for one in lease.owners]
 
 
 @pytest.mark.parametrize("seed", range(60))
 @pytest.mark.heavy
-def test_random_operations_keep_order_and_lose_nothing(seed):
+def test_random_operations_keep_order_and_lose_nothing(seed, monkeypatch):
+    if seed % 3:
+        monkeypatch.setattr(progress, "CHECKPOINT_CREDIT", 0)
+        monkeypatch.setattr(outbox, "NARROWED_ENTRIES_MIN", 2)
+        monkeypatch.setattr(outbox, "NARROWED_RATIO", 2)
     draw = random.Random(seed)
     digest_s, most = draw.choice([0, 0, 5]), draw.choice([12, 10_000])
     driver = Driver(attempts_max=3, digest_s=digest_s, backlog_max=most, on_full="drop_oldest")
@@ -125,23 +136,26 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
         elif step < 7:
             receive(draw.choice([1, 2, 10]))
         elif step < 11 and sequence:
-            assert leases.ack(leased.pop(sequence)[0], sequence, driver.now_s) == (True, sequence in waiting)
+            assert leases.ack(leased.pop(sequence)[0], [sequence], driver.now_s) == (
+                True,
+                sequence in waiting,
+            )
             remove(sequence)
         elif step < 13 and sequence:
             delay_s = draw.choice([0, 0, 0, 7]) if seed % 2 else 0
             assert leases.nack(
-                leased[sequence][0], sequence, delay_s, "no", driver.now_s, is_singled_out=bool(digest_s)
+                leased[sequence][0], [sequence], delay_s, "no", driver.now_s, is_singled_out=bool(digest_s)
             )
             fail(sequence, delay_s)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 13 and sequence:
-            assert leases.nack(leased.pop(sequence)[0], sequence, 0, None, driver.now_s)
+            assert leases.nack(leased.pop(sequence)[0], [sequence], 0, None, driver.now_s)
             attempts[sequence] -= 1
         elif step == 14 and stale:
             number, old = draw.choice(stale)
             if leased.get(old, (None,))[0] != number:
-                assert not leases.nack(number, old, 0, "late", driver.now_s)
-                assert leases.ack(number, old, driver.now_s) == (False, old in waiting)
+                assert not leases.nack(number, [old], 0, "late", driver.now_s)
+                assert leases.ack(number, [old], driver.now_s) == (False, old in waiting)
                 acknowledged_late.add(waiting.get(old))
                 remove(old)
         elif step == 15:
@@ -152,7 +166,7 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
                 fail(overdue, 0, may_die=sizes[leased[overdue]] == 1)
             delayed = {s: due_s for s, due_s in delayed.items() if due_s > driver.now_s}
         elif step == 16:
-            assert [item.sequence for item in finished(leases.dead_letters(0, 1_000))] == sorted(dead)
+            assert finished(leases.dead_letters(0, 1_000)) == sorted(dead)
             chosen = set(draw.sample(sorted(dead), len(dead) // 2 + len(dead) % 2))
             if draw.random() < 0.5:
                 assert finished(leases.purge(chosen)) == len(chosen)
@@ -198,12 +212,12 @@ def test_random_operations_keep_order_and_lose_nothing(seed):
         )
 
     for sequence in list(leased):
-        driver.leases.ack(leased.pop(sequence)[0], sequence, driver.now_s)
+        driver.leases.ack(leased.pop(sequence)[0], [sequence], driver.now_s)
         remove(sequence)
     driver.now_s += 100
     while items := receive(5):
         for item in items:
-            driver.leases.ack(leased.pop(item.sequence)[0], item.sequence, driver.now_s)
+            driver.leases.ack(leased.pop(item.sequence)[0], [item.sequence], driver.now_s)
             remove(item.sequence)
     assert waiting.keys() == dead and finished(driver.leases.purge(None)) == len(dead)
     driver.checkpoint()
@@ -234,14 +248,14 @@ def test_only_bad_notifications_become_dead_letters(seed):
         handled = [] if style == "crashes" and good != items else good
         for item in handled:
             accepted[item.sequence] = item.attempt
-            driver.leases.ack(number, item.sequence, driver.now_s)
+            driver.leases.ack(number, [item.sequence], driver.now_s)
         rejected = items[len(handled) :] if style == "rejects the rest" else []
         for item in rejected:
             driver.leases.nack(
-                number, item.sequence, 0, "no", driver.now_s, is_singled_out=len(rejected) == 1
+                number, [item.sequence], 0, "no", driver.now_s, is_singled_out=len(rejected) == 1
             )
 
-    assert {item.sequence for item in finished(driver.leases.dead_letters(0, 1_000))} == bad
+    assert set(finished(driver.leases.dead_letters(0, 1_000))) == bad
     assert accepted.keys() == driver.owners.keys() - bad
     troubled = {driver.owners[sequence] for sequence in bad} if digest_s else set()
     assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 5
@@ -270,7 +284,7 @@ def test_retries_share_receives_again_while_they_succeed_unless_they_are_the_las
     while (lease := driver.receive())[1]:
         sizes.append(len(lease[1]))
         for item in lease[1]:
-            driver.leases.ack(lease[0], item.sequence, driver.now_s)
+            driver.leases.ack(lease[0], [item.sequence], driver.now_s)
     assert (sizes[0], max(sizes), sum(sizes)) == (1, 1 if attempts_max == 2 else 100, 600)
 
 
@@ -283,9 +297,9 @@ def test_a_consumer_with_one_receive_per_run_catches_up_after_failures(failed_ru
         number, items = driver.receive(500)
         for item in items:
             if run in failed_runs:
-                driver.leases.nack(number, item.sequence, 0, "down", driver.now_s)
+                driver.leases.nack(number, [item.sequence], 0, "down", driver.now_s)
             else:
-                driver.leases.ack(number, item.sequence, driver.now_s)
+                driver.leases.ack(number, [item.sequence], driver.now_s)
     assert not driver.queue.waiting_count
 
 
@@ -299,7 +313,7 @@ def test_last_attempts_do_not_hold_up_new_notifications():
         number, items = driver.receive()
         attempts.append(items[0].attempt)
         for item in items:
-            driver.leases.ack(number, item.sequence, driver.now_s)
+            driver.leases.ack(number, [item.sequence], driver.now_s)
     assert attempts == [2, 1, 2, 1]
 
 
@@ -318,7 +332,7 @@ def test_an_extended_lease_ends_later():
     driver = Driver()
     driver.publish("ab")
     number, _ = driver.receive()
-    assert driver.leases.extend([(number, 1), (number + 1, 2)], 50.0) == 1
+    assert (driver.leases.extend(number, [1], 50.0), driver.leases.extend(number + 1, [2], 50.0)) == (1, 0)
     driver.now_s = 11.0
     assert [item.sequence for item in driver.receive(lease_s=100)[1]] == [2]
     driver.now_s = 50.0
@@ -329,10 +343,10 @@ def test_a_dead_letter_keeps_only_its_own_chunk_and_the_first():
     driver = Driver(attempts_max=1)
     driver.publish([str(number) for number in range(40)])
     number, items = driver.receive()
-    driver.leases.nack(number, 30, 0, "no", 0)
+    driver.leases.nack(number, [30], 0, "no", 0)
     for item in items:
         if item.sequence != 30:
-            driver.leases.ack(number, item.sequence, 0)
+            driver.leases.ack(number, [item.sequence], 0)
     driver.checkpoint()
     assert {chunk for _, chunk in driver.deleted} == set(range(40)) - {0, 29}
     assert driver.outbox.usage.size_bytes == 2

@@ -11,9 +11,9 @@ import pytest
 
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
+from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk, encode_chunk
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
-from pubsub_cluster.coordinator.delivery.durable.shares import OutboxRecord
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
@@ -40,20 +40,17 @@ def drain(outbox):
     return found
 
 
-def test_a_chunk_gives_the_same_rows_in_each_cached_form():
-    rows = [Row(number // 2, f"o{number}", (number,), (f"s{number}",)) for number in range(40)]
-    block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, {"s39": b"{}"}, {"s0": b"1"})
-    record, cache, encoded = (
-        OutboxRecord(1, [40], [1]),
-        chunk_cache.ChunkCache(None),
-        outbox_format.encode(block),
-    )
-    cache.put((1, 0), encoded, len(encoded))
-    for places in ([39], [0, 39], range(40), [7]):  # sparse twice, dense, and sparse from the decoded form
-        head, found = cache.select(record, 0, places)
-        expected = block.with_rows([rows[place] for place in places], ["metadata", "expr"])
-        assert head.with_rows(found, ["metadata", "expr"]) == expected
-    assert cache.get(record, 0) == block
+@pytest.mark.parametrize("encode", [encode_chunk, outbox_format.encode])
+@pytest.mark.parametrize("length", [1, 2_000])
+def test_a_chunk_gives_the_same_rows_in_each_stored_form(encode, length):
+    rows = [Row(number // 2, f"ö{number}" * length, (number,), ("ÿ" * number,)) for number in range(40)]
+    metadata = {row.ids[0]: row.owner.encode() for row in rows[::-3]}
+    block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, metadata, {"ÿ": b"1"})
+    chunk, include = decode_chunk(encode(block)), ["metadata", "expr"]
+    for places in ([39], [0, 1, 39], range(3, 30), [7]):
+        assert chunk.select(places, include) == block.with_rows([rows[at] for at in places], include)
+        assert chunk.owners(places) == [rows[at].owner for at in places]
+    assert chunk.whole() == block
 
 
 @pytest.mark.parametrize("digest_s", [0, 0.001])
@@ -217,7 +214,7 @@ def test_chunk_above_the_lease_size_limit_is_leased_whole(tmp_path, monkeypatch)
         outbox.create_queue("wide", owners=tuple("abcde"))
         outbox.publish("wide", [0], tuple("abcde"))
         assert len(outbox.lease("wide")) == 5
-        assert len(outbox.lease("q")) == 2, "a further chunk ends the lease"
+        assert len(outbox.lease("q")) == 4, "a further chunk ends the lease"
 
 
 def test_replayed_dead_letters_come_once_each_and_in_order(tmp_path):
@@ -226,5 +223,7 @@ def test_replayed_dead_letters_come_once_each_and_in_order(tmp_path):
         outbox.settle("q", "nack", outbox.lease("q"))
         leases = outbox.service.consumers.of(outbox.service.outbox.queues.named("default", "q")).leases
         chosen = [1, 2, 3, 6, 7, 8, 9, 10, 24]
-        assert finished(leases.replay(chosen)) == len(chosen) and leases.unindexed()[1:] == (1, 3)
+        assert finished(leases.replay(chosen)) == len(chosen) and leases.lanes.unindexed(
+            9
+        ).sequences == range(1, 3)
         assert [item.sequence for item in outbox.lease("q")] == chosen

@@ -102,6 +102,10 @@ class Site(Catalogue):
         yield from ()
         return lambda handles: np.zeros(len(handles), bool)
 
+    def any_changed(self, *_):
+        yield from ()
+        return True
+
     def stale(self, tenant, matches):
         yield from ()
         return []
@@ -234,7 +238,7 @@ def test_a_checkpoint_waits_for_the_next_record_but_not_for_long(tmp_path, monke
             while service.recorder._outstanding or service._is_checkpointing:
                 assert select.select([service.wake_fd], [], [], 30)[0]
                 service.poll()
-            assert leases.ack(0, n + 1, now_s) == (False, True)
+            assert leases.ack(0, [n + 1], now_s) == (False, True)
         assert jobs == ["StoredRecord", *["StoredRecord", "Checkpoint"] * 2]
         assert 0 < service.wait_s(now_s) < 0.2
         service.work(now_s + 0.2)
@@ -246,7 +250,7 @@ def test_new_things_for_many_owners_are_handled_together(tmp_path, monkeypatch):
         "news.judging.Timeline",
         "intake._shares_by_queue",
         "leases.Leases._take",
-        "outbox.Outbox.settle",
+        "lanes.Lanes._add",
     ):
         monkeypatch.setattr(f"{outbox_store.__package__}.{name}", None)
     with Site(tmp_path) as site:
@@ -366,7 +370,7 @@ def test_an_outbox_of_format_3_keeps_its_notifications(tmp_path):
         site.driver.create_queue("old")
         site.publish([event(0, "x", 0)])
     with closing(sqlite3.connect(tmp_path / OUTBOX_FILE)) as connection, connection:
-        for name in schema.TABLES:
+        for name in (*schema.TABLES, "journal"):
             connection.execute(f"DROP TABLE {name}")
         connection.execute("UPDATE meta SET value = '3' WHERE key = 'format'")
     with Site(tmp_path) as site:

@@ -35,6 +35,7 @@ class Disk:
         self.last_receiver = 0
         self.definitions = {}
         self.progress = defaultdict(dict)
+        self.journal = []
 
     def keep(self, header: RecordHeader) -> None:
         self.records[header.number] = header
@@ -44,6 +45,9 @@ class Disk:
             self.receivers[row.number] = row
         for one in settled.progress:
             self.progress[one.record][one.queue] = one
+        self.journal = [
+            one for one in (*self.journal, *settled.journal) if one.number >= settled.journal_start
+        ]
         for number in settled.finished:
             self.records.pop(number, None)
             self.progress.pop(number, None)
@@ -54,6 +58,7 @@ class Disk:
             [(row, self.definitions.get(row.number)) for row in self.receivers.values()],
             [(header, self.progress[header.number]) for header in self.records.values()],
             self.last_receiver,
+            journal=self.journal,
         )
         return outbox
 
