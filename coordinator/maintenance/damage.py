@@ -161,7 +161,10 @@ def _check_outbox(
                 report.add_record(number)
         if missing_count > 0:
             report.add("outbox", f"{OUTBOX_FILE}: {missing_count} chunks are missing", missing_count)
-        if damaged_count := sum(one is None for one in outbox_format.scan_progress(connection)):
+        damaged_count = sum(one is None for _, one in outbox_format.scan_journal(connection))
+        if damaged_count := damaged_count + sum(
+            one is None for one in outbox_format.scan_progress(connection)
+        ):
             report.add("outbox", f"{OUTBOX_FILE}: {damaged_count} progress rows are damaged", damaged_count)
         report.is_partial = may_skip_alerts and state.alerts.pair_count > PROMPT_PAIRS_MAX
         if not report.is_partial and (damaged_count := _damaged_alerts(connection, state, report)):

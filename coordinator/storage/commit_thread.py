@@ -123,6 +123,12 @@ class CommitThread(Generic[Work, Report]):
             os.close(self.wake_fd)
             self.wake_fd = -1
 
+    def do_rest(self) -> None:
+        """Carry out, in the caller's thread, what has been queued since `close`."""
+        if self._failure is None and not self._queue.empty():
+            self._reports.extend(self._do(works := self._take_all()[0]))
+            self._done_count += len(works)
+
     def _run(self) -> None:
         closing = False
         while not closing:

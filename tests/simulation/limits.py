@@ -15,6 +15,7 @@ TINY = {
         "SPLIT_ROWS": (2,),
     },
     "delivery.durable.lanes": {"REPLAYED_RUN_MAX": (2,), "STEP_ITEMS": (1, 3)},
+    "delivery.durable.merging": {"UNMERGED_MAX": (1, 3), "MERGED_SHARES": (8,)},
     "delivery.durable.news.memory": {
         "AT_ONCE_PAIRS_MAX": (8,),
         "AT_ONCE_GAPS_MAX": (4,),

@@ -16,6 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk
 from pubsub_cluster.coordinator.delivery.durable.news.origins import origins_of
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, AddQueue, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
+from pubsub_cluster.coordinator.delivery.durable.stored import Checkpoint, MergeRecords
 from pubsub_cluster.language.reference import naive
 from pubsub_cluster.protocol.multipart import parse_replies
 from pubsub_cluster.shm.files.change_groups import decode_changes
@@ -195,6 +196,10 @@ class Oracle(logging.Handler):
                 self._chunks[job.record].update(enumerate(job.chunks, job.first))
                 if (batch := self.batches.get(decode_chunk(job.chunks[0]).batch_id)) is not None:
                     batch.has_chunks = True
+            elif isinstance(job, MergeRecords):
+                self.seen["merge"] += 1
+            elif isinstance(job, Checkpoint):
+                self.seen.update(name for name in ("journal", "narrowed") if getattr(job, name))
             elif isinstance(job, Update):
                 self._storms.add(job.nonce)
             elif isinstance(job, StoredRecord):

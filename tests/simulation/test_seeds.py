@@ -15,7 +15,7 @@ from tests.simulation.world import run_seed
 SEEDS, GROUP = 200, 25
 SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
-    "restart by crash", "restart by stop", "shared record", "read of state",
+    "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
 )  # fmt: skip
 
 

@@ -42,7 +42,10 @@ class Ages:
                 self._time_successor(new, new.earliest_s(queue.head))
         self._timed = queue.kept + 1
         if len(self._successors) > 2 * len(queue.shares):
-            self._since_s = {last: at_s for last, at_s in self._since_s.items() if queue.shares.find(last)}
+            before, self._since_s = self._since_s, {}
+            for last, at_s in before.items():
+                if (share := queue.shares.find(last)) is not None:  # it may have been merged with others
+                    self._since_s[share.last] = min(at_s, self._since_s.get(share.last, math.inf))
             self._successors = sorted(zip(self._since_s.values(), self._since_s, strict=True))
 
     def revived(self, share: Share, sequence: int) -> None:
@@ -61,7 +64,7 @@ class Ages:
             known_s, last = heap[0]
             if (share := queue.shares.find(last)) is None:
                 self._since_s.pop(last, None)
-            elif known_s == self._since_s[last]:
+            elif known_s == self._since_s.get(last):
                 if (since_s := share.earliest_s(queue.head)) <= known_s:
                     return since_s
                 self._time_successor(share, since_s)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import TypeAlias
 
@@ -65,6 +65,14 @@ class ChunkCache:
         chunk = 0
         while self._evict((record, chunk)):
             chunk += 1
+
+    def merged(self, sources: Sequence[OutboxRecord]) -> None:
+        """Give the chunks of merged records their new keys."""
+        for at, key in enumerate(
+            (one.number, chunk) for one in sources for chunk in range(len(one.chunk_ends))
+        ):
+            if (found := self._chunks.pop(key, None)) is not None:
+                self._chunks[sources[0].number, at] = found
 
     def _evict(self, key: Key) -> bool:
         found = self._chunks.pop(key, None)

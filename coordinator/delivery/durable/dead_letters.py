@@ -40,7 +40,7 @@ def _candidates(queue: Queue, after: int) -> Iterator[int]:
         found = share.dead(at, at + SEARCHED_STATES).tolist() if share.dead_count else []
         # Only a sequence stays valid through a pause.
         if share.dead_count and (at := at + SEARCHED_STATES) < share.entry_count:
-            start = share.first + (at if share.offsets is None else share.offsets[at])
+            start = share.sequence_at(at)
         else:
             start = share.last + 1
         yield from found

@@ -21,12 +21,16 @@ from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
 
+import numpy as np
+
 from pubsub_cluster.base.errors import ProtocolError
 from pubsub_cluster.coordinator.delivery.durable.command_log import COMMANDS_MAX
 from pubsub_cluster.coordinator.delivery.durable.digest_times import DigestClock
+from pubsub_cluster.coordinator.delivery.durable.merging import Merge, Unmerged
 from pubsub_cluster.coordinator.delivery.durable.progress import ProgressLog
 from pubsub_cluster.coordinator.delivery.durable.queues import Backlog, Definition, Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage, fair_cuts
+from pubsub_cluster.coordinator.delivery.durable.resends import Known, LatestPublications
 from pubsub_cluster.coordinator.delivery.durable.shares import SETTLED, OutboxRecord, Share
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
@@ -41,8 +45,6 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
 )
 from pubsub_cluster.coordinator.steps import Steps
 
-KNOWN_SHARES_MAX = 200_000
-"""Recent shares remembered from before a restart, to deduplicate retried publications."""
 THINNING_SIZE_BYTES = 1 << 10  # what the statements for one chunk count as
 STEP_SHARES = 512
 TRIMMED_SHARES_MAX = 64  # with more open shares, a record is not searched for unneeded chunks
@@ -83,8 +85,9 @@ class Outbox:
         self.quotas_of: Callable[[str], Mapping[str, int]] = lambda _: {}
         self.dropped: Counter[str] = Counter()
         self.overflowing: set[Queue] = set()
-        self._records: OrderedDict[int, OutboxRecord] = OrderedDict()  # the oldest first
-        self._known: dict[tuple[str, str, int | None], set[tuple[int, int]]] = {}  # queues and digests
+        self._records: OrderedDict[int, OutboxRecord] = OrderedDict()  # the staged ones last, in order
+        self.unmerged = Unmerged()
+        self._known: Known = {}
         self._next_record = self._next_queue = 1
         self._redefined: set[Queue] = set()  # until `apply_limits` has ended
         # What the next checkpoint has to cover:
@@ -128,22 +131,21 @@ class Outbox:
             self.queues.enter(queue)
             self._count_dropped(queue, row.dropped)
         self._moved.clear()
-        known: OrderedDict[tuple[str, str, int | None], set[tuple[int, int]]] = OrderedDict()
-        known_count = 0
+        latest = LatestPublications()
         for header, progress in records:
             record = self._new_record(header, queued_s(header.stored_at))
+            if header.sources is not None:  # as `queued_s` does, this allows for a clock that was set back
+                times = np.frombuffer(header.sources.stored_at)
+                record.queued_s, last_s = queued_s(float(times.min())), queued_s(float(times.max()))
+                delays_s = np.minimum(times - times.min(), last_s - record.queued_s)
+                record.chunk_delays_s = array("d", delays_s.tobytes())
             for share in header.shares:
                 self._take_over(record, share, progress.get(share.queue))
             record.is_committed = True
+            self.unmerged.add(record)
             self._thin(record)
-            for member in header.publications():
-                if member.digests:
-                    known_count -= len(shares := known.setdefault(member[:3], set()))
-                    shares.update(member.digests)
-                    known_count += len(shares)
-            while known_count > KNOWN_SHARES_MAX:
-                known_count -= len(known.popitem(last=False)[1])
-        self._known, self._next_queue = known, last_queue + 1
+            latest.add(header)
+        self._known, self._next_queue = latest.known(), last_queue + 1
         for entry in journal:
             self._replay(entry)
         for row, _ in queues:
@@ -212,11 +214,13 @@ class Outbox:
 
     def apply_limits(self, queue: Queue) -> Steps[None]:
         """Apply a redefined queue's ``on_full`` and ``backlog_max`` to what it holds."""
-        if queue.shares and queue.shares.oldest.is_refusing != queue.refuses:
-            for count, share in enumerate(queue.shares, 1):
+        start, through = 0, queue.next if queue in self._redefined else 0
+        while start < through and (some := list(islice(queue.shares.since(start), STEP_SHARES))):
+            for share in some:
                 self.usage.set_refusing(queue, share, queue.refuses)
-                if count % STEP_SHARES == 0:
-                    yield None
+            start = some[-1].last + 1
+            if len(some) == STEP_SHARES:
+                yield None
         count, most = 0, queue.defined.settings.backlog_max
         while queue.waiting_count > most and not queue.refuses:
             self._give_up(queue, min(queue.shares.oldest.last + 1, queue.head + queue.waiting_count - most))
@@ -309,6 +313,7 @@ class Outbox:
         """Do the first half of `committed`; `apply_bounds` must follow."""
         record = self._records[number]
         record.is_committed = True
+        self.unmerged.add(record)
         if not record.shares:
             self._thin(record)
         found = []
@@ -344,7 +349,7 @@ class Outbox:
         return record
 
     def _add(self, queue: Queue, share: Share) -> None:
-        share.record.shares[queue.number] = share
+        share.record.shares[queue.number], share.record.tenant = share, queue.tenant
         queue.shares.append(share)
         self.usage.add_share(queue, share, 1)
 
@@ -447,11 +452,16 @@ class Outbox:
 
     # ---- losses --------------------------------------------------------------------------------
 
-    def lost(self, number: int, chunk: int = 0) -> int:
-        """Drop a record of which a chunk cannot be read; return the number of queues that lose by it."""
+    def lost(self, number: int, chunk: int | None = None) -> int:
+        """Drop a record of which a chunk cannot be read; return the number of queues that lose by it.
+
+        A merged record loses only that chunk, so nothing until a read has shown which it is.
+        """
         record = self._records.get(number)
-        if record is None or not (record.is_committed and record.chunk_sizes[chunk]):
+        if record is None or not (record.is_committed and record.chunk_sizes[chunk or 0]):
             return 0
+        if record.chunk_delays_s is not None:
+            return 0 if chunk is None else self._lose_chunk(record, chunk)
         shares, self._has_loss = list(record.shares.items()), True
         for queue_number, share in shares:
             queue = self.queues[queue_number]
@@ -459,6 +469,15 @@ class Outbox:
             self._close(queue, share)
             self._advance(queue, queue.head)
         return len(shares)
+
+    def _lose_chunk(self, record: OutboxRecord, chunk: int) -> int:
+        queue_count, self._has_loss = 0, True
+        for number, share in list(record.shares.items()):
+            count = self.settle(queue := self.queues[number], share.sequences_in(chunk))
+            self._count_dropped(queue, count)
+            queue_count += count > 0
+        record.trim_at = record.chunk_ends[-1] * len(record.shares)  # the next checkpoint deletes the chunk
+        return queue_count
 
     def shed(self, tenant: str, excess: int, in_bytes: bool) -> None:
         """Drop this many notifications, or bytes, from the tenant's largest personal queues, oldest first."""
@@ -517,6 +536,8 @@ class Outbox:
                     break
             self._close(queue, share)
         queue.head = max(queue.head, head, shares.oldest.first if shares else queue.kept + 1)
+        if shares and (share := shares.oldest).offsets is not None:  # or dropping would crawl through a gap
+            queue.head = share.sequence_at(share.position(queue.head))
         queue.pushed = max(queue.pushed, queue.head)
 
     def _settle_front(self, queue: Queue, share: Share, head: int) -> None:
@@ -551,6 +572,7 @@ class Outbox:
         if not record.shares:
             del self._records[record.number]
             self._sparse.pop(record, None)
+            self.unmerged.remove(record)
             self._finished.append(record.number)
             self.usage.size_bytes -= sum(record.chunk_sizes)
         elif record.trim_at:
@@ -621,6 +643,33 @@ class Outbox:
         unneeded = [at for at, size in enumerate(record.chunk_sizes) if size and at not in needed]
         self.resize(record.number, dict.fromkeys(unneeded, 0))
         return [(record.number, at) for at in unneeded]
+
+    def merged(self, merge: Merge) -> None:
+        """Follow a merge that is stored. Its records may have been settled since it was planned."""
+        record, numbers = merge.record, set(merge.job.numbers)
+        for queue, share in merge.shares():
+            if share.states is not None:
+                self._progress.save(queue, share)
+            if share.open_count:
+                queue.shares.replace(share)
+                self.usage.add_share(queue, share, 1)
+                self.usage.add_bytes(queue, share.size_bytes)
+            else:
+                del record.shares[queue.number]
+        for source in merge.sources:
+            for number, share in source.shares.items():
+                self.usage.add_share(queue := self.queues[number], share, -1)
+                self.usage.add_bytes(queue, -share.size_bytes)
+                self._progress.closed(share)
+                share.open_count = share.dead_count = 0
+            if source.shares:
+                source.shares.clear()
+                self._thin(source)
+        self._finished = [number for number in self._finished if number not in numbers]
+        self._records[record.number] = record
+        self._records.move_to_end(record.number, last=False)
+        self.usage.size_bytes += sum(record.chunk_sizes)
+        self._thin(record)
 
     def sparse_chunks(self, size_bytes: int) -> Iterator[Thinned]:
         """Look at so many more bytes of keyed digests' trimmed records, for chunks that are mostly settled.

@@ -13,6 +13,7 @@ from __future__ import annotations
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -23,9 +24,11 @@ from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update
 from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     JournalEntry,
+    MergeRecords,
     Narrowed,
     Progress,
     RecordHeader,
+    Sources,
     StoredQueue,
 )
 from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
@@ -45,6 +48,7 @@ TABLES = {
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 NO_QUEUE = 0
+INSERTED_ROWS_MAX = 64
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
 encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
@@ -166,14 +170,14 @@ def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecor
         if len(header.chunk_sizes) > 1 + len(rest):
             connection.execute("DELETE FROM progress WHERE record = ?", (header.number,))
     connection.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
-    connection.executemany("INSERT INTO chunks VALUES (?, ?, ?)", others)
+    _insert(connection, "chunks", others)
     return len(others)
 
 
 def insert_chunks(connection: sqlite3.Connection, record: int, first: int, chunks: Sequence[bytes]) -> None:
     """Store chunks ahead of their record."""
     put_progress(connection, [Progress(record, NO_QUEUE, None, None)])
-    connection.executemany("INSERT INTO chunks VALUES (?, ?, ?)", _chunk_rows(record, first, chunks))
+    _insert(connection, "chunks", _chunk_rows(record, first, chunks))
 
 
 def delete_chunks(connection: sqlite3.Connection, record: int, first: int) -> int:
@@ -225,6 +229,40 @@ def delete_records(connection: sqlite3.Connection, numbers: list[int], state: Ou
         f"WHERE number > gone.value << {CHUNK_BITS} AND number < (gone.value + 1) << {CHUNK_BITS})",
         listed,
     ).rowcount
+
+
+def merge_records(connection: sqlite3.Connection, job: MergeRecords, state: OutboxState) -> None:
+    """Carry out a merge, and count that in `state`; raises `DamagedError`."""
+    records = list(_read_records(connection, job.numbers))
+    headers = [header for header, _ in records]
+    if [one.number for one in headers] != job.numbers:
+        raise DamagedError("a record that was to be merged is damaged or missing")
+    keys = [(one.number, chunk) for one in headers for chunk in range(len(one.chunk_ends))]
+    bodies = read_chunks(connection, [key for key in keys if key[1]])
+    bodies |= {(header.number, 0): body for header, body in records}
+    first, rows = headers[0], list[tuple[int, int, bytes]]()
+    for at in range(len(first.chunk_ends), len(keys)):
+        if job.chunk_sizes[at]:
+            if (body := bodies[keys[at]]) is None:
+                raise DamagedError("a record that was to be merged is damaged or missing")
+            rows += _chunk_rows(first.number, at, [body])
+    delete_records(connection, job.numbers[1:], state)
+    _insert(connection, "chunks", rows)
+    state.chunk_count += len(rows)
+    merged = first._replace(shares=job.shares, chunk_ends=job.chunk_ends, chunk_sizes=job.chunk_sizes)
+    update_header(connection, merged._replace(members=(), sources=Sources.of(headers)))
+    connection.execute("DELETE FROM progress WHERE record = ?", (first.number,))
+    put_progress(connection, job.progress)
+
+
+def _insert(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    """Insert many rows with each statement, because every statement costs a wait for the GIL."""
+    at = 0
+    while at < len(rows):
+        count = min(INSERTED_ROWS_MAX, 1 << (len(rows) - at).bit_length() - 1)  # few statements to prepare
+        values = ",".join([f"({','.join('?' * len(rows[0]))})"] * count)
+        connection.execute(f"INSERT OR FAIL INTO {table} VALUES {values}", [*chain(*rows[at : at + count])])
+        at += count
 
 
 def delete_orphans(connection: sqlite3.Connection, state: OutboxState, spares_storms: bool = False) -> None:
@@ -279,36 +317,40 @@ def scan_chunks(connection: sqlite3.Connection) -> Iterator[tuple[int, bool]]:
 def read_chunks(
     connection: sqlite3.Connection, keys: Sequence[tuple[int, int]]
 ) -> dict[tuple[int, int], bytes | None]:
-    """Do `read_chunk` for each record and index, with one statement for all in ``chunks``."""
-    numbers = [(record << CHUNK_BITS) + chunk for record, chunk in keys]
-    statement = f"SELECT {_COLUMNS} FROM chunks WHERE number IN (SELECT value FROM json_each(?))"
+    """Return encoded chunks by record and index; None for one that is damaged or missing."""
+    found: dict[tuple[int, int], bytes | None] = dict.fromkeys(keys)
+    later = [(record << CHUNK_BITS) + chunk for record, chunk in keys if chunk]
     try:
-        rows = connection.execute(statement, (msgspec.json.encode(numbers).decode(),)).fetchall()
+        for header, first in _read_records(connection, [record for record, chunk in keys if not chunk]):
+            found[header.number, 0] = first
+        for number, checksum, body in _select(connection, f"{_COLUMNS} FROM chunks", later):
+            if body and _chunk_crc(number, body) == checksum:
+                found[divmod(number, 1 << CHUNK_BITS)] = body
     except sqlite3.Error as error:
         if not is_damage(error):
             raise
-        rows = []  # reading them one by one shows which are damaged
-    found = {number: body for number, checksum, body in rows if body and _chunk_crc(number, body) == checksum}
-    return {key: found.get(at) or read_chunk(connection, *key) for key, at in zip(keys, numbers, strict=True)}
+        if len(keys) > 1:  # the others may be intact
+            return {key: read_chunk(connection, *key) for key in keys}
+    return found
 
 
 def read_chunk(connection: sqlite3.Connection, record: int, chunk: int) -> bytes | None:
-    """Return an encoded chunk; None if it is damaged or missing."""
-    number = (record << CHUNK_BITS) + chunk if chunk else record
-    source = "FROM chunks" if chunk else ", CAST(body AS BLOB) FROM records"
-    try:
-        row = connection.execute(f"SELECT {_COLUMNS} {source} WHERE number = ?", (number,)).fetchone()
-    except sqlite3.Error as error:
-        if is_damage(error):
-            return None
-        raise
-    if row is None:
-        return None
-    body: bytes = row[-1] or b""
-    if chunk:
-        return body if _chunk_crc(number, body) == row[1] else None
-    header = _checked(_HEADERS, number, *row[1:3])
-    return body if header is not None and zlib.crc32(body) == header.body_crc else None
+    """Do `read_chunks` for one."""
+    return read_chunks(connection, [(record, chunk)])[record, chunk]
+
+
+def _read_records(connection: sqlite3.Connection, numbers: list[int]) -> Iterator[tuple[RecordHeader, bytes]]:
+    """Yield the header and the first chunk of each intact record."""
+    for *row, body in _select(connection, f"{_COLUMNS}, CAST(body AS BLOB) FROM records", numbers):
+        if (header := _checked(_HEADERS, *row)) is not None and zlib.crc32(body or b"") == header.body_crc:
+            yield header, body
+
+
+def _select(connection: sqlite3.Connection, source: str, numbers: list[int]) -> list[Any]:
+    statement = f"SELECT {source} WHERE number IN (SELECT value FROM json_each(?)) ORDER BY number"
+    return (
+        connection.execute(statement, (msgspec.json.encode(numbers).decode(),)).fetchall() if numbers else []
+    )
 
 
 def _chunk_crc(number: int, chunk: bytes) -> int:

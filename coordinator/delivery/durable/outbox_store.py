@@ -22,7 +22,7 @@ import sqlite3
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
@@ -44,6 +44,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
     Command,
     JournalEntry,
+    MergeRecords,
     Progress,
     RecordHeader,
     StoredQueue,
@@ -126,8 +127,9 @@ class Shrink(NamedTuple):
 
 Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update
 Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
+_Write: TypeAlias = Addition | Deletion | MergeRecords
 _OfAlerts: TypeAlias = Update | Removal
-Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | Shrink | Read
+Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Read
 
 
 class JobResult(NamedTuple):
@@ -389,11 +391,17 @@ class OutboxStore:
         """Try the disk again after a failure; call it when no record is outstanding."""
         self._failure = None
 
-    def close(self) -> None:
-        """Drain the queue and stop the thread; `poll` still returns the last results."""
+    def close(self, last_jobs: Callable[[], None] | None = None) -> None:
+        """Drain the queue and stop the thread; `poll` still returns the last results.
+
+        `last_jobs` is called once all others are done, and may `put` some more writes.
+        """
         self._reader.close()
         self._read_connection.close()
         self._thread.close()
+        if last_jobs is not None:
+            last_jobs()
+            self._thread.do_rest()
         if self._connection is not None:
             self._connection.close()
 
@@ -434,7 +442,7 @@ class OutboxStore:
         tallies, self._tallies = self._tallies, []
         return [JobResult(one, None) for one in tallies] + self._reports(jobs, add_error, delete_error)
 
-    def _commit(self, jobs: Sequence[Addition | Deletion]) -> None:
+    def _commit(self, jobs: Sequence[_Write]) -> None:
         if any(isinstance(job, Reset) and job.reset_count == self.state.alerts.reset_count for job in jobs):
             self._abandon_alerts()
         try:
@@ -446,7 +454,7 @@ class OutboxStore:
             self._tallies.append(tally)
         self._marks.outbox_committed(self.state.commit)
 
-    def _write(self, jobs: Sequence[Addition | Deletion]) -> Tally:
+    def _write(self, jobs: Sequence[_Write]) -> Tally:
         if not self.state.alerts.has_tables and any(_of_alerts(jobs)):
             self.state = alert_reset.create_tables(self._own_connection(), self.state)
         self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
@@ -528,6 +536,8 @@ class OutboxStore:
                 found.append(self._read(job))
             elif isinstance(job, ThinChunks):
                 found.append(self._thin(job))
+            elif isinstance(job, MergeRecords):
+                found.append(self._merge(job))
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
@@ -544,6 +554,27 @@ class OutboxStore:
         except StoreError as error:
             return JobResult(job, error)
         return JobResult(job, None, found)
+
+    def _merge(self, job: MergeRecords) -> JobResult:
+        """It has a transaction of its own, so that its failure refuses no publication."""
+        may_be_stored = False
+        try:
+            with self._file.explained("written"):
+                self._file.check()
+                self._file.admit(self._own_connection(), sum(job.chunk_sizes))
+                may_be_stored = (
+                    outbox_format.read_chunk(self._own_connection(), job.numbers[0], 0) is not None
+                )
+                self._commit([job])
+        except StoreError as error:
+            # Memory must follow if it has reached the disk after all. If that is unknown, the thread ends.
+            header = (
+                outbox_format.read_header(self._own_connection(), job.numbers[0]) if may_be_stored else None
+            )
+            if header is None or header.sources is None:
+                return JobResult(job, error.detached())
+            self.state = read_state(self._own_connection(), OutboxState)
+        return JobResult(job, None)
 
     def _read(self, job: ReadChunks) -> JobResult:
         try:
@@ -578,7 +609,7 @@ class OutboxStore:
 
 @fault_point("outbox.write")
 def _write(
-    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: OutboxState, tally: Tally
+    connection: sqlite3.Connection, jobs: Sequence[_Write], before: OutboxState, tally: Tally
 ) -> OutboxState:
     """Commit jobs and return the new state."""
     state = copy.copy(before)
@@ -602,6 +633,8 @@ def _write(
                 case AddChunks():
                     outbox_format.insert_chunks(connection, *job)
                     state.chunk_count += len(job.chunks)
+                case MergeRecords():
+                    outbox_format.merge_records(connection, job, state)
                 case RemoveChunks():
                     state.chunk_count -= outbox_format.delete_chunks(connection, *job)
                 case RemoveQueue(number, tenant, dropped):
@@ -628,7 +661,7 @@ def _write(
 
 
 def _write_alerts(
-    connection: sqlite3.Connection, jobs: Sequence[Addition | Deletion], before: Totals, tally: Tally
+    connection: sqlite3.Connection, jobs: Sequence[_Write], before: Totals, tally: Tally
 ) -> Totals:
     updates, others = _of_alerts(jobs)
     if not (updates or others):
@@ -643,7 +676,7 @@ def _write_alerts(
     return writer.totals
 
 
-def _of_alerts(jobs: Sequence[Addition | Deletion]) -> tuple[list[Update], list[_OfAlerts]]:
+def _of_alerts(jobs: Sequence[_Write]) -> tuple[list[Update], list[_OfAlerts]]:
     """Return the updates of records, and the other jobs for the alert state."""
     updates = [job.pairs for job in jobs if isinstance(job, StoredRecord) and job.pairs is not None]
     return updates, [job for job in jobs if isinstance(job, _OfAlerts)]
@@ -654,7 +687,7 @@ def _no_memory(what: str) -> StoreError:
     return StoreError(f"there is no memory to read {what}", remedy=remedy)
 
 
-def _commands_of(job: Addition | Deletion) -> Sequence[Command]:
+def _commands_of(job: _Write) -> Sequence[Command]:
     match job:
         case AddQueue(definition=Definition(last_command=last)) | Definition(last_command=last) if last:
             return [Command(last.digest, {"created": last.created_queue}, last.at)]

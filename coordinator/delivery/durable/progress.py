@@ -83,7 +83,7 @@ class ProgressLog:
         if not unsaved:
             self._credit = 0
         snapshots = [
-            _snapshot(queue, share)
+            snapshot_of(queue, share)
             for share, queue in saved.items()
             if share.record.shares and share.last >= queue.head
         ]
@@ -94,7 +94,8 @@ def _cost(share: Share) -> int:
     return SNAPSHOT_COST + share.entry_count // STATES_PER_CREDIT + share.dead_count
 
 
-def _snapshot(queue: Queue, share: Share) -> Progress:
+def snapshot_of(queue: Queue, share: Share) -> Progress:
+    """Return all progress of a share."""
     if not share.open_count:
         return Progress(share.record.number, queue.number, None, None)
     return Progress(

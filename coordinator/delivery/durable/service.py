@@ -29,6 +29,7 @@ from pubsub_cluster.coordinator.delivery.durable.intake import (
     RuleTexts,
 )
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
+from pubsub_cluster.coordinator.delivery.durable.merging import Merge
 from pubsub_cluster.coordinator.delivery.durable.news.expiry import Expiry, RemovedTest
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins
@@ -69,6 +70,7 @@ WITHDRAWALS_LINE, WITHDRAWALS_S = Line("sweep", name="withdrawals"), 1.0
 CHECKPOINT_S = 0.05
 JOINT_S_MIN, JOINT_S_MAX = 0.075, 0.15
 """The intervals of checkpoints while they can share the commit of a small record, which saves a sync."""
+MERGE_RETRY_S = 1.0
 UNBLOCK_S = 0.1
 SWEEP_S = 30.0
 LOG_S, LOGGED_QUEUES_MAX = 10.0, 5
@@ -186,6 +188,7 @@ class DurableService:
         self._when_done: dict[int, Done] = {}  # by the id of a job
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
+        self._merge_due_s, self._is_closing = 0.0, False
         self._is_checkpointing = self._shrinking = self._thinning = False
         self._checkpointed_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
@@ -485,9 +488,15 @@ class DurableService:
         waiting, self._after_checkpoint = self._after_checkpoint, []
         # A storm may be about to withdraw the rest of a record.
         may_thin = not (is_final or self._thinning or self.consumers.paused_tenants)
-        sparse = list(self.outbox.sparse_chunks(thinning.STEP_SIZE_BYTES)) if may_thin else []
+        may_merge = may_thin and self._turn_s >= self._merge_due_s and not self.health.write_error
+        merge = self.outbox.unmerged.plan(self.outbox.queues) if may_merge else None
+        sparse = list(self.outbox.sparse_chunks(thinning.STEP_SIZE_BYTES)) if may_thin and not merge else []
 
         def finish(error: StoreError | None) -> None:
+            if merge and error is None and not self._is_closing:
+                with contextlib.suppress(StoreError):
+                    self._submit(merge.job, partial(self._on_merged, merge))
+                    self._is_checkpointing = True
             if sparse and error is None:
                 with contextlib.suppress(StoreError):
                     self._store.put(ThinChunks(sparse))
@@ -507,6 +516,17 @@ class DurableService:
             self.outbox.checkpoint_again(checkpoint)
             finish(error)
 
+    def _on_merged(self, merge: Merge, error: StoreError | None) -> None:
+        self._is_checkpointing = False
+        if error is None:
+            self.outbox.merged(merge)
+            self.cache.merged(merge.sources)
+        else:  # they may be damaged, so only the next start tries them again
+            log.info("small records of the outbox stay unmerged: %s", error)
+            self._merge_due_s = self._turn_s + MERGE_RETRY_S
+            for record in merge.sources:
+                self.outbox.unmerged.remove(record)
+
     def _on_thinned(self, done: JobResult) -> None:
         self._thinning = False
         for (record, chunk), body in (done.found or {}).items():
@@ -521,8 +541,13 @@ class DurableService:
 
     def close(self) -> None:
         """Write a final checkpoint and send the deferred replies."""
-        self._checkpoint(is_final=True)
-        self._store.close()
+
+        def finish() -> None:
+            self.poll()  # a checkpoint must know the outcome of the one before, and of a merge
+            self._checkpoint(is_final=True)
+
+        self._is_closing = True
+        self._store.close(finish)
         self.poll()
 
 

@@ -58,6 +58,7 @@ class OutboxRecord:
     refusing_count: int = 0
     chunk_delays_s: array[float] | None = None
     chunk_size_max: int = 0
+    tenant: str = ""
 
     def __post_init__(self) -> None:
         self.trim_at, self.chunk_size_max = self.chunk_ends[-1] // 4, max(self.chunk_sizes)
@@ -149,6 +150,10 @@ class Share:
         """Return the position of a notification, or that of the next if it has none."""
         offset = sequence - self.first if sequence > self.first else 0
         return offset if self.offsets is None else bisect_left(self.offsets, offset)
+
+    def sequence_at(self, position: int) -> int:
+        """Return the notification at a position."""
+        return self.first + (position if self.offsets is None else self.offsets[position])
 
     def state(self, sequence: int) -> int:
         """Return the state of one of its sequences."""
@@ -269,7 +274,7 @@ class Share:
         """Return its first sequence from `start` on that is neither settled nor dead."""
         if (at := self._next_waiting(self.position(start))) >= self.entry_count:
             return None
-        return self.first + (at if self.offsets is None else self.offsets[at])
+        return self.sequence_at(at)
 
     def _next_waiting(self, start: int) -> int:
         if self.states is None or start >= len(self.states) or self.states[start] < DEAD:
@@ -305,6 +310,12 @@ class Share:
             at = np.minimum(theirs.searchsorted(own), len(given) - 1)
             states = np.where(theirs[at] == own, given[at], np.uint16(SETTLED)).tobytes()
         self.states = array("H", states)
+
+    def sequences_in(self, chunk: int) -> list[int]:
+        """Return the notifications in a chunk; some may be settled."""
+        ends, places = self.record.chunk_ends, self.rows()
+        own = range(bisect_left(places, ends[chunk - 1]) if chunk else 0, bisect_left(places, ends[chunk]))
+        return list(map(self.sequence_at, own))
 
     def needed_rows(self, head: int, chunk: int) -> list[int]:
         """Return the rows in a chunk of the unsettled notifications."""
@@ -353,7 +364,7 @@ class ShareLog:
         return self._shares[self._front]
 
     def since(self, sequence: int) -> Iterator[Share]:
-        """Yield the shares that end at `sequence` or later. Shares may be closed meanwhile."""
+        """Yield the shares that end at `sequence` or later. They may be closed meanwhile, but not merged."""
         shares = self._shares
         at = bisect_left(self._lasts, sequence, self._front)
         while at < len(shares):
@@ -421,6 +432,15 @@ class ShareLog:
         self._lasts.append(share.last)
         self._has_waiting.append(share.open_count > share.dead_count)
         self._count += 1
+
+    def replace(self, merged: Share) -> None:
+        """Put a share in the place of those that it spans, before they are closed."""
+        own = slice(
+            bisect_left(self._lasts, merged.first, self._front), bisect_right(self._lasts, merged.last)
+        )
+        self._count += 1 - sum([one.open_count > 0 for one in self._shares[own]])
+        self._shares[own], self._lasts[own] = [merged], [merged.last]
+        self._has_waiting[own] = [merged.open_count > merged.dead_count]
 
     def one_closed(self) -> None:
         """Take note that a share has been closed."""

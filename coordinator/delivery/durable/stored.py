@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+import zlib
+from array import array
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -66,6 +68,38 @@ class StoredMember(NamedTuple):
     digests: list[tuple[int, int]]
 
 
+class Sources(NamedTuple):
+    """What a record keeps of those that it was merged from.
+
+    Attributes
+    ----------
+    stored_at : bytes
+        Of each chunk, as float64.
+    members : bytes
+        Their publications. They stay encoded, because a start needs only the latest.
+    digest_count : int
+        Of all members.
+    """
+
+    stored_at: bytes
+    members: bytes
+    digest_count: int
+
+    @classmethod
+    def of(cls, headers: Sequence[RecordHeader]) -> Sources:
+        """Summarise the headers of records that have not been merged before."""
+        members = [member for one in headers for member in one.publications()]
+        return cls(
+            array("d", [one.stored_at for one in headers for _ in one.chunk_ends]).tobytes(),
+            zlib.compress(msgspec.msgpack.encode(members), 1),
+            sum([len(one.digests) for one in members]),
+        )
+
+    def publications(self) -> list[StoredMember]:
+        """Decode the members."""
+        return msgspec.msgpack.decode(zlib.decompress(self.members), type=list[StoredMember])
+
+
 class RecordHeader(NamedTuple):
     """What a start needs to know of a stored record.
 
@@ -81,6 +115,8 @@ class RecordHeader(NamedTuple):
         Of the first chunk, which is in the same row.
     members : sequence of StoredMember
         All its publications, if there are several.
+    sources : Sources or None
+        Instead of `members`, if it was made by `merging`.
     """
 
     number: int
@@ -93,9 +129,12 @@ class RecordHeader(NamedTuple):
     stored_at: float = 0.0
     body_crc: int = 0
     members: Sequence[StoredMember] = ()
+    sources: Sources | None = None
 
     def publications(self) -> Sequence[StoredMember]:
         """Return the members, or the one publication as such."""
+        if self.sources is not None:
+            return self.sources.publications()
         return self.members or [StoredMember(*self[1:4], [(one.queue, one.digest) for one in self.shares])]
 
 
@@ -160,6 +199,16 @@ class Thinned(NamedTuple):
     record: int
     chunk: int
     rows: Sequence[int]
+
+
+class MergeRecords(NamedTuple):
+    """Replace records by one, which has the number of the first and the chunks of all; see `merging`."""
+
+    numbers: list[int]
+    shares: list[StoredShare]
+    chunk_ends: list[int]
+    chunk_sizes: list[int]
+    progress: list[Progress]
 
 
 class Checkpoint(NamedTuple):

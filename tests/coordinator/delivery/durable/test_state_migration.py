@@ -35,7 +35,7 @@ def write_log(folder, seed, lost=None, name="5"):
     with Site(folder) as site:
         site.driver.create_queue("q", key="k")
     with closing(sqlite3.connect(folder / OUTBOX_FILE)) as connection, connection:
-        for table in schema.TABLES:
+        for table in (*schema.TABLES, "journal"):
             connection.execute(f"DROP TABLE {table}")
         connection.execute(LOG_TABLE)
         for number in range(1, ENTRIES + 1):
