@@ -12,6 +12,8 @@ from pubsub_cluster.client.notifications import plain_event
 from pubsub_cluster.protocol.blocks import decode_blocks
 from pubsub_cluster.protocol.messages import Message
 
+_DOLLAR = ord("$")
+
 
 class QueueItem(msgspec.Struct, omit_defaults=True):
     """One event and the subscriptions of one owner that it matched, from a queue.
@@ -76,30 +78,31 @@ def items_of(reply: Message, raw: bool = False) -> QueueItems:
     receipts = header.get("receipts") or [None] * len(header["sequences"])
     columns = zip(header["attempts"], header["sequences"], receipts, strict=True)
     for block in decode_blocks(reply.buffers[0]):
-        events = {
-            index: decode(text) if raw or b'"$float"' not in text else plain_event(decode(text))
-            for index, text in block.events.items()
-        }
+        events = {}
+        for index, text in block.events.items():
+            is_plain = raw or _DOLLAR not in text or b'"$float"' not in text  # one byte is found much faster
+            events[index] = decode(text) if is_plain else plain_event(decode(text))
         at, publisher, batch_id = block.matched_at, block.publisher, block.batch_id
-        new = [
-            QueueItem(
-                row.owner,
-                row.ids,
-                row.handles,
-                events[row.event_index],
-                at,
-                attempt,
-                sequence,
-                publisher,
-                batch_id,
-                row.event_index,
-                receipt,
+        for row in block.rows:
+            (attempt, sequence, receipt), index = next(columns), row.event_index
+            items.append(
+                QueueItem(
+                    row.owner,
+                    row.ids,
+                    row.handles,
+                    events[index],
+                    at,
+                    attempt,
+                    sequence,
+                    publisher,
+                    batch_id,
+                    index,
+                    receipt,
+                )
             )
-            for row, (attempt, sequence, receipt) in zip(block.rows, columns, strict=False)
-        ]
         for name in header["include"]:
-            _include(new, name, {one: decode(text) for one, text in getattr(block, name).items()})
-        items += new
+            values = {one: decode(text) for one, text in getattr(block, name).items()}
+            _include(items[len(items) - len(block.rows) :], name, values)
     for item, error in zip(items, header.get("errors", ()), strict=False):
         item.error = error
     for item, state in zip(items, header.get("states", ()), strict=False):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import attrgetter
+from typing import TypeAlias
 
 import msgspec
 
@@ -68,14 +70,16 @@ class Block(msgspec.Struct, array_like=True, gc=False):
         return block
 
 
-_WIRE_FIELD_COUNT = Block.__struct_fields__.index("nonce")
+Excerpt: TypeAlias = tuple[str, str, int, dict[int, bytes], msgspec.Raw, dict[str, bytes], dict[str, bytes]]
+"""The fields of a block that are sent, with its rows encoded already."""
+_sent_fields = attrgetter(*Block.__struct_fields__[: Block.__struct_fields__.index("nonce")])
 _encode = msgspec.msgpack.Encoder().encode
 _decode_blocks = msgspec.msgpack.Decoder(list[Block]).decode
 
 
-def encode_blocks(blocks: Sequence[Block]) -> bytes:
+def encode_blocks(blocks: Sequence[Block | Excerpt]) -> bytes:
     """Encode blocks for a client. The nonce is only stored, so that a block has the items it always had."""
-    return _encode([msgspec.structs.astuple(block)[:_WIRE_FIELD_COUNT] for block in blocks])
+    return _encode([_sent_fields(block) if isinstance(block, Block) else block for block in blocks])
 
 
 def decode_blocks(frame: Buffer) -> list[Block]:

@@ -14,6 +14,7 @@ import orjson
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.client.queue_items import QueueItems, items_of
+from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of
 from pubsub_cluster.coordinator.delivery.durable.intake import Routed
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
@@ -64,7 +65,9 @@ def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("a
     shares = [
         StoredShare(q.number, len(own), size_bytes, own.tobytes()) for q, own in places.items() if q.is_open
     ]
-    return service.recorder.store_routed("p", batch_id, fingerprint, Routed(blocks, shares))
+    return service.recorder.store_routed(
+        "p", batch_id, fingerprint, Routed(list(map(chunk_of, blocks)), shares)
+    )
 
 
 class OutboxDriver:

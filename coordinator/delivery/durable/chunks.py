@@ -12,14 +12,16 @@ from itertools import accumulate
 
 import msgspec
 
-from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.blocks import Block, Excerpt, Row
 
+BLANK = Row(0, "", (), ())
+"""Keeps the place of a row that `thinning` has taken out."""
 _SEPARATOR = b"\xff"  # not in UTF-8
 SEARCHED_TEXTS_MAX = 16  # for more, a dictionary of all is quicker
 
 
 class Texts(msgspec.Struct, array_like=True, gc=False):
-    """Texts by subscription id. Each id has `_SEPARATOR` on both sides; for `bounds`, see `_joined`."""
+    """Texts by subscription id. Each id has `_SEPARATOR` on both sides; for `bounds`, see `joined`."""
 
     ids: bytes
     texts: bytes
@@ -41,7 +43,7 @@ class Texts(msgspec.Struct, array_like=True, gc=False):
 
 
 class Chunk(msgspec.Struct, array_like=True, gc=False):
-    """A `Block` whose rows and texts are still encoded; for `bounds`, see `_joined`."""
+    """A `Block` whose rows and texts are still encoded; for `bounds`, see `joined`."""
 
     publisher: str
     batch_id: str
@@ -49,11 +51,33 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
     events: dict[int, bytes]
     rows: bytes
     bounds: bytes
-    metadata: Texts | None
-    expr: Texts | None
-    nonce: int
-    version: int
-    cleared: dict[int, set[int]]
+    metadata: Texts | None = None
+    expr: Texts | None = None
+    nonce: int = 0
+    version: int = 0
+    cleared: dict[int, set[int]] = {}
+
+    @property
+    def row_count(self) -> int:
+        """Including blanks."""
+        return len(_bounds(self.rows, self.bounds)) - 1
+
+    @property
+    def text_bytes(self) -> int:
+        """The size of its events and included texts."""
+        return sum(
+            map(len, [*self.events.values(), *[one.texts for one in (self.metadata, self.expr) if one]])
+        )
+
+    def excerpt(self, rows: Sequence[int]) -> Excerpt | None:
+        """Do `select` without texts, and leave the rows encoded; None unless they are consecutive matches."""
+        if rows[-1] - rows[0] >= len(rows) or self.cleared or _BLANK_END in (data := self._list_of(rows)):
+            return None
+        if len(events := self.events) > 1 and len(rows) < self.row_count:
+            ends = _decode_owned(self._list_of((rows[0], rows[-1])) if len(rows) > 2 else data)
+            first, last = ends[0].event_index, ends[-1].event_index
+            events = {index: text for index, text in events.items() if first <= index <= last}
+        return self.publisher, self.batch_id, self.matched_at, events, msgspec.Raw(data), {}, {}
 
     def owners(self, rows: Sequence[int]) -> list[str]:
         """Return the owners of some rows, which must ascend."""
@@ -83,7 +107,7 @@ class Chunk(msgspec.Struct, array_like=True, gc=False):
 
     def whole(self) -> Block:
         """Decode all of it."""
-        return self.select(range(len(_bounds(self.rows, self.bounds)) - 1), ("metadata", "expr"))
+        return self.select(range(self.row_count), ("metadata", "expr"))
 
     def _list_of(self, rows: Sequence[int]) -> bytes:
         data, bounds, count = self.rows, _bounds(self.rows, self.bounds), len(rows)
@@ -103,41 +127,41 @@ class _Owned(msgspec.Struct, array_like=True, gc=False):
 
 _CHUNK_MARK = 0x90 + len(Chunk.__struct_fields__)  # its first byte; a block has fewer fields
 _encode = msgspec.msgpack.Encoder().encode
+_BLANK_END = _encode(BLANK)[-3:]
 _decode_block, _decode_chunk = msgspec.msgpack.Decoder(Block).decode, msgspec.msgpack.Decoder(Chunk).decode
 _decode_rows = msgspec.msgpack.Decoder(list[Row]).decode
 _decode_owned = msgspec.msgpack.Decoder(list[_Owned]).decode
 
 
-def encode_chunk(block: Block) -> bytes:
-    """Return a block as it is stored."""
-    return _encode(_chunk_of(block))
-
-
 def decode_chunk(stored: bytes) -> Chunk:
     """Return a stored chunk of any format."""
-    return _decode_chunk(stored) if stored[0] == _CHUNK_MARK else _chunk_of(_decode_block(stored))
+    return _decode_chunk(stored) if stored[0] == _CHUNK_MARK else chunk_of(_decode_block(stored))
 
 
-def _chunk_of(block: Block) -> Chunk:
+def chunk_of(block: Block) -> Chunk:
+    """Encode the rows and texts of a block."""
     return Chunk(
         block.publisher,
         block.batch_id,
         block.matched_at,
         block.events,
-        *_joined(list(map(_encode, block.rows))),
-        _texts_of(block.metadata) if block.metadata else None,
-        _texts_of(block.expr) if block.expr else None,
+        *joined(list(map(_encode, block.rows))),
+        texts_of(block.metadata),
+        texts_of(block.expr),
         block.nonce,
         block.version,
         block.cleared,
     )
 
 
-def _texts_of(texts: Mapping[str, bytes]) -> Texts:
-    return Texts(_SEPARATOR.join([b"", *map(str.encode, texts), b""]), *_joined(list(texts.values())))
+def texts_of(texts: Mapping[str, bytes]) -> Texts | None:
+    """Pack texts, if there are any."""
+    if not texts:
+        return None
+    return Texts(_SEPARATOR.join([b"", *map(str.encode, texts), b""]), *joined(list(texts.values())))
 
 
-def _joined(parts: list[bytes]) -> tuple[bytes, bytes]:
+def joined(parts: list[bytes]) -> tuple[bytes, bytes]:
     """Return the parts in one piece, and their bounds: as uint16 if that is enough, or as uint32."""
     data = b"".join(parts)
     bounds = list(accumulate(map(len, parts), initial=0))

@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import compress, islice
 from operator import attrgetter
-from typing import Any
+from typing import Any, cast
 
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.leases import Lease, Leases
@@ -16,7 +16,7 @@ from pubsub_cluster.coordinator.delivery.durable.retest import Retest, in_steps
 from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Run
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
-from pubsub_cluster.protocol.blocks import Block, encode_blocks
+from pubsub_cluster.protocol.blocks import Block, Excerpt, encode_blocks
 from pubsub_cluster.protocol.queues import WAIT_S_MAX
 
 STEP_CHUNKS = 256
@@ -34,9 +34,15 @@ class Gathering:
 
     def __init__(self, leases: Leases, lease: Lease | None, wanted: list[int]) -> None:
         self._leases, self.lease, self._wanted = leases, lease, wanted
-        self._include = leases.queue.defined.settings.include
+        self._settings = settings = leases.queue.defined.settings
+        self._include, self._is_retested = (
+            settings.include,
+            lease is not None and leases.queue.is_keyed_digest,
+        )
+        self._needs_rows = bool(settings.include or settings.webhook or self._is_retested)
+        self._cleared: set[int] = set()
         self._attempts = lease.attempts if lease else {one: leases.queue.state(one) & ~DEAD for one in wanted}
-        self._blocks: list[Block] = []
+        self._blocks: list[Block | Excerpt] = []
         self.sequences: list[int] = []
 
     def read(self, cache: ChunkCache, retest: Retest | None) -> Steps[None]:
@@ -54,9 +60,9 @@ class Gathering:
             wanted = wanted[bisect_right(wanted, runs[missing].sequences[0] - 1) :]
             first, *others = [(run.share.record, run.chunk) for run in runs[missing:]]
             yield from cache.fetch(*first, others)
-        if self.lease is not None and queue.is_keyed_digest:
+        if self._is_retested and queue.is_keyed_digest:
             assert retest is not None
-            if (yield from retest.run(queue, self._blocks, self.sequences)):
+            if (yield from retest.run(queue, self._decoded(), self.sequences)):
                 yield from self._drop_stale()
         if len(self.sequences) < len(self._wanted):
             self.release(sorted(set(self._wanted).difference(self.sequences)))
@@ -65,14 +71,22 @@ class Gathering:
         """Add runs until a chunk must be read from the disk; return the index of that run."""
         for at, run in enumerate(runs):
             record = run.share.record
-            if (chunk := cache.get(record, run.chunk)) is not None:
+            if (chunk := cache.get(record, run.chunk)) is None:
+                if record.chunk_sizes[run.chunk]:
+                    return at
+            elif self._needs_rows or (excerpt := chunk.excerpt(run.rows)) is None:
                 self._add(chunk.select(run.rows, self._include), run.sequences)
-            elif record.chunk_sizes[run.chunk]:
-                return at
+            else:
+                self._blocks.append(excerpt)
+                self.sequences += run.sequences
         return None
 
+    def _decoded(self) -> list[Block]:
+        assert self._needs_rows
+        return cast("list[Block]", self._blocks)
+
     def _drop_stale(self) -> Steps[None]:
-        blocks, sequences = self._blocks, iter(self.sequences)
+        blocks, sequences = self._decoded(), iter(self.sequences)
         self._blocks, self.sequences = [], []
         for block, must_pause in in_steps(blocks):
             if must_pause:
@@ -90,6 +104,8 @@ class Gathering:
             sequences, version = list(compress(sequences, map(_ids, rows))), block.version
             block = block.with_rows(list(filter(_ids, rows)), self._include)
             block.version = version
+        if block.cleared:
+            self._cleared.update(compress(sequences, map(block.is_cleared, block.rows)))
         if sequences:
             self._blocks.append(block)
             self.sequences += sequences
@@ -102,13 +118,11 @@ class Gathering:
     def reply(self, more: bool, **fields: Any) -> Reply:
         """Return the reply, with further fields."""
         queue, sequences, blocks, attempts = self._leases.queue, self.sequences, self._blocks, self._attempts
-        settings = queue.defined.settings
+        settings = self._settings
         fields["sequences"], fields["include"] = sequences, self._include
         fields["attempts"] = [attempts.get(one, 1) for one in sequences] if attempts else [1] * len(sequences)
-        if settings.notify_cleared or any([block.cleared for block in blocks]):
-            flags = [block.is_cleared(row) for block in blocks for row in block.rows]
-            if settings.notify_cleared or any(flags):  # it may have been turned off since
-                fields["states"] = ["cleared" if one else "matched" for one in flags]
+        if settings.notify_cleared or self._cleared:  # it may have been turned off since
+            fields["states"] = ["cleared" if one in self._cleared else "matched" for one in sequences]
         if self.lease is None:
             errors = [(share and share.errors) or {} for share in map(queue.shares.find, sequences)]
             fields["errors"] = [own.get(one) for own, one in zip(errors, sequences, strict=True)]
@@ -119,5 +133,5 @@ class Gathering:
                 due_in_s = min(max(self._leases.next_due_s() - time.monotonic(), 0.0), WAIT_S_MAX)
                 fields["version"] = queue.version
                 fields["due_in_s"] = due_in_s if queue.waiting_count > queue.dead_count else None
-                fields["nonces"] = [block.nonce for block in blocks for _ in block.rows]
+                fields["nonces"] = [block.nonce for block in self._decoded() for _ in block.rows]
         return Reply(fields, [encode_blocks(blocks)])

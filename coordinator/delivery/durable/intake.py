@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import compress, pairwise
+from itertools import accumulate, compress, pairwise
 from typing import NamedTuple
 
 import numpy as np
@@ -20,6 +20,7 @@ from pubsub_cluster.base.grouping import (
     with_end,
 )
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk, joined, texts_of
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
@@ -27,7 +28,6 @@ from pubsub_cluster.coordinator.delivery.durable.stored import StoredMember, Sto
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -133,7 +133,7 @@ class Routed(NamedTuple):
     of the news, the place of its notification in its queue's part.
     """
 
-    blocks: list[Block]
+    chunks: list[Chunk]
     shares: list[StoredShare]
     left_out: Sequence[StoredShare] = ()
     news_offsets: I8 = np.zeros(0, np.int64)
@@ -334,26 +334,27 @@ class QueueIntake:
 
         skip_bytes = len(prefix_of(tenant))
         names = owner_names(catalogue, owner[order[first]], skip_bytes)
-        built = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
+        built, ids = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
         origins = [(unqualified(one[0]), one[1], matched.matched_at) for one in matched.publications()]
-        blocks = [
-            Block(
+        chunks = [
+            Chunk(
                 *origins[member.item(events.start)],
                 dict(zip(indices[events], texts[events], strict=True)),
-                built[own],
+                *joined(built[own]),
                 version=matched.version,
             )
             for events, own in _chunks(starts, counts, event_bytes, totals, member)
         ]
         if is_cleared is not None:
-            placed = ((block, row) for block in blocks for row in block.rows)
-            for block, row in compress(placed, is_cleared[order[first]].tolist()):
-                block.cleared.setdefault(row.event_index, set()).update(row.handles)
-        left_out = yield from self._include(blocks, shares, catalogue, rows, offsets, excluded, text_bytes)
+            handles = catalogue.columns.handle.take(rows)
+            _mark_cleared(chunks, is_cleared[order].nonzero()[0], offsets, event, handles)
+        left_out = yield from self._include(
+            chunks, shares, catalogue, rows, ids, offsets, excluded, text_bytes
+        )
         members = (
             _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
         )
-        return Routed(blocks, shares, left_out, news_offsets[plain_size:], members)
+        return Routed(chunks, shares, left_out, news_offsets[plain_size:], members)
 
     def _selected(self, route: I4, sizes: I8, hashes: np.ndarray, size_bytes_max: int) -> list[StoredShare]:
         """Return the shares of the queues that select owners, given each notification's route."""
@@ -384,10 +385,11 @@ class QueueIntake:
 
     def _include(
         self,
-        blocks: list[Block],
+        chunks: list[Chunk],
         shares: list[StoredShare],
         catalogue: CatalogueReader,
         rows: I4,
+        ids: list[str],
         offsets: I8,
         excluded: Collection[str | None],
         text_bytes: dict[str | None, int],
@@ -405,7 +407,7 @@ class QueueIntake:
         if left_out:
             shares[:] = [share for share in shares if share.queue not in left_out]
         if including:
-            added = yield from self._add_texts(blocks, including, catalogue, rows, offsets)
+            added = yield from self._add_texts(chunks, including, catalogue, rows, ids, offsets)
             for share, _ in including:
                 share.size_bytes += (size_bytes := int(added[_places(share)].sum()))
                 if (queue := self._queues[share.queue]).is_personal:  # one owner's queues share their texts
@@ -416,40 +418,54 @@ class QueueIntake:
 
     def _add_texts(
         self,
-        blocks: list[Block],
+        chunks: list[Chunk],
         including: Sequence[tuple[StoredShare, Sequence[str]]],
         catalogue: CatalogueReader,
         rows: I4,
+        ids: list[str],
         offsets: I8,
     ) -> Steps[I8]:
-        """Put the texts into the blocks; return the bytes that each notification has added."""
+        """Put the texts into the chunks; return the bytes that each notification has added."""
         match_counts = np.diff(offsets)
         wanted = np.zeros((len(_INCLUDED), len(match_counts)), np.bool_)  # by field and notification
         for share, include in including:
             for field in include:
                 wanted[_INCLUDED.index(field), _places(share)] = True
         needs_expr = bool(wanted[_INCLUDED.index("expr")].any())
-        read = []
-        for one in self._rule_texts(catalogue, rows[np.repeat(wanted.any(axis=0), match_counts)], needs_expr):
+        wanted = wanted.repeat(match_counts, axis=1)  # now by match
+        match, read = wanted.any(axis=0).nonzero()[0], []
+        for one in self._rule_texts(catalogue, rows[match], needs_expr):
             if one is None:
                 yield None
             else:
                 read.append(one)
-        texts = iter(read)
-        added: list[int] = []
-        for block in blocks:
-            own = wanted[:, len(added) : len(added) + len(block.rows)].T.tolist()
-            for row, fields in zip(block.rows, own, strict=True):
-                size_bytes = 0
-                for name in row.ids if any(fields) else ():
-                    for kept, is_included, text in zip(
-                        (block.metadata, block.expr), fields, next(texts), strict=True
-                    ):
-                        if is_included and text is not None and name not in kept:
-                            kept[name] = text
-                            size_bytes += len(text)
-                added.append(size_bytes)
-        return np.array(added, np.int64)
+        chunk_of_match, added = _chunks_of(chunks, offsets, match).tolist(), [0] * len(rows)
+        for index, field in enumerate(_INCLUDED):
+            kept: list[dict[str, bytes]] = [{} for _ in chunks]
+            found = zip(match.tolist(), chunk_of_match, read, strict=True)
+            for at, chunk, texts in compress(found, wanted[index, match].tolist()):
+                if (text := texts[index]) is not None and ids[at] not in kept[chunk]:
+                    kept[chunk][ids[at]] = text
+                    added[at] += len(text)
+            for holder, own in zip(chunks, kept, strict=True):
+                setattr(holder, field, texts_of(own))
+        return np.add.reduceat(np.array(added, np.int64), offsets[:-1])
+
+
+def _chunks_of(chunks: Sequence[Chunk], offsets: I8, match: I8) -> I8:
+    """Return the chunk of each of some matches, given the first match of each row."""
+    return offsets[list(accumulate([one.row_count for one in chunks]))].searchsorted(match, "right")
+
+
+def _mark_cleared(chunks: Sequence[Chunk], match: I8, offsets: I8, event: I8, handles: U8) -> None:
+    """Enter some matches as clearings, given each row's first match and event, and each match's handle."""
+    columns = (
+        _chunks_of(chunks, offsets, match),
+        event[offsets.searchsorted(match, "right") - 1],
+        handles[match],
+    )
+    for chunk, index, handle in zip(*[one.tolist() for one in columns], strict=True):
+        chunks[chunk].cleared.setdefault(index, set()).add(handle)
 
 
 def too_large(text_bytes: Mapping[str | None, int]) -> set[str | None]:

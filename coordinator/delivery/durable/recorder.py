@@ -10,14 +10,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from itertools import accumulate, chain
+from itertools import accumulate
 from typing import NamedTuple
 
 from pubsub_cluster.alerts.decision import NO_DECISION
 from pubsub_cluster.base.errors import BusyError, StoreError
 from pubsub_cluster.base.tenants import tenant_of
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
-from pubsub_cluster.coordinator.delivery.durable.chunks import encode_chunk
+from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
 from pubsub_cluster.coordinator.delivery.durable.digest_room import Refused
 from pubsub_cluster.coordinator.delivery.durable.intake import (
@@ -53,7 +54,7 @@ AT_ONCE_SIZE_BYTES_MAX = 4 << 20  # a larger record is written in steps, so that
 DECISIONS_MAX = 3  # then a publication is stored as a storm, which waits for the writes before it
 BUSY_RETRY_AFTER_S = 0.02
 JOINT_SIZE_BYTES_MAX = 256 << 10
-_NO_ROWS = Block("", "", 0, {}, [])  # the chunk of a record that only changes what queues remember
+_NO_ROWS = chunk_of(Block("", "", 0, {}, []))  # for a record that only changes what queues remember
 
 
 class _Built(NamedTuple):
@@ -143,10 +144,10 @@ class Recorder:
         return self._store_small(matched, *small)
 
     def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
-        if self._failure is not None and (plan is not None or routed.blocks):
+        if self._failure is not None and (plan is not None or routed.chunks):
             # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
             raise copy.copy(self._failure)
-        if not routed.blocks and (
+        if not routed.chunks and (
             plan is None or (plan.decision is NO_DECISION and not self.memory.needs_record(plan))
         ):
             if plan is not None:
@@ -175,7 +176,7 @@ class Recorder:
                 if memory.table.failure_count != failure_count:
                     continue
             routed = (yield from intake.route(matched, plan and plan.news)) or Routed([], [])
-            if sum(map(_text_bytes, routed.blocks)) > AT_ONCE_SIZE_BYTES_MAX:
+            if sum([one.text_bytes for one in routed.chunks]) > AT_ONCE_SIZE_BYTES_MAX:
                 return None
             if plan is None or memory.table.failure_count == failure_count:
                 return routed, plan
@@ -185,11 +186,11 @@ class Recorder:
         self, publisher: str, batch_id: str, fingerprint: int, routed: Routed, plan: NewsPlan | None = None
     ) -> int:
         """Do what `keep` does once the notifications are built."""
-        nonce, blocks = _new_nonce(), routed.blocks or [_NO_ROWS]
-        for block in routed.blocks:
-            block.nonce = nonce
-        chunks = list(map(encode_chunk, blocks))
-        sizes, ends = list(map(len, chunks)), list(accumulate(len(block.rows) for block in blocks))
+        nonce, built = _new_nonce(), routed.chunks or [_NO_ROWS]
+        for chunk in routed.chunks:
+            chunk.nonce = nonce
+        chunks = list(map(outbox_format.encode, built))
+        sizes, ends = list(map(len, chunks)), list(accumulate([one.row_count for one in built]))
         size_bytes = sum(sizes)
         check_record_size(size_bytes)
         self._check_write_queue(size_bytes)
@@ -219,8 +220,8 @@ class Recorder:
         if change is not None:
             change.update.nonce = nonce
         number = self._write(header, chunks, change, now_s)
-        for at, chunk in enumerate(chunks if header.shares else ()):
-            self.cache.put((number, at), chunk)
+        for at, stored in enumerate(chunks if header.shares else ()):
+            self.cache.put((number, at), stored)
         return number
 
     def _write(self, header: RecordHeader, chunks: list[bytes], change: Change | None, now_s: float) -> int:
@@ -392,7 +393,3 @@ class Recorder:
 
 def _new_nonce() -> int:
     return 1 << 62 | secrets.randbits(62)
-
-
-def _text_bytes(block: Block) -> int:
-    return sum(map(len, chain(block.events.values(), block.metadata.values(), block.expr.values())))

@@ -410,6 +410,11 @@ class ShareLog:
         """Find ascending notifications from an index on. Settled ones may be left out."""
         for share, first, stop in self.grouped(sequences, start):
             own, ends, at = sequences[first:stop], share.record.chunk_ends, 0
+            if len(own) == 1 and share.offsets is None:  # most of a digest
+                place = own[0] - share.first if share.places is None else share.rows()[own[0] - share.first]
+                chunk = bisect_right(ends, place)
+                yield Run(share, chunk, own, (place - ends[chunk - 1] if chunk else place,))
+                continue
             if share.offsets is not None:
                 own = [one for one in own if share.state(one) != SETTLED]
             places: Sequence[int]

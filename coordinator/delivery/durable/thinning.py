@@ -10,11 +10,10 @@ import sqlite3
 from collections.abc import Sequence
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk, encode_chunk
+from pubsub_cluster.coordinator.delivery.durable.chunks import BLANK, chunk_of, decode_chunk
 from pubsub_cluster.coordinator.delivery.durable.stored import Thinned
-from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.blocks import Block
 
-BLANK = Row(0, "", (), ())
 STEP_SIZE_BYTES = 512 << 10  # of one transaction
 
 
@@ -23,7 +22,7 @@ def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tupl
     by_record: dict[int, dict[int, bytes]] = {}
     for record, chunk, rows in chunks:
         if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
-            body = encode_chunk(_with_only(decode_chunk(stored).whole(), rows))
+            body = outbox_format.encode(chunk_of(_with_only(decode_chunk(stored).whole(), rows)))
             if len(body) < len(stored):  # a start looks at thinned chunks again
                 by_record.setdefault(record, {})[chunk] = body
     return {

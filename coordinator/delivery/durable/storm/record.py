@@ -11,6 +11,7 @@ import numpy as np
 
 from pubsub_cluster.base.arrays import I4, I8
 from pubsub_cluster.base.grouping import lengths_of
+from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     EVENT_BYTES_PER_MATCH,
     PLACES_PER_MATCH,
@@ -27,7 +28,6 @@ from pubsub_cluster.coordinator.delivery.durable.storm import buckets
 from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.steps import Steps
-from pubsub_cluster.protocol.blocks import Block
 from pubsub_cluster.shm.catalogue.rows import HANDLE_BITS
 from pubsub_cluster.system.memory import untouched_zeros
 
@@ -128,7 +128,7 @@ class StormRecord:
 
         self._pieces = lambda: map(piece_of, made)
 
-    def build(self, write: Callable[[Block], Steps[None]]) -> Steps[None]:
+    def build(self, write: Callable[[Chunk], Steps[None]]) -> Steps[None]:
         """Make the shares, and pass each chunk to `write`."""
         matched, intake = self._matched, self._intake
         text_bytes: dict[str | None, int] = {}
@@ -143,8 +143,8 @@ class StormRecord:
             yield None
             if routed is not None:
                 yield from self._add(routed, piece)
-                for block in routed.blocks:
-                    yield from write(block)
+                for chunk in routed.chunks:
+                    yield from write(chunk)
         self._pieces = lambda: iter(())
         for share in self._shares.values():
             if share.count < self._row_count:
@@ -160,7 +160,7 @@ class StormRecord:
             numbers, at = np.unique(piece.news.queue, return_inverse=True)
             before = np.array([shares[one].count if one in shares else 0 for one in numbers.tolist()])
             self.news_offsets[piece.news_idx] = before[at] + routed.news_offsets
-        row_count = sum(len(block.rows) for block in routed.blocks)
+        row_count = sum(chunk.row_count for chunk in routed.chunks)
         for part in routed.shares:
             if (share := shares.get(part.queue)) is None:
                 share = shares[part.queue] = StoredShare(part.queue, 0, 0, None)

@@ -11,14 +11,14 @@ from itertools import chain
 
 from pubsub_cluster.alerts.packing import Packs
 from pubsub_cluster.base.errors import StoreError
+from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
-from pubsub_cluster.coordinator.delivery.durable.chunks import encode_chunk
+from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk
 from pubsub_cluster.coordinator.delivery.durable.intake import check_record_size
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import AddChunks, Job, RemoveChunks
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import EndStorm, Update
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.commit_thread import RETRY_S
-from pubsub_cluster.protocol.blocks import Block
 
 WRITE_SIZE_BYTES = 512 << 10
 CACHED_SIZE_BYTES = 8 << 20  # consumers begin with these; more would push other tenants' chunks out
@@ -45,10 +45,10 @@ class StormWriter:
         self._written_bytes, self._has_pairs = 0, False
         self._starts: list[int] = []  # the first chunk of each write
 
-    def add(self, block: Block) -> Steps[None]:
+    def add(self, built: Chunk) -> Steps[None]:
         """Append a chunk; raises `LimitError` or `StoreError`."""
-        block.nonce = self.nonce
-        chunk = encode_chunk(block)
+        built.nonce = self.nonce
+        chunk = outbox_format.encode(built)
         self.size_bytes += len(chunk)
         check_record_size(self.size_bytes)
         if self.size_bytes <= CACHED_SIZE_BYTES:
@@ -57,7 +57,7 @@ class StormWriter:
             self._waiting.append(chunk)
         else:
             self.first = chunk
-        self.ends.append(len(block.rows) + (self.ends[-1] if self.ends else 0))
+        self.ends.append(built.row_count + (self.ends[-1] if self.ends else 0))
         self.sizes.append(len(chunk))
         if self.size_bytes - self._written_bytes >= WRITE_SIZE_BYTES:
             yield from self.flush()

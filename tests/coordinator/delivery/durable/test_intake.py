@@ -73,7 +73,8 @@ def test_each_queue_gets_exactly_its_owners_notifications(seed, monkeypatch):
         else:
             takes[add(queues, tenant, owner_prefix=prefix)] = {one for one in NAMES if one.startswith(prefix)}
         events = [sorted(draw.sample(range(30), draw.choice([0, 1, 9]))) for _ in range(12)]
-        blocks, shares, *_ = finished(router.route(catalogue.matched(tenant, events))) or ([], [], [])
+        chunks, shares, *_ = finished(router.route(catalogue.matched(tenant, events))) or ([], [], [])
+        blocks = [one.whole() for one in chunks]
         rows, found = [(block, row) for block in blocks for row in block.rows], {}
         for share in shares:
             places = range(len(rows)) if share.places is None else memoryview(share.places).cast("I")
@@ -111,12 +112,12 @@ def test_one_owners_large_metadata_costs_only_that_owners_queues(monkeypatch):
     router = QueueIntake(
         queues, lambda _, rows, __: [(b"1" * (10 if row % 6 else 900), None) for row in rows]
     )
-    blocks, shares, left_out, *_ = finished(
+    chunks, shares, left_out, *_ = finished(
         router.route(Catalogue("default").matched("default", [range(30)]))
     )
     assert [share.queue for share in left_out] == numbers[:2]
     assert {share.queue for share in shares} == {numbers[2], everyone}
-    assert {name for block in blocks for name in block.metadata} == {f"s{row}" for row in range(1, 30, 6)}
+    assert {name for one in chunks for name in one.whole().metadata} == {f"s{row}" for row in range(1, 30, 6)}
 
 
 def test_a_record_has_room_for_a_million_owners_with_uuid_names_and_ids(monkeypatch):
@@ -127,7 +128,7 @@ def test_a_record_has_room_for_a_million_owners_with_uuid_names_and_ids(monkeypa
     catalogue.subscription_ids = lambda rows, _=0: (36 * np.arange(len(rows) + 1), b"i" * 36 * len(rows))
     matched = catalogue.matched("default", [range(count)])._replace(events_json=lambda _: [b"1" * 2_000])
     size_bytes = sum(
-        len(outbox_format.encode(one)) for one in finished(QueueIntake(queues, None).route(matched)).blocks
+        len(outbox_format.encode(one)) for one in finished(QueueIntake(queues, None).route(matched)).chunks
     )
     assert 72 * count < size_bytes < intake.RECORD_SIZE_BYTES_MAX * count / 1e6 / 2
 
@@ -152,6 +153,6 @@ def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_byte
     add(queues := Queues(), "default")
     matched = Catalogue("default", 3_000).matched("default", [[0], range(3_000), [1]])
     matched = matched._replace(events_json=lambda at: [b"1" * event_bytes for _ in at])
-    blocks = finished(QueueIntake(queues, lambda *_: []).route(matched)).blocks
+    blocks = [one.whole() for one in finished(QueueIntake(queues, lambda *_: []).route(matched)).chunks]
     assert [len(block.rows) for block in blocks] == row_counts
     assert all(block.events.keys() == {row.event_index for row in block.rows} for block in blocks)

@@ -11,13 +11,13 @@ import pytest
 
 from pubsub_cluster.base.errors import BusyError, LimitError, StoreError
 from pubsub_cluster.coordinator.delivery.durable import chunk_cache, consumers, outbox_format
-from pubsub_cluster.coordinator.delivery.durable.chunks import decode_chunk, encode_chunk
+from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of, decode_chunk
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.stored import Progress
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport, _check_outbox
 from pubsub_cluster.coordinator.storage.sqlite_checks import create_tables
-from pubsub_cluster.protocol.blocks import Block, Row
+from pubsub_cluster.protocol.blocks import Block, Row, decode_blocks, encode_blocks
 from tests.coordinator.delivery.durable.test_outbox_losses import execute
 from tests.support.outbox_driver import OutboxDriver
 from tests.support.steps import finished
@@ -40,16 +40,21 @@ def drain(outbox):
     return found
 
 
-@pytest.mark.parametrize("encode", [encode_chunk, outbox_format.encode])
+@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize("length", [1, 2_000])
-def test_a_chunk_gives_the_same_rows_in_each_stored_form(encode, length):
+def test_a_chunk_gives_the_same_rows_in_each_stored_form(is_old, length):
     rows = [Row(number // 2, f"ö{number}" * length, (number,), ("ÿ" * number,)) for number in range(40)]
     metadata = {row.ids[0]: row.owner.encode() for row in rows[::-3]}
     block = Block("p", "b", 5, {at: b"%d" % at for at in range(20)}, rows, metadata, {"ÿ": b"1"})
-    chunk, include = decode_chunk(encode(block)), ["metadata", "expr"]
+    chunk, include = (
+        decode_chunk(outbox_format.encode(block if is_old else chunk_of(block))),
+        ["metadata", "expr"],
+    )
     for places in ([39], [0, 1, 39], range(3, 30), [7]):
         assert chunk.select(places, include) == block.with_rows([rows[at] for at in places], include)
         assert chunk.owners(places) == [rows[at].owner for at in places]
+    for places in ([7], [7, 8], range(3, 30), range(40)):
+        assert decode_blocks(encode_blocks([chunk.excerpt(places)])) == [chunk.select(places, ())]
     assert chunk.whole() == block
 
 
