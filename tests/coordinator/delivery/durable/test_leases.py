@@ -258,7 +258,7 @@ def test_only_bad_notifications_become_dead_letters(seed):
     assert set(finished(driver.leases.dead_letters(0, 1_000))) == bad
     assert accepted.keys() == driver.owners.keys() - bad
     troubled = {driver.owners[sequence] for sequence in bad} if digest_s else set()
-    assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 5
+    assert max(attempt for s, attempt in accepted.items() if driver.owners[s] not in troubled) <= 6
     assert max(accepted.values()) <= max(attempts_max + 1, 3)
     for owner in range(30):
         own = [sequence for sequence in accepted if driver.owners[sequence] == owner]

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
-from pubsub_cluster.protocol.blocks import Block
+from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk
 from pubsub_cluster.protocol.queues import Receive, Webhook
 from tests.support.outbox_driver import OutboxDriver
 
@@ -29,7 +29,7 @@ def keys(driver, count):
 
 
 def as_released(encode):
-    return lambda one: encode(msgspec.structs.astuple(one)[:7] if isinstance(one, Block) else one)
+    return lambda one: encode(msgspec.structs.astuple(one.whole())[:7] if isinstance(one, Chunk) else one)
 
 
 @pytest.mark.parametrize("is_released", [False, True])
