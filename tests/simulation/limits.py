@@ -46,6 +46,7 @@ TINY = {
     "events.publish_queue": {"SMALL_EVENTS_MAX": (3,), "WAITING_MAX": (8,)},
     "handlers.publish": {"COUNTED_MATCHES_MAX": (40,)},
     "identities": {"SLICE_ROWS": (8,)},
+    "notifications.rows": {"SCATTERED_ROWS_MIN": (1,)},
     "runner": {"WORK_S": (1e-5,), "START_S": (1e-4,)},
     "subscriptions.rule_facts": {"STEP_MATCHES": (2,)},
     "subscriptions.rule_texts": {"CACHE_SIZE_BYTES_MAX": (2_000,), "STEP_SIZE_BYTES": (1_000,)},

@@ -11,7 +11,9 @@ from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
 import msgspec
+import numpy as np
 
+from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.protocol.blocks import Block, Excerpt, Row
 
 BLANK = Row(0, "", (), ())
@@ -21,7 +23,7 @@ SEARCHED_TEXTS_MAX = 16  # for more, a dictionary of all is quicker
 
 
 class Texts(msgspec.Struct, array_like=True, gc=False):
-    """Texts by subscription id. Each id has `_SEPARATOR` on both sides; for `bounds`, see `joined`."""
+    """Texts by subscription id. Each id has `_SEPARATOR` on both sides; for `bounds`, see `_joined`."""
 
     ids: bytes
     texts: bytes
@@ -43,7 +45,7 @@ class Texts(msgspec.Struct, array_like=True, gc=False):
 
 
 class Chunk(msgspec.Struct, array_like=True, gc=False):
-    """A `Block` whose rows and texts are still encoded; for `bounds`, see `joined`."""
+    """A `Block` whose rows and texts are still encoded; for `bounds`, see `_joined`."""
 
     publisher: str
     batch_id: str
@@ -145,7 +147,7 @@ def chunk_of(block: Block) -> Chunk:
         block.batch_id,
         block.matched_at,
         block.events,
-        *joined(list(map(_encode, block.rows))),
+        *_joined(list(map(_encode, block.rows))),
         texts_of(block.metadata),
         texts_of(block.expr),
         block.nonce,
@@ -158,10 +160,17 @@ def texts_of(texts: Mapping[str, bytes]) -> Texts | None:
     """Pack texts, if there are any."""
     if not texts:
         return None
-    return Texts(_SEPARATOR.join([b"", *map(str.encode, texts), b""]), *joined(list(texts.values())))
+    return Texts(_SEPARATOR.join([b"", *map(str.encode, texts), b""]), *_joined(list(texts.values())))
 
 
-def joined(parts: list[bytes]) -> tuple[bytes, bytes]:
+def cut_rows(data: bytes, bounds: I8, rows: slice) -> tuple[bytes, bytes]:
+    """Return `Chunk.rows` and `Chunk.bounds` for some of the rows of `build_rows`."""
+    start, stop = bounds.item(rows.start), bounds.item(rows.stop)
+    own = bounds[rows.start : rows.stop + 1] - start
+    return data[start:stop], own.astype(np.uint32 if (stop - start) >> 16 else np.uint16).tobytes()
+
+
+def _joined(parts: list[bytes]) -> tuple[bytes, bytes]:
     """Return the parts in one piece, and their bounds: as uint16 if that is enough, or as uint32."""
     data = b"".join(parts)
     bounds = list(accumulate(map(len, parts), initial=0))

@@ -20,14 +20,15 @@ from pubsub_cluster.base.grouping import (
     with_end,
 )
 from pubsub_cluster.base.tenants import prefix_of, tenant_of, unqualified
-from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk, joined, texts_of
+from pubsub_cluster.coordinator.delivery.durable.chunks import Chunk, cut_rows, texts_of
 from pubsub_cluster.coordinator.delivery.durable.endings import Endings
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.routes import Routes
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredMember, StoredShare
 from pubsub_cluster.coordinator.notifications.notifications import Merged
-from pubsub_cluster.coordinator.notifications.rows import build_rows, owner_names
+from pubsub_cluster.coordinator.notifications.rows import build_rows
 from pubsub_cluster.coordinator.steps import Steps
+from pubsub_cluster.protocol.pushes import split_text
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.shm.catalogue import CatalogueReader
 
@@ -333,14 +334,13 @@ class QueueIntake:
             return None
 
         skip_bytes = len(prefix_of(tenant))
-        names = owner_names(catalogue, owner[order[first]], skip_bytes)
-        built, ids = build_rows(event, names, offsets, rows, catalogue, skip_bytes)
+        built = build_rows(event, owner[order[first]], offsets, rows, catalogue, skip_bytes)
         origins = [(unqualified(one[0]), one[1], matched.matched_at) for one in matched.publications()]
         chunks = [
             Chunk(
                 *origins[member.item(events.start)],
                 dict(zip(indices[events], texts[events], strict=True)),
-                *joined(built[own]),
+                *cut_rows(*built, own),
                 version=matched.version,
             )
             for events, own in _chunks(starts, counts, event_bytes, totals, member)
@@ -349,7 +349,7 @@ class QueueIntake:
             handles = catalogue.columns.handle.take(rows)
             _mark_cleared(chunks, is_cleared[order].nonzero()[0], offsets, event, handles)
         left_out = yield from self._include(
-            chunks, shares, catalogue, rows, ids, offsets, excluded, text_bytes
+            chunks, shares, catalogue, rows, skip_bytes, offsets, excluded, text_bytes
         )
         members = (
             _stored_members(matched.members, shares, member.repeat(counts), hashes) if matched.members else ()
@@ -389,7 +389,7 @@ class QueueIntake:
         shares: list[StoredShare],
         catalogue: CatalogueReader,
         rows: I4,
-        ids: list[str],
+        skip_bytes: int,
         offsets: I8,
         excluded: Collection[str | None],
         text_bytes: dict[str | None, int],
@@ -407,7 +407,7 @@ class QueueIntake:
         if left_out:
             shares[:] = [share for share in shares if share.queue not in left_out]
         if including:
-            added = yield from self._add_texts(chunks, including, catalogue, rows, ids, offsets)
+            added = yield from self._add_texts(chunks, including, catalogue, rows, skip_bytes, offsets)
             for share, _ in including:
                 share.size_bytes += (size_bytes := int(added[_places(share)].sum()))
                 if (queue := self._queues[share.queue]).is_personal:  # one owner's queues share their texts
@@ -422,7 +422,7 @@ class QueueIntake:
         including: Sequence[tuple[StoredShare, Sequence[str]]],
         catalogue: CatalogueReader,
         rows: I4,
-        ids: list[str],
+        skip_bytes: int,
         offsets: I8,
     ) -> Steps[I8]:
         """Put the texts into the chunks; return the bytes that each notification has added."""
@@ -433,6 +433,8 @@ class QueueIntake:
                 wanted[_INCLUDED.index(field), _places(share)] = True
         needs_expr = bool(wanted[_INCLUDED.index("expr")].any())
         wanted = wanted.repeat(match_counts, axis=1)  # now by match
+        id_bounds, id_text = catalogue.subscription_ids(rows, skip_bytes)
+        ids = split_text(id_bounds.tolist(), id_text)
         match, read = wanted.any(axis=0).nonzero()[0], []
         for one in self._rule_texts(catalogue, rows[match], needs_expr):
             if one is None:

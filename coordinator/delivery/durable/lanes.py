@@ -16,7 +16,7 @@ import math
 import time
 from array import array
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable
 
 import msgspec
 
@@ -325,9 +325,15 @@ class Lanes:
             lane = self._lanes[owner] = Lane(owner, array("q"))
         return lane
 
-    def release(self, owners: Sequence[str], now_s: float) -> None:
-        """Take note that a notification of each of these owners has left its lease."""
+    def release(self, owners: Collection[str], now_s: float, is_all: bool) -> None:
+        """Take note that a notification of each of these owners has left its lease.
+
+        `is_all` says that the queue has no other leases.
+        """
         leased = self.leased
+        if is_all and not self._lanes:
+            leased.clear()
+            return
         for owner in owners:
             if count := leased.pop(owner) - 1:
                 leased[owner] = count

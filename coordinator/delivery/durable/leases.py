@@ -246,7 +246,7 @@ class Leases:
         for attempt in filter(None, map(attempts.get, held)) if attempts else ():
             self._retry_success_count += 1
             self._is_turn_of_retries |= attempt < self.queue.defined.settings.attempts_max
-        self.lanes.release(list(held.values()), now_s)
+        self.lanes.release(held.values(), now_s, not self._leases)
         return len(held), open_count
 
     def nack(
@@ -286,7 +286,7 @@ class Leases:
             lane.due_s = max(lane.due_s, now_s + delay_s)
         for state, own in by_state.items():
             self._outbox.set_states(self.queue, own, state, error)
-        self.lanes.release(list(held.values()), now_s)
+        self.lanes.release(held.values(), now_s, not self._leases)
         return len(held)
 
     def _unlease(self, number: int, sequences: list[int]) -> tuple[dict[int, str], dict[int, int]]:

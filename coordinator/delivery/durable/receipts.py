@@ -20,10 +20,12 @@ def receipts_of(queue: Queue, lease: int, sequences: list[int]) -> orjson.Fragme
 
 def read_receipts(queue: Queue, receipts: list[str]) -> dict[int, list[int]]:
     """Return the sequences by lease; raises `CallerError`."""
-    # Mostly all are of one lease. Writing them again shows whether that guess was right.
+    # Mostly all are of one lease, and often consecutive. Writing them again shows whether a guess was right.
     with contextlib.suppress(ValueError, TypeError, IndexError):
-        token, number, _ = receipts[0].split("-")
-        sequences = _decode_sequences(f"[{','.join(receipts).replace(f'{token}-{number}-', '')}]")
+        token, number, first = receipts[0].split("-")
+        sequences = list(range(int(first), int(first) + len(receipts)))
+        if not receipts[-1].endswith(f"-{sequences[-1]}"):
+            sequences = _decode_sequences(f"[{','.join(receipts).replace(f'{token}-{number}-', '')}]")
         if min(sequences) > 0 and _as_json(queue, int(number, 16), sequences) == orjson.dumps(receipts):
             return {int(number, 16): sequences}
     by_lease: dict[int, list[int]] = {}

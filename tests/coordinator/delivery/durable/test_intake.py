@@ -7,6 +7,7 @@ import random
 import uuid
 from types import SimpleNamespace
 
+import msgspec
 import numpy as np
 import pytest
 
@@ -14,6 +15,7 @@ from pubsub_cluster.base.tenants import qualified
 from pubsub_cluster.coordinator.delivery.durable import intake, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, QueueIntake
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition, Queue, Queues
+from pubsub_cluster.coordinator.notifications import rows as built_rows
 from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.protocol.queues import QueueSettings
 from tests.support.steps import finished
@@ -156,3 +158,25 @@ def test_an_event_with_many_owners_is_spread_over_chunks(monkeypatch, event_byte
     blocks = [one.whole() for one in finished(QueueIntake(queues, lambda *_: []).route(matched)).chunks]
     assert [len(block.rows) for block in blocks] == row_counts
     assert all(block.events.keys() == {row.event_index for row in block.rows} for block in blocks)
+
+
+@pytest.mark.parametrize("size", [1, 15, 16, 31, 32, 127, 128, 255, 256, 65_535, 65_536])
+def test_rows_that_are_written_by_column_are_messagepack(size):
+    rows = [
+        [0, "", [1], ["é"]],
+        [size, "o" * size, [size] * size, ["i" * size, *"j" * (size - 1)]],
+        [1, "é", [size**2], [""]],
+    ]
+
+    def texts(names):
+        return np.cumsum([0, *(len(one.encode()) for one in names)]), "".join(names).encode()
+
+    events, owners, handles, ids = zip(*rows, strict=True)
+    data, bounds = built_rows._scattered(
+        np.array(events),
+        texts(owners),
+        np.cumsum([0, *map(len, ids)]),
+        np.concatenate(handles).astype(np.uint64),
+        texts([one for own in ids for one in own]),
+    )
+    assert [msgspec.msgpack.decode(data[bounds[at] : bounds[at + 1]]) for at in range(3)] == rows
