@@ -291,7 +291,9 @@ class Consumers:
         """Index what a waiter needs; return False if that continues later."""
         lanes, queue, count = consumed.leases.lanes, consumed.leases.queue, waiter.options.max
         is_digest = queue.defined.settings.is_digest
-        lanes.wake(count, now_s)
+        if not lanes.wake(count, now_s):
+            self._ready[consumed] = None
+            return False
         if (run := self._index_some(lanes, None if is_digest else count, now_s)) is not None:
             if self._cache.get(run.share.record, run.chunk) is None:
                 self._cache.request(chunks_since(queue, run.sequences[0]))

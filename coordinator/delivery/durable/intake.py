@@ -435,7 +435,7 @@ class QueueIntake:
         wanted = wanted.repeat(match_counts, axis=1)  # now by match
         id_bounds, id_text = catalogue.subscription_ids(rows, skip_bytes)
         ids = split_text(id_bounds.tolist(), id_text)
-        match, read = wanted.any(axis=0).nonzero()[0], []
+        match, read = np.flatnonzero(wanted.any(axis=0)), []
         for one in self._rule_texts(catalogue, rows[match], needs_expr):
             if one is None:
                 yield None

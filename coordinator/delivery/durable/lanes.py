@@ -264,11 +264,16 @@ class Lanes:
         self._ready_count -= (len(lane.pending) - lane.start) * lane.is_ready
         lane.is_ready = False
 
-    def wake(self, count: int, now_s: float) -> None:
-        """Make due lanes ready, until `count` notifications are."""
-        held = self._held
+    def wake(self, count: int, now_s: float) -> bool:
+        """Make due lanes ready, until `count` notifications are; return False if that must continue later."""
+        held, left = self._held, STEP_ITEMS
         while held and held[0][0] <= now_s and self.ready_count < count and len(self.retries) < RECEIVE_MAX:
+            if not left:
+                return False
+            before = len(self.ready) + len(self.retries)
             self.schedule(heapq.heappop(held)[2], now_s)
+            left -= len(self.ready) + len(self.retries) == before  # all that made it due may be gone
+        return True
 
     def wake_early(self, count: int, now_s: float, needs_room: Callable[[int], bool]) -> None:
         """Make the digests ready that are due first, while ``needs_room(ready notifications)``."""

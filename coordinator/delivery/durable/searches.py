@@ -89,6 +89,7 @@ class Search:
                 self.leases.lanes.tidy(owner, self.through, time.monotonic())
                 if count % (STEP_ROWS // ROWS_PER_VISIT + 1) == 0:
                     yield None
+            yield from self.leases.lanes.reschedule(ends_delays=False)  # frees the emptied lanes
 
     def _step(self) -> tuple[Share, int] | None:
         """Look at the next notifications; return one whose chunk must be read first."""
