@@ -641,6 +641,9 @@ class Outbox:
         for number, share in record.shares.items() if len(record.chunk_ends) > 1 else ():
             needed |= share.needed_chunks(self.queues[number].head)
         unneeded = [at for at, size in enumerate(record.chunk_sizes) if size and at not in needed]
+        for number, share in record.shares.items() if unneeded else ():
+            if share.states is not None:  # or damage to the journal would make a deleted chunk needed again
+                self._progress.save(self.queues[number], share)
         self.resize(record.number, dict.fromkeys(unneeded, 0))
         return [(record.number, at) for at in unneeded]
 

@@ -47,7 +47,7 @@ def publish(outbox, queues, count=1, hidden_bytes=0):
 def acknowledge(outbox, queue, skip=0):
     for share in list(queue.shares):
         for sequence in range(share.first + skip, share.last + 1):
-            outbox.settle(queue, share, sequence)
+            outbox.settle(queue, [sequence])
 
 
 def quotas_of(outbox, **limits):
