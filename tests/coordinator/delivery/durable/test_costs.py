@@ -149,7 +149,7 @@ def test_a_receive_waits_while_the_backlog_is_being_read(is_stuck):
         cluster.start()
         cluster.disk.write_s, cluster.disk.is_paused, start_s = 1.0, is_stuck, cluster.clock.now_s
         with pytest.raises(BusyError) if is_stuck else nullcontext():
-            assert len(cluster.client().queue_receive("daily")) == 40
+            assert len(cluster.client(timeout_s=10).queue_receive("daily")) == 40
         assert cluster.clock.now_s - start_s > 10
         cluster.disk.write_s, cluster.disk.is_paused = 1e-3, False
 
