@@ -3,6 +3,7 @@
 import contextlib
 import os
 import sqlite3
+from unittest import mock
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.state import reading
@@ -111,7 +112,8 @@ class Disk:
         self._idle_since_s, self._taken, self._written = {}, {}, {}
         files = [one for one in data_dir.iterdir() if one.is_file() and one.name != reserve.RESERVE_FILE]
         contents = {path: path.read_bytes() for path in files}
-        yield
+        with mock.patch.object(CommitThread, "do_rest"):  # observers must not see what is then undone
+            yield
         for path, content in contents.items():
             path.touch(0o600)
             path.write_bytes(content)
