@@ -17,7 +17,8 @@ from pubsub_cluster.coordinator.access.account_file import ACCOUNTS_FILE, read_a
 from pubsub_cluster.coordinator.delivery.durable import command_log, outbox_format
 from pubsub_cluster.coordinator.delivery.durable.alert_migration import scan_log
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OUTBOX_FILE, check_outbox
-from pubsub_cluster.coordinator.delivery.durable.state.reading import count_damaged
+from pubsub_cluster.coordinator.delivery.durable.state import reading
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Reset
 from pubsub_cluster.coordinator.storage.change_log import check_change_log
 from pubsub_cluster.coordinator.storage.change_log_format import Damage, scan_rows
 from pubsub_cluster.coordinator.storage.poison_file import POISON_DIR, POISON_PATTERN, read_poison_file
@@ -56,8 +57,7 @@ class DamageReport(msgspec.Struct):
         Descriptions of the first few.
     outbox_records : list of int
         Numbers of the first damaged outbox records.
-    malformed_alerts : int or None
-        See `DurableService.damage_found`.
+    alert_repair : Reset, Correction or None
     is_partial : bool
         Some of the outbox was skipped.
     """
@@ -67,7 +67,7 @@ class DamageReport(msgspec.Struct):
     other_files: int = 0
     examples: list[str] = []
     outbox_records: list[int] = []
-    malformed_alerts: int | None = None
+    alert_repair: Reset | Correction | None = None
     is_partial: bool = False
 
     @property
@@ -196,11 +196,14 @@ def _damaged_alerts(
 ) -> int:
     count = sum(one is None for one in scan_log(connection, state.pairs))
     try:
-        return count + ("alerts" in table_definitions(connection) and count_damaged(connection, state.alerts))
+        if "alerts" in table_definitions(connection):
+            damaged_count, report.alert_repair = reading.check(connection, state.alerts)
+            count += damaged_count
+        return count
     except SQLITE_ERRORS as error:
         if not is_damage(error):
             raise
-        report.malformed_alerts = state.alerts.reset_count
+        report.alert_repair = Reset(state.alerts.reset_count)
         return count + 1
 
 

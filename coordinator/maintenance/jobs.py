@@ -32,6 +32,7 @@ from pubsub_cluster.base.errors import (
     error_from_dict,
 )
 from pubsub_cluster.coordinator.config import LAYOUT_ENGINE, ClusterConfig
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Removal
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
@@ -134,7 +135,7 @@ class MaintenanceService:
     tuner: TunerState
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
-    outbox_damage_found: Callable[[int, list[int], int | None], None]  # see `DurableService.damage_found`
+    outbox_damage_found: Callable[[int, list[int], Removal | None], None]  # see `DurableService.damage_found`
 
     def __post_init__(self) -> None:
         given = orjson.dumps(self.given_schema.to_json()).decode()
@@ -448,7 +449,7 @@ class MaintenanceService:
         if job.number == 0:
             self.damage = None
         if job.kind == "check":
-            self._checked(DamageReport(**answer), now_s)
+            self._checked(msgspec.convert(answer, DamageReport), now_s)
         self._has_checked |= job.kind in ("check", "verify")
         if job.kind == "verify" and answer["damaged_records"]:
             self._check_at_s = now_s  # brings the damage into the status
@@ -478,7 +479,7 @@ class MaintenanceService:
         health = self.store.health
         # Each check finds the same damage again.
         health.damaged_records = max(health.damaged_records, report.change_log + report.other_files)
-        self.outbox_damage_found(report.outbox, report.outbox_records, report.malformed_alerts)
+        self.outbox_damage_found(report.outbox, report.outbox_records, report.alert_repair)
         if report.change_log:
             remedy = f"The cluster continues to serve from memory. {DAMAGE_REMEDY}"
             self.damage = StoreError(

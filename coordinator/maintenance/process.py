@@ -70,8 +70,8 @@ def do(task: MaintenanceTask) -> dict[str, Any]:
         case "snapshot":
             return _snapshot(task)
         case "check":
-            return msgspec.structs.asdict(
-                find_damage(Path(task.data_dir), task.is_after_start, may_stop=True)
+            return dict(
+                msgspec.to_builtins(find_damage(Path(task.data_dir), task.is_after_start, may_stop=True))
             )
         case "backup":
             with table(task.store_path) as connection:

@@ -1,5 +1,8 @@
 """The alert state on disk: starts, slow and full disks, expiry, warnings, and records that batches share."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from pubsub_cluster.base.errors import BusyError, StoreError
@@ -44,7 +47,7 @@ def test_a_start_reads_no_state_and_the_check_of_a_large_one_comes_later(cluster
     cluster.stop()
     cluster.disk.on_read = reads.append
     cluster.patch.setattr(damage, "PROMPT_PAIRS_MAX", 10)
-    cluster.patch.setattr(damage, "count_damaged", lambda *_: checks.append(1) or 0)
+    cluster.patch.setattr(damage.reading, "check", lambda *_: checks.append(1) or (0, None))
     cluster.start().advance(60)
     assert not (reads or checks) and client.queue_get("q")["remembered"] == 100 * RULES
     client.publish(listings(101))
@@ -163,3 +166,23 @@ def test_discards_do_not_have_a_large_state_read_again_and_again(cluster, client
     client.queue_delete("q")
     cluster.advance(2)
     assert not cluster.parts.durable.memory.table.size
+
+
+def test_expired_keys_make_room_at_the_limit_soon(cluster, client):
+    client.queue_put("q", key="id", key_ttl_s=20)
+    client.publish(listings(2_000))
+    cluster.advance(25)
+    client.publish(listings(2_000, 2_001))
+    assert client.queue_get("q")["remembered"] == RULES
+
+
+def test_missing_rows_are_reported_once_and_no_longer_counted(cluster, client):
+    client.publish(listings(100))
+    cluster.stop()
+    with closing(sqlite3.connect(cluster.data_dir / "outbox.sqlite")) as connection, connection:
+        connection.execute("DELETE FROM alerts WHERE number <= 30")
+    cluster.start().advance(20)
+    assert "30 damaged records" in problems(cluster) and client.queue_get("q")["remembered"] == 70 * RULES
+    cluster.stop()
+    cluster.start().advance(20)
+    assert not problems(cluster)

@@ -108,7 +108,7 @@ def _check_space(world, client):
             if not any(left.values()):
                 break
         table = cluster.parts.durable.memory.table
-        require(not reading.count_damaged(connection, table.totals()), "the alert state is intact")
+        require(reading.check(connection, table.totals()) == (0, None), "the alert state is intact")
         stored = reading.restore(connection, table.totals())
         require(reading.count_pairs(connection) == stored.counts, "pairs are counted", stored.counts)
         left["storms"] = len(stored.storms)

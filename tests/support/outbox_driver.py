@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import sqlite3
 import time
 from array import array
 from collections.abc import Callable, Iterable
@@ -14,6 +15,7 @@ import orjson
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.client.queue_items import QueueItems, items_of
+from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.chunks import chunk_of
 from pubsub_cluster.coordinator.delivery.durable.intake import Routed
 from pubsub_cluster.coordinator.delivery.durable.outbox import Outbox
@@ -68,6 +70,19 @@ def keep(service: DurableService, batch_id: str, events: list[bytes], owners=("a
     return service.recorder.store_routed(
         "p", batch_id, fingerprint, Routed(list(map(chunk_of, blocks)), shares)
     )
+
+
+def fail_after_commit(patch) -> None:
+    """Have the writes of records raise although they are committed."""
+    write = outbox_store._write
+
+    def failing(connection, jobs, *more):
+        state = write(connection, jobs, *more)
+        if any(isinstance(job, outbox_store.StoredRecord) for job in jobs):
+            raise sqlite3.OperationalError("disk I/O error")
+        return state
+
+    patch.setattr(outbox_store, "_write", failing)
 
 
 class OutboxDriver:

@@ -13,7 +13,7 @@ from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.leases import Lease, Leases
 from pubsub_cluster.coordinator.delivery.durable.receipts import receipts_of
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest, in_steps
-from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, Run
+from pubsub_cluster.coordinator.delivery.durable.shares import DEAD, SETTLED, Run
 from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.blocks import Block, Excerpt, encode_blocks
@@ -72,7 +72,8 @@ class Gathering:
         for at, run in enumerate(runs):
             record = run.share.record
             if (chunk := cache.get(record, run.chunk)) is None:
-                if record.chunk_sizes[run.chunk]:
+                is_settled = all(run.share.state(one) == SETTLED for one in run.sequences)  # as after damage
+                if record.chunk_sizes[run.chunk] and not is_settled:
                     return at
             elif self._needs_rows or (excerpt := chunk.excerpt(run.rows)) is None:
                 self._add(chunk.select(run.rows, self._include), run.sequences)

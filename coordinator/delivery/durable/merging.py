@@ -141,9 +141,11 @@ def _mergeable(records: Iterable[OutboxRecord], queues: Queues) -> list[OutboxRe
     for record in records:
         if record.chunk_delays_s is not None or record.chunk_ends[-1] > SMALL_ROWS:
             break
+        if found and bool(record.refusing_count) != bool(found[0].refusing_count):
+            break  # dropping could no longer free the bytes of the one
         total_bytes += (size_bytes := sum(record.chunk_sizes))
         share_count += len(record.shares)
-        if size_bytes > SMALL_SIZE_BYTES or len(record.shares) > SMALL_SHARES:
+        if size_bytes > SMALL_SIZE_BYTES or len(firsts.keys() | record.shares.keys()) > SMALL_SHARES:
             break
         if total_bytes > MERGED_SIZE_BYTES or share_count > MERGED_SHARES:
             break

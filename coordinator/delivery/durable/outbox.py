@@ -2,9 +2,8 @@
 
 A *record* holds all stored notifications of one publication, or of small ones that were matched together.
 A *share* is one queue's part of it. Each queue numbers its notifications from 1.
-A notification is *settled* once it is acknowledged, purged,
-discarded or dropped; a share is closed when all of its notifications are, and a record is deleted with its
-last share.
+A notification is *settled* once it is acknowledged, purged, discarded or dropped; a share is closed when all
+of its notifications are, and a record is deleted with its last share.
 
 A record is handed out only after it is `committed`. If its write `failed`, it and all later records are
 rolled back; only then are sequence numbers reused.
@@ -95,6 +94,7 @@ class Outbox:
         self._progress = ProgressLog()
         self._narrowed: dict[OutboxRecord, None] = {}
         self._thinned: set[OutboxRecord] = set()
+        self._trimmed: list[tuple[int, int]] = []
         self._finished: list[int] = []
         self._commands: list[Command] = []
         self._has_loss = False
@@ -162,6 +162,8 @@ class Outbox:
             return
         for refused in list(queue.shares.since(stored.first)):
             # A write reported as failed reached the disk, and its sequences were reused.
+            if refused.record.chunk_delays_s is not None:  # it was this write, and a merge has spanned it
+                return
             self._close(queue, refused)
         queue.kept = last = stored.first + stored.count - 1
         if last < queue.head or (progress is not None and progress.states is None):
@@ -525,6 +527,9 @@ class Outbox:
             if second is None or not (second.is_committed and share.record.is_committed):
                 return
             self._give_up(queue, share.last + 1)
+            if (record := share.record).chunk_delays_s is not None:  # other queues may keep a merged record
+                record.trim_at = record.chunk_ends[-1] * len(record.shares)
+                self._trimmed += self._trim(record)
 
     def _advance(self, queue: Queue, head: int) -> None:
         """Settle all notifications below `head`, and move the queue's head to its oldest open share."""
@@ -606,7 +611,7 @@ class Outbox:
             ],
             before.finished + self._finished,
             [one for one in progress.values() if one.record in self._records],
-            before.chunks + chunks,
+            before.chunks + self._trimmed + chunks,
             before.has_loss or self._has_loss,
             (*before.commands, *self._commands)[-COMMANDS_MAX:],
             [one for one in (*before.journal, *journal) if one.number >= journal_start],
@@ -614,7 +619,7 @@ class Outbox:
             [Narrowed(one.number, one.stored_shares()) for one in self._narrowed if one.shares],
         )
         self._moved, self._narrowed, self._thinned, self._finished = set(), {}, set(), []
-        self._has_loss, self._commands = False, []
+        self._has_loss, self._commands, self._trimmed = False, [], []
         return checkpoint if any(checkpoint) else None
 
     def checkpoint_again(self, checkpoint: Checkpoint) -> None:

@@ -457,7 +457,16 @@ class OutboxStore:
     def _write(self, jobs: Sequence[_Write]) -> Tally:
         if not self.state.alerts.has_tables and any(_of_alerts(jobs)):
             self.state = alert_reset.create_tables(self._own_connection(), self.state)
-        self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
+        try:
+            self.state = _write(self._own_connection(), jobs, self.state, tally := Tally())
+        except Exception:
+            # If the commit has happened even so, its pairs would suppress the notifications of a retry.
+            if (
+                not any(_of_alerts(jobs))
+                or (state := read_state(self._own_connection(), OutboxState)).commit <= self.state.commit
+            ):
+                raise
+            self.state = state
         return tally
 
     def _abandon_alerts(self) -> None:

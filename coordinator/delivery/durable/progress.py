@@ -28,7 +28,7 @@ class ProgressLog:
     Attributes
     ----------
     changed : dict of Share to Queue
-        Since the last checkpoint. Whoever adds a share must `note` the change, or close the share.
+        Since the last checkpoint. Code that adds a share must `note` the change, or close the share.
     """
 
     def __init__(self) -> None:

@@ -50,7 +50,7 @@ from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas
 from pubsub_cluster.coordinator.delivery.durable.recorder import Recorder
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Reset, Tally
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Removal, Tally
 from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
@@ -400,14 +400,11 @@ class DurableService:
                 case job:
                     self._when_done.pop(id(job))(done.error)
 
-    def damage_found(self, count: int, numbers: Sequence[int], malformed: int | None = None) -> None:
-        """Take the result of a check: `count` damaged or missing rows, with these records among them.
-
-        `malformed` is the `Totals.reset_count` of alert state that must be replaced.
-        """
-        if malformed is not None:
+    def damage_found(self, count: int, numbers: Sequence[int], repair: Removal | None = None) -> None:
+        """Take the result of a check: `count` damaged or missing rows, with these records among them."""
+        if repair is not None:
             with contextlib.suppress(StoreError):
-                self._submit(Reset(malformed), lambda _: None)
+                self._submit(repair, lambda _: None)
         health = self._store.health
         health.damaged_records += sum(self.outbox.lost(number) > 0 for number in numbers)
         health.damaged_records = max(health.damaged_records, count)  # a later check finds the same again

@@ -77,7 +77,7 @@ class Expiry:
             return self._is_requested or added_count == math.inf or elapsed_s >= FULL_INTERVAL_S
         earned = PAIRS_PER_S * elapsed_s + PAIRS_PER_ADDED * self._orphaned_count
         if elapsed_s < INTERVAL_S:
-            return self._is_requested and earned >= table.size
+            return (self._is_requested or self._memory.is_filling) and earned >= table.size
         return self._memory.is_filling or earned + PAIRS_PER_ADDED * added_count >= table.size
 
     def _pass(self) -> Steps[None]:

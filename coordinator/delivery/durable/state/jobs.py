@@ -83,13 +83,21 @@ class DropWithdrawals(NamedTuple):
     nonces: Sequence[int]
 
 
-class Reset(NamedTuple):
+class Reset(msgspec.Struct, tag=True):
     """Continue with empty tables, because these are malformed; unless that has been done meanwhile."""
 
     reset_count: int
 
 
-Removal: TypeAlias = Trim | EndStorm | DropWithdrawals | Reset
+class Correction(msgspec.Struct, tag=True):
+    """Add to the counts of rows and of each queue's pairs, which still include what damage has taken."""
+
+    reset_count: int
+    rows: int
+    pairs: list[tuple[int, int]]
+
+
+Removal: TypeAlias = Trim | EndStorm | DropWithdrawals | Reset | Correction
 
 
 @dataclass(slots=True)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from pubsub_cluster.alerts.packing import pair_counts
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Page, Read, Withdrawal
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Page, Read, Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.state.schema import (
     IS_VISIBLE,
     LISTED,
@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.delivery.durable.state.schema import (
 from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS, DamagedError, is_damage
 
 LISTED_KEYS = 4_096
+CORRECTED_QUEUES_MAX = 1_000  # by one check, whose report must fit into a pipe
 CHECKED_ROWS = 1_024  # at a time
 
 _decode_withdrawals = msgspec.msgpack.Decoder(list[Withdrawal]).decode
@@ -145,15 +146,16 @@ def count_pairs(connection: sqlite3.Connection) -> Counter[int]:
     return counts
 
 
-def count_damaged(connection: sqlite3.Connection, totals: Totals) -> int:
-    """Read everything within a transaction, and return the number of damaged or missing rows.
+def check(connection: sqlite3.Connection, totals: Totals) -> tuple[int, Correction | None]:
+    """Read everything within a transaction; return the damaged or missing rows, and any correction.
 
     Raises one of `SQLITE_ERRORS` if the tables are malformed, so that a key's rows might be overlooked.
     """
-    row_count = damaged_count = 0
+    row_count, damaged_count, pairs = -totals.row_count, 0, Counter[int]()
     for page in _all_pages(connection):
         row_count += len(page.numbers) + len(page.damaged)
         damaged_count += len(page.damaged)
+        pairs.update(pair_counts(page.packs.values))
     # SQLite's own comparison of an index with its table seeks once for each row.
     sums = "SELECT count(*), sum((key % 2147483647) * (number % 65521 + 1) % 2147483647) FROM alerts"
     of_table = connection.execute(f"{sums} NOT INDEXED").fetchone()
@@ -161,7 +163,13 @@ def count_damaged(connection: sqlite3.Connection, totals: Totals) -> int:
         raise DamagedError("the index of the alert state differs from its table")
     restored = restore(connection, totals)
     damaged_count += sum(some is None for _, some in restored.withdrawals)
-    return damaged_count + abs(totals.row_count - row_count) + (not are_intact(restored.counts, totals))
+    if not are_intact(restored.counts, totals):  # the next start counts again
+        return damaged_count + abs(row_count) + 1, None
+    pairs.subtract(restored.counts)
+    wrong = [one for one in pairs.items() if one[1]][:CORRECTED_QUEUES_MAX]
+    return damaged_count + abs(row_count), Correction(
+        totals.reset_count, row_count, wrong
+    ) if row_count or wrong else None
 
 
 def _all_pages(connection: sqlite3.Connection) -> Iterator[Page]:

@@ -13,6 +13,7 @@ import msgspec
 
 from pubsub_cluster.alerts.packing import Packs, pair_counts
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
+    Correction,
     DropWithdrawals,
     EndStorm,
     Page,
@@ -109,6 +110,9 @@ class Writer:
         match job:
             case Trim():
                 self._trim(job)
+            case Correction(self.totals.reset_count, rows, pairs):
+                self.totals.row_count += rows
+                self._tally.pairs.update(dict(pairs))
             case EndStorm():
                 job.is_done = self._end_storm(job.nonce)
             case DropWithdrawals(nonces):
@@ -124,8 +128,6 @@ class Writer:
 
     def store_counts(self) -> None:
         """Add the tally to the stored counts, once and last."""
-        if not self.totals.row_count and self.totals.pair_count + self._tally.pairs.total():
-            self.recount(Counter())  # the pairs of damaged rows were still counted
         if changes := {queue: count for queue, count in self._tally.pairs.items() if count}:
             self._connection.execute(_COUNT, [as_json(changes)])
             self.totals.pair_count += sum(changes.values())

@@ -7,11 +7,11 @@ from functools import partial
 
 import pytest
 
-from pubsub_cluster.coordinator.delivery.durable import merging, outbox_store, progress
+from pubsub_cluster.coordinator.delivery.durable import merging, outbox_format, outbox_store, progress
 from pubsub_cluster.coordinator.delivery.durable.quotas import OutboxQuotas, Usage
 from pubsub_cluster.coordinator.delivery.durable.stored import MergeRecords
 from tests.coordinator.delivery.durable.test_costs import checkpoint, query
-from tests.support.outbox_driver import OutboxDriver
+from tests.support.outbox_driver import OutboxDriver, fail_after_commit
 
 OWNERS = ("ann", "bob", "cy", "dee")
 
@@ -140,3 +140,56 @@ def test_what_happens_while_a_merge_is_written_counts(tmp_path, monkeypatch, see
             assert drain(driver, name) == sorted(own.values())
         assert driver.service.outbox.usage == Usage()
         assert not driver.status()["dropped"] and not driver.status()["damaged_records"]
+
+
+def test_a_damaged_first_chunk_of_an_indexed_digest_is_read_only_once(tmp_path, monkeypatch):
+    read, attempts = outbox_format.read_chunks, []
+
+    def damaged(connection, keys):
+        attempts.extend(key for key in keys if key == (1, 0))
+        return read(connection, keys) | ({(1, 0): None} if (1, 0) in keys and len(attempts) < 9 else {})
+
+    with OutboxDriver(tmp_path) as driver:
+        fill(driver, 8)
+        checkpoint(driver)
+        driver._now_s = time.monotonic() + 100
+        driver.settle("daily", "release", driver.lease("daily"))
+        driver.service.cache.forget(1)
+        monkeypatch.setattr(outbox_format, "read_chunks", damaged)
+        assert drain(driver, "daily") == expected(range(1, 8)) and len(attempts) == 1
+
+
+def test_a_refused_record_that_reached_the_disk_does_not_displace_a_merged_one(tmp_path, monkeypatch):
+    with OutboxDriver(tmp_path) as driver:
+        fill(driver, 2)
+        with monkeypatch.context() as patch:
+            fail_after_commit(patch)
+            assert driver.publish("refused", [99]) is not None
+        for n in range(2, 10):
+            assert driver.publish(f"b{n}", [n], OWNERS[: 1 + n % 4]) is None
+            checkpoint(driver)
+    with OutboxDriver(tmp_path) as driver:
+        assert drain(driver, "daily") == expected(range(10))
+
+
+def test_a_merge_does_not_keep_dropping_from_freeing_space(tmp_path):
+    with OutboxDriver(tmp_path) as driver:
+        driver.create_queue("refusing", owners=("bob",))
+        driver.create_queue("dropping", owners=("ann",), on_full="drop_oldest")
+        for n in range(24):
+            driver.publish(f"b{n}", ["x" * 5_000 if n % 4 else ""], ("ann" if n % 4 else "bob",))
+            checkpoint(driver)
+        assert driver.service.outbox.usage.pinned_bytes < 5_000
+
+
+def test_at_the_size_limit_a_queue_drops_little_although_another_shares_its_merged_records(tmp_path):
+    with OutboxDriver(tmp_path, OutboxQuotas(all_size_bytes_max=200_000)) as driver:
+        for owner in OWNERS[:2]:
+            driver.create_queue(owner, owners=(owner,), on_full="drop_oldest")
+        queue = driver.service.outbox.queues.named("default", "ann")
+        for n in range(60):
+            driver.publish(f"b{n}", ["x" * 5_000 if n % 4 else ""], ("ann" if n % 4 else "bob",))
+            checkpoint(driver)
+        assert queue.dropped and queue.waiting_count > 30
+    with OutboxDriver(tmp_path) as driver:
+        assert (len(drain(driver, "ann")), len(drain(driver, "bob"))) == (queue.waiting_count, 15)

@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.events.event_keys import BatchKeys
 from pubsub_cluster.protocol.batch import events_as_json, payload_from_dicts
 from tests.coordinator.delivery.durable.test_intake import NAMES, Catalogue
 from tests.support.news_model import NewsModel, message_of
-from tests.support.outbox_driver import OutboxDriver
+from tests.support.outbox_driver import OutboxDriver, fail_after_commit
 
 QUEUES = {
     "plain": {},
@@ -412,3 +412,13 @@ def test_two_trims_of_one_row_do_not_undo_each_other(tmp_path):
         site.driver.result_of(site.memory.table.trim(page, lambda pairs: pairs.handles() != 2))
         site.publish([event(1, "x", 0, 1, 2)])
         assert site.drain("q") == [(1, 0), (1, 1)]
+
+
+def test_an_error_after_a_commit_does_not_silence_the_retry(tmp_path, monkeypatch):
+    with Site(tmp_path) as site:
+        site.driver.create_queue("q", key="k")
+        with monkeypatch.context() as patch:
+            fail_after_commit(patch)
+            site.publish([event(0, "x", 0)])
+        site.publish([event(0, "x", 0)])
+        assert site.drain("q") == [(0, 0)] and site.memory.table.size == 1

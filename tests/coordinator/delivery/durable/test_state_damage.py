@@ -47,7 +47,7 @@ def zero_root_page(folder, name):
 
 def check(site):
     report = find_damage(site.folder)
-    site.driver.service.damage_found(report.outbox, report.outbox_records, report.malformed_alerts)
+    site.driver.service.damage_found(report.outbox, report.outbox_records, report.alert_repair)
     site.driver.until(lambda: not site.driver.service._when_done)
 
 
