@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-from collections.abc import Iterator, Mapping
-from typing import TypeVar
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -16,6 +17,7 @@ from pubsub_cluster.shm.files.checked_json import decode_checked, encode_checked
 
 META_TABLE = "CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID"
 SQLITE_ERRORS = (sqlite3.Error, UnicodeDecodeError)  # the second, when a message quotes damaged text
+INSERTED_ROWS_MAX = 256
 _DAMAGE_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 _PRIMARY_CODE_MASK = 0xFF
 State = TypeVar("State", bound=msgspec.Struct)
@@ -37,6 +39,19 @@ def transaction(connection: sqlite3.Connection) -> Iterator[None]:
     with connection:
         connection.execute("BEGIN IMMEDIATE")
         yield
+
+
+def insert_rows(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    """Insert many rows with each statement, because every statement costs a wait for the GIL.
+
+    The caller rolls back on an error, so ``OR FAIL`` spares SQLite a copy of each page that it changes.
+    """
+    at = 0
+    while at < len(rows):
+        count = min(INSERTED_ROWS_MAX, 1 << (len(rows) - at).bit_length() - 1)  # few statements to prepare
+        values = ",".join([f"({','.join('?' * len(rows[0]))})"] * count)
+        connection.execute(f"INSERT OR FAIL INTO {table} VALUES {values}", [*chain(*rows[at : at + count])])
+        at += count
 
 
 def truncate_wal(connection: sqlite3.Connection) -> None:

@@ -13,7 +13,6 @@ from __future__ import annotations
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -31,7 +30,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     Sources,
     StoredQueue,
 )
-from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, is_damage
+from pubsub_cluster.coordinator.storage.sqlite_checks import META_TABLE, DamagedError, insert_rows, is_damage
 
 OUTBOX_FORMAT = "6"
 _ROW = "number INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL"
@@ -48,7 +47,6 @@ TABLES = {
 }
 CHUNK_BITS = 20  # of a chunk's number, below its record's; a batch has no more events than that
 NO_QUEUE = 0
-INSERTED_ROWS_MAX = 64
 _COLUMNS = "number, checksum, CAST(value AS BLOB)"  # the cast lets a damaged value reach the checksum
 encode = msgspec.msgpack.Encoder().encode
 _QUEUES, _HEADERS = msgspec.msgpack.Decoder(StoredQueue), msgspec.msgpack.Decoder(RecordHeader)
@@ -170,14 +168,14 @@ def insert_records(connection: sqlite3.Connection, records: Iterable[StoredRecor
         if len(header.chunk_sizes) > 1 + len(rest):
             connection.execute("DELETE FROM progress WHERE record = ?", (header.number,))
     connection.executemany("INSERT INTO records VALUES (?, ?, ?, ?)", rows)
-    _insert(connection, "chunks", others)
+    insert_rows(connection, "chunks", others)
     return len(others)
 
 
 def insert_chunks(connection: sqlite3.Connection, record: int, first: int, chunks: Sequence[bytes]) -> None:
     """Store chunks ahead of their record."""
     put_progress(connection, [Progress(record, NO_QUEUE, None, None)])
-    _insert(connection, "chunks", _chunk_rows(record, first, chunks))
+    insert_rows(connection, "chunks", _chunk_rows(record, first, chunks))
 
 
 def delete_chunks(connection: sqlite3.Connection, record: int, first: int) -> int:
@@ -247,22 +245,12 @@ def merge_records(connection: sqlite3.Connection, job: MergeRecords, state: Outb
                 raise DamagedError("a record that was to be merged is damaged or missing")
             rows += _chunk_rows(first.number, at, [body])
     delete_records(connection, job.numbers[1:], state)
-    _insert(connection, "chunks", rows)
+    insert_rows(connection, "chunks", rows)
     state.chunk_count += len(rows)
     merged = first._replace(shares=job.shares, chunk_ends=job.chunk_ends, chunk_sizes=job.chunk_sizes)
     update_header(connection, merged._replace(members=(), sources=Sources.of(headers)))
     connection.execute("DELETE FROM progress WHERE record = ?", (first.number,))
     put_progress(connection, job.progress)
-
-
-def _insert(connection: sqlite3.Connection, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
-    """Insert many rows with each statement, because every statement costs a wait for the GIL."""
-    at = 0
-    while at < len(rows):
-        count = min(INSERTED_ROWS_MAX, 1 << (len(rows) - at).bit_length() - 1)  # few statements to prepare
-        values = ",".join([f"({','.join('?' * len(rows[0]))})"] * count)
-        connection.execute(f"INSERT OR FAIL INTO {table} VALUES {values}", [*chain(*rows[at : at + count])])
-        at += count
 
 
 def delete_orphans(connection: sqlite3.Connection, state: OutboxState, spares_storms: bool = False) -> None:

@@ -7,7 +7,6 @@ import copy
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
 
 import msgspec
 
@@ -33,15 +32,16 @@ from pubsub_cluster.coordinator.delivery.durable.state.schema import (
     sealed,
     signed,
 )
-from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS, DamagedError, is_damage
+from pubsub_cluster.coordinator.storage.sqlite_checks import (
+    SQLITE_ERRORS,
+    DamagedError,
+    insert_rows,
+    is_damage,
+)
 
 # Of one `EndStorm`. The pages that it writes must fit the reserve.
 DELETED_ROWS, DELETED_SIZE_BYTES, DELETED_MARKS = 1_024, 1 << 20, 16_384
 
-_PUT = (
-    "INSERT OR REPLACE INTO alerts SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]'), "
-    "substr(?, json_extract(value, '$[2]'), json_extract(value, '$[3]')) FROM json_each(?)"
-)
 _MARK = (
     f"INSERT OR REPLACE INTO alert_marks SELECT *, {MARK_CHECKSUM} "
     "FROM (SELECT number, ? AS nonce, ? AS is_new FROM alerts WHERE {})"
@@ -63,7 +63,7 @@ def writing(connection: sqlite3.Connection, totals: Totals, tally: Tally) -> Ite
         yield (writer := Writer(connection, copy.copy(totals), tally))
         writer.store_counts()
     except SQLITE_ERRORS as error:
-        if is_damage(error):
+        if is_damage(error) or isinstance(error, sqlite3.IntegrityError):  # a row has a number of the future
             raise MalformedError(str(error)) from error
         raise
 
@@ -143,10 +143,8 @@ class Writer:
 
     def _insert(self, numbers: Sequence[int], packs: Packs) -> None:
         if numbers:
-            values = list(map(sealed, packs.keys, packs.values))
-            sizes = list(map(len, values))
-            rows = list(zip(numbers, signed(packs.keys), accumulate(sizes, initial=1), sizes, strict=False))
-            self._connection.execute(_PUT, (b"".join(values), as_json(rows)))
+            rows = list(zip(numbers, signed(packs.keys), map(sealed, packs.keys, packs.values), strict=True))
+            insert_rows(self._connection, "alerts", rows)
             self.totals.row_count += len(rows)
             self._tally.pairs.update(pair_counts(packs.values))
 

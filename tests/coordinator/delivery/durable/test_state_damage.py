@@ -22,6 +22,7 @@ MATCHING, ENDING = [event(n, n, 0) for n in KEYS], [event(n, n) for n in KEYS]
 @pytest.fixture(scope="module")
 def original(tmp_path_factory):
     with Site(folder := tmp_path_factory.mktemp("state")) as site:
+        site.driver.store.state.alerts.secret = 1  # so that each run has the same pages
         site.driver.create_queue("q", key="k")
         for first in KEYS[::20]:  # so that the tables take the pages which a new table would need
             news_count(site, MATCHING[first : first + 20])
