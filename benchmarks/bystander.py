@@ -108,9 +108,9 @@ OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
 
 
 class Reading(NamedTuple):
-    """The bystander's longest wait, the longest sync outside the cluster, and the coordinator's peak."""
+    """The bystander's waits, the longest sync outside the cluster, and the coordinator's peak."""
 
-    wait_s: float
+    waits_s: list[float]
     sync_s: float
     peak_bytes: int
 
@@ -128,18 +128,18 @@ def stand_by(data_dir: Path, pipe: Connection) -> None:
         coordinator = psutil.Process(client.status()["pid"])
         client.subscribe("quiet = 1")
         client.queue_put("quiet", on_full="drop_oldest")
-        longest_s, peak_bytes = 0.0, 0
+        waits_s, peak_bytes = [], 0
         while True:
             start_s = time.perf_counter()
             if client.publish([{"quiet": 1}]).match_count != 1:
                 raise AssertionError("the bystander's matches are wrong")
-            longest_s = max(longest_s, time.perf_counter() - start_s)
+            waits_s.append(time.perf_counter() - start_s)
             peak_bytes = max(peak_bytes, coordinator.memory_info().rss)
             if pipe.poll(PAUSE_S):
                 pipe.recv()
-                pipe.send((longest_s, max(syncs_s, default=0.0), peak_bytes))
+                pipe.send((waits_s, max(syncs_s, default=0.0), peak_bytes))
                 syncs_s.clear()
-                longest_s, peak_bytes = 0.0, 0
+                waits_s, peak_bytes = [], 0
 
 
 def measure(
@@ -185,10 +185,12 @@ def main(options: Options) -> Iterator[Results]:
         (rounds_of, usual), results, waits = OPERATIONS[name], Results(name, targets={RATIO: "<= 2"}), []
         for label, size in (("usual size", usual), ("ten times the size", 10 * usual)):
             readings, extra_bytes = measure(rounds_of, size, options.rounds, options.shards)
-            results.add(f"longest wait, {label}", "ms", *(1_000 * one.wait_s for one in readings))
+            results.add(f"longest wait, {label}", "ms", *(1_000 * max(one.waits_s) for one in readings))
+            every = sorted(wait_s for one in readings for wait_s in one.waits_s)
+            results.add(f"p99 wait, {label}", "ms", 1_000 * every[len(every) * 99 // 100])
             results.add(f"longest bare sync, {label}", "ms", *(1_000 * one.sync_s for one in readings))
             results.add(f"coordinator's extra memory, {label}", "MiB", extra_bytes / 2**20)
-            waits.append([one.wait_s for one in readings])
+            waits.append([max(one.waits_s) for one in readings])
         results.add_ratio(RATIO, waits[1], waits[0])
         yield results
 
