@@ -82,6 +82,7 @@ If the catalogue has grown by as many, as at the end of a bulk load, `WORK_SHARE
 
 FAILURE_PAUSE_S = 60.0
 CHECK_AFTER_S, FULL_CHECK_AFTER_S = 10.0, 3_600.0
+CHECK_EVERY_S = 86_400.0  # damage to an index of the alert state may show in no other way
 JOBS_KEPT = 64
 JOB_NUMBERS = 1 << 32  # numbering starts at random, so that ids from before a restart are not found
 JOBS_WAITING_MAX = 8
@@ -238,8 +239,8 @@ class MaintenanceService:
 
     def cluster_is_ready(self) -> None:
         """Plan a check of what a start does not read: the log before the snapshot, and stored events."""
-        if self._needs_check and self._check_at_s is None:
-            self._check_at_s = time.monotonic() + CHECK_AFTER_S
+        if self._check_at_s is None:
+            self._check_at_s = time.monotonic() + (CHECK_AFTER_S if self._needs_check else CHECK_EVERY_S)
 
     # ---- tasks ---------------------------------------------------------------------------------
 
@@ -332,7 +333,7 @@ class MaintenanceService:
         if self._waiting:
             self._start(self._waiting.popleft(), now_s)
         elif self._check_at_s is not None and now_s >= self._check_at_s:
-            self._check_at_s = None
+            self._check_at_s = now_s + CHECK_EVERY_S
             self._start(Job(0, "check"), now_s)
         elif self._snapshot_is_due(now_s) or self._log_has_dead_bytes(now_s):
             self._start(Job(0, "snapshot"), now_s)

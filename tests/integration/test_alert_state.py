@@ -56,6 +56,13 @@ def test_a_start_reads_no_state_and_the_check_of_a_large_one_comes_later(cluster
     assert checks == [1]
 
 
+def test_a_cluster_that_never_restarts_checks_its_state_every_day(cluster, client):
+    checks = []
+    cluster.patch.setattr(damage.reading, "check", lambda *_: checks.append(1) or (0, None))
+    cluster.advance(2.5 * 86_400)
+    assert len(checks) == 2
+
+
 def test_the_cache_has_a_limit_and_new_things_need_no_read(cluster, client):
     cluster.patch.setattr(table, "CACHE_SIZE_BYTES", 10 * table.ENTRY_SIZE_BYTES)
     cluster.disk.on_read = (reads := []).append
