@@ -196,7 +196,7 @@ peers: $(VENV)/.installed-peers
 	$(BIN)/python -m benchmarks.figures; $(BIN)/python -m benchmarks.peers_chart; exit $$status
 
 # By default, the parts that have a table in the manual; tests/docs/test_generated.py checks that.
-PARTS ?= service cluster shared-index http spark spark-costs sigma changes loading queues keyed-queues webhooks bystander \
+PARTS ?= service cluster shared-index http spark spark-costs sigma changes loading queues keyed-queues timed-alarms webhooks bystander \
 	faults durable-faults queue-faults overload systems delivery live-drift
 FIGURES_FLAGS ?= --keep
 SHARED_DATA = $(or $(PUBSUB_CLUSTER_SHARED),../shared)/data
@@ -225,6 +225,7 @@ FIGURES_queues = benchmarks.queues backlog digests queues --rounds 2
 FIGURES_owners = benchmarks.queues owners
 FIGURES_quota = benchmarks.queues quota
 FIGURES_keyed-queues = benchmarks.keyed_queues
+FIGURES_timed-alarms = benchmarks.timed_alarms
 FIGURES_systems = pubsub_cluster.benchmarks.systems
 FIGURES_delivery = pubsub_cluster.benchmarks.delivery
 FIGURES_live-drift = pubsub_cluster.benchmarks.live_drift --plot docs/images/live-drift.svg

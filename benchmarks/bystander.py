@@ -57,6 +57,27 @@ def merge(client: Client, pair_count: int) -> Rounds:
     return (partial(publish, number) for number in itertools.count(1))
 
 
+def timers(client: Client, sensor_count: int) -> Rounds:
+    """The alarms of all sensors become due at once, because their queue's `hold_s` is lowered."""
+    client.subscribe("celsius > 8")
+
+    def report(number: int) -> bool:
+        client.queue_put("alarms", key="sensor", hold_s=0)
+        end_s = time.monotonic() + TIMEOUT_S
+        while (
+            queued := client.queue_get("alarms")["queued"]
+        ) < number * sensor_count and time.monotonic() < end_s:
+            time.sleep(AFTERMATH_S)
+        return bool(queued == number * sensor_count)
+
+    sensors = itertools.count()
+    for number in itertools.count(1):
+        client.queue_put("alarms", key="sensor", hold_s=86_400)
+        for _ in range(sensor_count // 2_000):
+            client.publish([{"sensor": next(sensors), "celsius": 9} for _ in range(2_000)], answer="none")
+        yield partial(report, number)
+
+
 def retest(client: Client, event_count: int) -> Rounds:
     """A rule is edited so that it matches only the last event that waits in its digest."""
     for name in map("digest{}".format, itertools.count()):
@@ -101,6 +122,7 @@ def commit_searches(client: Client, rule_count: int) -> Rounds:
 OPERATIONS: dict[str, tuple[Callable[[Client, int], Rounds], int]] = {
     "storm": (storm, 400),
     "merge": (merge, 100_000),
+    "timers": (timers, 100_000),
     "retest": (retest, 1_000),
     "set": (commit, 5_000),
     "searches": (commit_searches, 5_000),

@@ -105,12 +105,13 @@ def speed(key_count: int, rounds: int) -> Results:
     return results
 
 
-def readings(sensor_count: int, turn: int) -> list[bytes]:
+def readings(sensor_count: int, turn: int, **fields: str) -> list[bytes]:
     """Return one reading of each sensor. An incident has three: 9, 7 and 4 degrees."""
     celsius = {turn: 9, turn - 1: 7}
     events = [
         orjson.dumps(
             {"sensor": f"sensor-{at}", "site": at % SHOPS, "celsius": celsius.get(at % WARM_EVERY, 4)}
+            | fields
         )
         for at in range(sensor_count)
     ]

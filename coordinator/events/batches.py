@@ -239,6 +239,7 @@ class BatchService:
         conditions = PublishedConditions(
             self._clear_when, members[0].publisher, Payload(*events, {}), size_bytes, *moment
         )
+        keys = BatchKeys(*events, batch.refused_between(first, spans[-1][1]))
         return Matched(
             *members[0][:3],
             batch.now_us,
@@ -247,10 +248,11 @@ class BatchService:
             batch.counts.owners,
             partial(events_as_json, *events),
             INT64_MAX if _has_time_columns(events[0]) else batch.version,
-            BatchKeys(*events, batch.refused_between(first, spans[-1][1])),
+            keys,
             size_bytes,
             Endings(conditions),
             members if len(members) > 1 else (),
+            keys.positions,
         )
 
 

@@ -30,6 +30,7 @@ from pubsub_cluster.coordinator.access.rules import Principal
 from pubsub_cluster.coordinator.access.webhook_accounts import WebhookAccounts
 from pubsub_cluster.coordinator.delivery.durable.command_log import digest_of
 from pubsub_cluster.coordinator.delivery.durable.figures import describe
+from pubsub_cluster.coordinator.delivery.durable.open_alarms import AlarmListing
 from pubsub_cluster.coordinator.delivery.durable.queues import (
     NO_SECRET,
     Definition,
@@ -125,6 +126,11 @@ class QueueHandler:
                 change = (leases.replay if action == "replay" else leases.purge)(page.sequences)
                 steps = self._change_dead(identity, message, queue, change, digest)
                 self._start(identity, message, queue, steps, line_of(queue))
+            case "active":
+                queue = self.find(asked.name, scope)
+                self._start(
+                    identity, message, queue, self._list_alarms(identity, message, queue, page, scope)
+                )
             case "watch":
                 self.feed.watch(identity, message.request, page.after, now_s)
             case _:
@@ -183,6 +189,7 @@ class QueueHandler:
         durable, only_asks_end = self.durable, action == "skip" and not options.sequences
         if options.through is None and (action == "discard" or only_asks_end):
             yield durable.accepted_are_answered(queue.tenant)  # or they would refill what is discarded
+            yield durable.timers.have_reported(queue.tenant)
         if action == "discard" and queue.filters:  # the owner may have left
             durable.expiry.request()
         search = Search(durable.consumers.of(queue).leases, durable.cache, action, options)
@@ -198,6 +205,21 @@ class QueueHandler:
             self._respond(identity, message, result, None)
         else:
             self._answer_when_stored(identity, message, Command(digest, result))
+
+    def _list_alarms(
+        self, identity: bytes, message: Message, queue: Queue, options: Waiting, scope: Scope
+    ) -> Steps[None]:
+        durable = self.durable
+        assert durable.rules is not None
+        if scope.owner is not None:  # a reported subscription may have been given to another owner since
+            if options.owner not in (None, scope.owner):
+                raise ForbiddenError(
+                    "this account is bound to another owner", limit=scope.owner, remedy="Omit `owner`."
+                )
+            options = replace(options, owner=scope.owner)
+        listing = AlarmListing(queue, options, durable.memory, durable.rules)
+        result = yield from listing.run(durable.runner, durable.recorder.earlier_have_ended)
+        self._respond(identity, message, result, None)
 
     def _change_dead(
         self, identity: bytes, message: Message, queue: Queue, change: Steps[int], digest: str
@@ -246,6 +268,7 @@ class QueueHandler:
                 after = replace(after, last_command=LastCommand(digest, time.time(), before is None, is_new))
             is_bound = after.is_bound or (action == "put" and scope.owner is not None)
             after = replace(after, is_bound=is_bound and after.sole_owner is not None)
+            after = after.following(before, self.durable.outbox.queues.of_tenant(scope.tenant))
             return self.accounts.attributed(before, after, account)
 
         if self.durable.outbox.queues.named(*key) is None and action in ("put", "delete"):

@@ -117,8 +117,14 @@ def write_state(file: PackedWriter, state: ServiceState) -> None:
     """Append the state to a backup."""
     stored = msgspec.to_builtins(state, builtin_types=(bytes,))
     for _, definition in stored["queues"]:
-        for name in "notify_cleared", "repeat":  # a rollback to 0.2.0 would refuse them even if they are off
-            if not definition["settings"][name]:
+        # After a rollback, an earlier release would refuse these even if they are off.
+        for name, default in {
+            "notify_cleared": False,
+            "repeat": False,
+            "hold_s": None,
+            "order_by": None,
+        }.items():
+            if definition["settings"][name] is default:
                 del definition["settings"][name]
     file.add(COLUMN, np.frombuffer(outbox_format.encode(stored), np.uint8))
 

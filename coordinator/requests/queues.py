@@ -39,7 +39,7 @@ def _action(header: dict[str, Any]) -> QueueAction:
 def _selection(header: dict[str, Any]) -> Waiting:
     """Read which notifications an action concerns. A missing or ignored option must never widen that."""
     action = header["action"]
-    if action not in SEARCHES:
+    if action not in (*SEARCHES, "active"):
         if unused := sorted(header.keys() & {"owner", "all_owners", "through"}):
             raise ProtocolError(f"`{action}` has no field `{unused[0]}`", remedy="Omit it.")
         page = read_fields(header, DeadLetters, f"options of `{action}`")
@@ -67,7 +67,9 @@ def _selection(header: dict[str, Any]) -> Waiting:
     Effect.COMMAND,
     variant_in="action",
     variants={
-        **dict.fromkeys(("get", "list", "dead", "waiting", "replay", "purge", "resume"), rules.READER),
+        **dict.fromkeys(
+            ("get", "list", "dead", "waiting", "active", "replay", "purge", "resume"), rules.READER
+        ),
         **dict.fromkeys(("skip", "discard"), rules.READER._replace(is_logged=True)),
         **dict.fromkeys(("watch", "suspend"), rules.LOCAL_ONLY._replace(is_logged=False)),
     },

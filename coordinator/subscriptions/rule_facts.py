@@ -1,9 +1,10 @@
-"""What keyed digests need to know about the subscriptions."""
+"""What keyed digests and alarms need to know about the subscriptions."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import secrets
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -13,21 +14,30 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.pairs import Mask
-from pubsub_cluster.base.arrays import I4, U8
+from pubsub_cluster.base.arrays import I4, U4, U8
 from pubsub_cluster.base.errors import PubSubError
-from pubsub_cluster.base.tenants import qualified
+from pubsub_cluster.base.tenants import qualified, tenant_of, unqualified
+from pubsub_cluster.coordinator.delivery.durable.endings import Endings
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched
 from pubsub_cluster.coordinator.delivery.durable.retest import Named, StoredMatch
-from pubsub_cluster.coordinator.events.clear_when import TASK_SIZE_BYTES, ClearWhenService
+from pubsub_cluster.coordinator.events.clear_when import (
+    TASK_SIZE_BYTES,
+    ClearWhenService,
+    PublishedConditions,
+)
 from pubsub_cluster.coordinator.events.event_keys import event_keys
+from pubsub_cluster.coordinator.notifications.notifications import Merged
 from pubsub_cluster.coordinator.resources import Resources
 from pubsub_cluster.coordinator.steps import Steps, slices_of
 from pubsub_cluster.coordinator.subscriptions.rule_texts import RuleTextCache
 from pubsub_cluster.protocol.batch.payload import payload_from_documents
 from pubsub_cluster.protocol.queues import Key
 from pubsub_cluster.registry.registry import Registry
+from pubsub_cluster.shm.catalogue.handle_rows import HandleRows
 from pubsub_cluster.workers.messages import CONDITION_FIELD, ClearTests
 
 _TAGGED_INFINITY = b'"$float"'  # a stored event with one is not the event that was matched
+TIMER_PUBLISHER = "timer"
 STEP_MATCHES = 512
 TASK_EVENTS = 128  # these tasks go ahead of all batches
 EXPRESSION_WEIGHT = 16  # parsing a byte of an expression takes longer than reading a byte of an event
@@ -51,6 +61,40 @@ class RuleFacts:
     ) -> None:
         self._resources, self._registry, self._texts, self._workers = resources, registry, texts, workers
         self._testing: set[str] = set()  # tenants; each may keep one fork of a worker busy
+
+    def publication(self, tenant: str, events: Sequence[bytes], now_us: int) -> Matched:
+        """Return stored events as a new publication without matches.
+
+        It has a name of its own: their first one may have notified the same owners, who detect repeats by it.
+        """
+        publisher, catalogue = qualified(tenant, TIMER_PUBLISHER), self._resources.catalogue_reader
+        counts, version = self._registry.catalogue.counts(), self._registry.version
+        moment, untested = (catalogue, counts, version, now_us), payload_from_documents("json", [])
+        return Matched(
+            publisher,
+            secrets.token_hex(8),
+            0,
+            now_us,
+            Merged(np.zeros(len(events) + 1, np.int64), np.zeros(0, np.int32)),
+            catalogue,
+            counts.owners,
+            lambda indices: [events[at] for at in indices],
+            version,
+            endings=Endings(PublishedConditions(self._workers, publisher, untested, 0, *moment)),
+        )
+
+    def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:
+        """Return the id and the owner for the low half of each handle; None if it is removed."""
+        catalogue, found = self._resources.catalogue_reader, {}
+        columns, index = catalogue.columns, self._workers.indexes.setdefault(catalogue, HandleRows())
+        rows = index.last_rows(columns.handle[: self._registry.catalogue.counts().rows], handles).tolist()
+        for row in set(rows) - {-1}:
+            if (
+                not columns.removed_version[row]
+                and tenant_of(name := catalogue.subscription_id(row)) == tenant
+            ):
+                found[row] = unqualified(name), unqualified(catalogue.owner_name(columns.owner.item(row)))
+        return list(map(found.get, rows))
 
     def any_changed(self, tenant: str, named: Iterable[Named], versions: set[int]) -> Steps[bool]:
         """Return whether any of some subscriptions is gone, or has been edited after any of the versions."""

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import NO_PAIRS, Mask, Pairs
+from pubsub_cluster.alerts.pairs import COOLING, HELD, NO_ALARM, NO_PAIRS, OPEN, UNKNOWN_TIME, Mask, Pairs
 from pubsub_cluster.alerts.policies import Now, Policies
 from pubsub_cluster.alerts.timeline import NEVER, Offers, Timeline
 from pubsub_cluster.alerts.transitions import (
@@ -17,13 +17,16 @@ from pubsub_cluster.alerts.transitions import (
     STATES,
     Action,
     Codes,
+    ModeCodes,
     Phase,
+    State,
     mode_codes,
     state_codes,
 )
 from pubsub_cluster.base.arrays import I8, U8
 
 NO_OFFER = -1
+_DUE = STATES.index(State(Phase.DUE, is_cooling=False))
 
 # The next state by whether the gap after an offer ends the match, by the mode, and by the state before both.
 _OFFER_AND_GAP = np.stack((MATCH.state, np.take_along_axis(END.state, MATCH.state, axis=1)))
@@ -46,6 +49,8 @@ class Decision(NamedTuple):
         The offer whose notification will have the pair in a digest, or `NO_OFFER`.
     was_waiting, is_told : bool[c]
         It has an earlier notification that can still leave a digest; it has news in this batch.
+    noted : int64[c]
+        The offer from whose event the caller must make `Pairs.note`, or `NO_OFFER`.
     """
 
     is_news: Mask
@@ -56,10 +61,13 @@ class Decision(NamedTuple):
     digested: I8
     was_waiting: Mask
     is_told: Mask
+    noted: I8
 
 
 _NONE, _NO_INDICES = np.zeros(0, np.bool_), np.zeros(0, np.int64)
-NO_DECISION = Decision(_NONE, _NO_INDICES, _NO_INDICES, NO_PAIRS, NO_PAIRS, _NO_INDICES, _NONE, _NONE)
+NO_DECISION = Decision(
+    _NONE, _NO_INDICES, _NO_INDICES, NO_PAIRS, NO_PAIRS, _NO_INDICES, _NONE, _NONE, _NO_INDICES
+)
 """For a batch without offers, of whose keys nothing is remembered."""
 
 
@@ -75,6 +83,11 @@ def decide(line: Timeline, ends: I8) -> Decision:
     mode, initial = _modes_and_states(line)
 
     state, of_offer = np.where(has_ended[:size], END.state[mode, initial], initial), mode[pair]
+    if (
+        line.is_edited.any()
+    ):  # an alarm that its owner knows of is not held again, or it might never be cleared
+        is_known = (PHASE[state] == Phase.REPORTED.value) | (PHASE[state] == Phase.WAITING.value)
+        state[line.heirs[line.is_edited & is_known & line.policies.holds[line.slots]]] = _DUE
     before_offer = _states_before_offers(line, state, of_offer, has_ended[size:])
     is_report = MATCH.action.take(len(STATES) * of_offer + before_offer) == Action.REPORT.value
     state[: len(tails)] = _OFFER_AND_GAP[
@@ -88,37 +101,68 @@ def decide(line: Timeline, ends: I8) -> Decision:
         on_end = np.concatenate((END.action[mode, initial], END.action[of_offer, after_offer]))
         is_cleared = has_ended & (on_end == Action.CLEAR.value) & np.concatenate((notifies, notifies[pair]))
         cleared = is_cleared[line.gap_idx].nonzero()[0]
-    return _outcome(line, state, is_report, cleared)
+    return _outcome(line, state, is_report, cleared, has_ended)
 
 
 def decide_new(keys: U8, offers: Offers, policies: Policies, now: Now) -> Decision:
-    """Return what `decide` comes to if each event has a key of its own, of which nothing is remembered."""
+    """Return what `decide` comes to if each event has a key of its own, of which nothing is remembered.
+
+    No queue of the offers may have alarms.
+    """
     if not (size := len(offers.event)):
         return NO_DECISION
     key, slots = keys[offers.event], offers.slot
-    never, none = np.zeros(size, np.int64), np.zeros(size, np.bool_)
+    none, unnoted = np.zeros(size, np.bool_), np.full(size, NO_OFFER)
     seen, told = policies.seen_now(slots, now.at_us), (policies.cooldown_us[slots] > 0) * (now.at_us or 1)
-    before = Pairs(key, offers.rule, offers.queue, np.zeros(size, np.uint32), never, never)
-    after = Pairs(key, offers.rule, offers.queue, seen.astype(np.uint32), told, never.copy())
+    before = Pairs.padded(key, offers.rule, offers.queue)
+    after = before._replace(seen=seen.astype(np.uint32), told=told, sequence=before.sequence.copy())
     digested = np.where(policies.is_digest[slots], np.arange(size), NO_OFFER)
-    return Decision(~none, _NO_INDICES, _NO_INDICES, before, after, digested, none, ~none)
+    return Decision(~none, _NO_INDICES, _NO_INDICES, before, after, digested, none, ~none, unnoted)
 
 
-def _modes_and_states(line: Timeline) -> tuple[Codes, Codes]:
-    policies, slots = line.policies, line.slots
-    has_cooldown, is_digest = policies.cooldown_us[slots] > 0, policies.is_digest[slots]
-    if len(lacking := line.pair[~line.has_key]):
-        # Things that cannot be told apart must neither silence nor replace each other.
-        has_cooldown[lacking] &= ~policies.has_key[slots[lacking]]
-        is_digest[lacking] = False
-    is_cooling = has_cooldown & policies.is_cooling(line.before, slots, line.now)
-    return (
-        mode_codes(has_cooldown, policies.repeats[slots], is_digest),
-        state_codes(line.was_matching, line.was_waiting, is_cooling),
+def decide_due(pending: Pairs, is_told: Mask, policies: Policies, now: Now) -> Decision:
+    """Report some pairs whose timers have run out, and end the others. Offer i is the i-th reported one."""
+    slots, none = policies.slots(pending.queue), np.zeros(pending.size, np.bool_)
+    state = MATCH.state[_modes(policies, slots, ~none), _DUE] * is_told
+    offer, is_open = is_told.cumsum() - 1, is_told & policies.notifies_cleared[slots]
+    seen = (policies.seen_now(slots, now.at_us) * is_told).astype(np.uint32)
+    after = Pairs.padded(pending.key, pending.rule, pending.queue, seen, IS_COOLING[state] * (now.at_us or 1))
+    after.alarm[is_open], after.since[is_open] = OPEN, pending.since[is_open]
+    digested = np.where(PHASE[state] == Phase.WAITING.value, offer, NO_OFFER)
+    noted, every = np.where(is_open, offer, NO_OFFER), np.arange(pending.size)
+    return Decision(is_told[is_told], _NO_INDICES, every, pending, after, digested, none, is_told, noted)
+
+
+def refiled(pairs: Pairs, policies: Policies, now: Now) -> Pairs:
+    """Let each pending pair say what it waits for now."""
+    waits_for = np.where(policies.has_lasted(pairs, policies.slots(pairs.queue), now), COOLING, HELD)
+    return pairs._replace(alarm=np.where(pairs.is_pending(), waits_for, pairs.alarm).astype(np.int8))
+
+
+def _modes(policies: Policies, slots: I8, has_key: Mask) -> ModeCodes:
+    """Things that cannot be told apart must neither silence nor replace each other."""
+    return mode_codes(
+        (policies.cooldown_us[slots] > 0) & (has_key | ~policies.has_key[slots]),
+        policies.repeats[slots],
+        policies.is_digest[slots] & has_key,
+        policies.holds[slots] & has_key,
+        policies.hold_us[slots] > 0,
     )
 
 
-def _states_before_offers(line: Timeline, first: Codes, mode: Codes, has_ended: Mask) -> Codes:
+def _modes_and_states(line: Timeline) -> tuple[ModeCodes, Codes]:
+    policies, slots, before = line.policies, line.slots, line.before
+    has_key = np.ones(before.size, np.bool_)
+    has_key[: len(line.heads)] = line.has_key[line.heads]
+    phase = line.was_matching.view(np.int8) + line.was_waiting
+    if (is_pending := before.is_pending() & line.was_matching).any():
+        phase[is_pending] = Phase.PENDING.value
+        phase[policies.is_due(before, slots, line.now)] = Phase.DUE.value
+    is_cooling = policies.is_cooling(before, slots, line.now) & (has_key | ~policies.has_key[slots])
+    return _modes(policies, slots, has_key), state_codes(phase, is_cooling)
+
+
+def _states_before_offers(line: Timeline, first: Codes, mode: ModeCodes, has_ended: Mask) -> Codes:
     """Return the state that each offer meets, given the one that each pair's first offer meets.
 
     An offer with its gap maps states to states. A prefix scan composes these maps, so that a thousand events
@@ -143,7 +187,7 @@ def _states_before_offers(line: Timeline, first: Codes, mode: Codes, has_ended: 
     return states
 
 
-def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8) -> Decision:
+def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8, has_ended: Mask) -> Decision:
     """Turn the last state of each pair, and the offers that were reported, into a decision."""
     before, policies, now, phase = line.before, line.policies, line.now, PHASE[state]
     is_matching, has_report = phase != Phase.NORMAL.value, np.zeros(before.size, np.bool_)
@@ -161,8 +205,12 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8) -> Deci
         told=np.where(has_report, now.at_us or 1, before.told) * IS_COOLING[state],
         sequence=before.sequence * (is_matching & ~has_report & ~is_digested),
     )
+    after, noted = _with_alarms(line, after, phase, has_ended)
     changed = (
         is_digested
+        | (noted != NO_OFFER)
+        | (after.alarm != before.alarm)
+        | (after.since != before.since)
         | line.was_waiting  # if it stays, it keeps its notification from being withdrawn for another pair
         | (after.seen != before.seen)
         | (after.told != before.told)
@@ -178,4 +226,24 @@ def _outcome(line: Timeline, state: Codes, is_report: Mask, cleared: I8) -> Deci
         digested[changed],
         line.was_waiting[changed],
         has_report[changed],
+        noted[changed],
     )
+
+
+def _with_alarms(line: Timeline, after: Pairs, phase: Codes, has_ended: Mask) -> tuple[Pairs, I8]:
+    """Fill in the columns about alarms; also return `Decision.noted` for all pairs."""
+    before, policies, size = line.before, line.policies, after.size
+    last = np.full(size, NO_OFFER)
+    if not (policies.has_alarms[line.slots].any() or before.alarm.any()):
+        return after, last
+    last[: len(line.tails)] = line.order[line.tails]
+    goes_on = line.was_matching & ~has_ended[:size]
+    goes_on[line.pair[has_ended[size:]]] = False
+    is_pending, was_open = phase >= Phase.PENDING.value, before.alarm == OPEN
+    is_open = (phase == Phase.REPORTED.value) & policies.notifies_cleared[line.slots]
+    is_open &= was_open | (last != NO_OFFER)  # one from before `notify_cleared` needs an event for its note
+    alarm = np.where(is_pending, np.where(goes_on, before.alarm, HELD), is_open * OPEN).astype(np.int8)
+    since = np.where(goes_on, np.where(before.alarm, before.since, UNKNOWN_TIME), line.now.at_us)
+    (note := before.note.copy())[alarm == NO_ALARM] = b""
+    after = after._replace(alarm=alarm, since=since * (alarm != NO_ALARM), note=note)
+    return after, np.where(is_pending | (is_open & ~was_open), last, NO_OFFER)

@@ -2,30 +2,38 @@
 
 A *pack* has some pairs of one key, as a MessagePack array to which later formats can append. The pairs of one
 event and queue differ only in their rules and the low bits of their sequences, so a *run* has the rest once.
+A pack has either no alarms, or only alarms with the same note.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import struct
+from collections.abc import Iterator, Sequence
+from itertools import count as count_up
 from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
 import numpy as np
 
-from pubsub_cluster.alerts.pairs import NO_PAIRS, Pairs
+from pubsub_cluster.alerts.pairs import COOLING, NO_PAIRS, Pairs
 from pubsub_cluster.base.grouping import lengths_of, run_starts, with_end
 
 PACK_PAIRS_MAX = 2_048
 _RUN = np.dtype([("count", "<u2"), ("queue", "<u4"), ("seen", "<u4"), ("told", "<i8"), ("high", "<u4")])
 _PAIR = np.dtype([("rule", "<u8"), ("low", "<u2")])
+_ALARM = np.dtype([("alarm", "i1"), ("since", "<i8")])  # one for each run
+_iter_runs, _iter_alarms = struct.Struct("<HIIqI").iter_unpack, struct.Struct("<bq").iter_unpack
 _LOW_BITS = 16
+_WITH_ALARMS = 0x94  # the first byte of an array of four
 PAIR_SIZE_BYTES = _PAIR.itemsize
 
 
 class _Pack(msgspec.Struct, array_like=True, gc=False):
     runs: bytes
     pairs: bytes
+    alarms: bytes = b""
+    note: bytes = b""
 
 
 _encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_Pack).decode
@@ -44,27 +52,43 @@ class Packs(NamedTuple):
 
 
 def pack(pairs: Pairs) -> Packs:
-    """Pack the pairs that are not blank, by ascending key."""
+    """Pack the pairs that are not blank."""
     if (is_blank := pairs.is_blank()).any():
         pairs = pairs.take(~is_blank)
+    if not (count := np.count_nonzero(pairs.alarm)) or count == pairs.size:
+        return _pack(pairs, bool(count))
+    plain, alarms = _pack(pairs.take(pairs.alarm == 0), False), _pack(pairs.take(pairs.alarm != 0), True)
+    return Packs([*plain.keys, *alarms.keys], [*plain.values, *alarms.values])
+
+
+def _pack(pairs: Pairs, are_alarms: bool) -> Packs:
     if not (size := pairs.size):
         return Packs()
-    if len(starts := run_starts(pairs.key, pairs.queue, pairs.seen, pairs.told)) > 1:
-        pairs = pairs.take(np.lexsort((pairs.told, pairs.seen, pairs.queue, pairs.key)))
-        starts = run_starts(pairs.key)
-    shared = [pairs.key]
+    shared: list[np.ndarray] = [pairs.key]
+    alike: list[np.ndarray] = [pairs.queue, pairs.seen, pairs.told]
+    if are_alarms:
+        shared.append(np.fromiter(map(dict[bytes, int]().setdefault, pairs.note, count_up()), np.int64, size))
+        alike += pairs.alarm, pairs.since
+    if len(starts := run_starts(*shared, *alike)) > 1:
+        pairs = pairs.take(order := np.lexsort([*shared, *alike][::-1]))
+        shared, alike = [one[order] for one in shared], [one[order] for one in alike]
+        starts = run_starts(*shared)
     if size > PACK_PAIRS_MAX:
         places = np.arange(size) - starts.repeat(lengths_of(with_end(starts, size)))
         shared.append((places // PACK_PAIRS_MAX).view(np.uint64))
         starts = run_starts(*shared)
     high = pairs.sequence >> _LOW_BITS
-    firsts = run_starts(*shared, pairs.queue, pairs.seen, pairs.told, high)
+    firsts = run_starts(*shared, *alike, high)
     runs, own = np.empty(len(firsts), _RUN), np.empty(size, _PAIR)
     runs["count"], runs["queue"] = lengths_of(with_end(firsts, size)), pairs.queue[firsts]
     runs["seen"], runs["told"], runs["high"] = pairs.seen[firsts], pairs.told[firsts], high[firsts]
     own["rule"], own["low"] = pairs.rule, pairs.sequence
-    parts = zip(_cut(runs, firsts.searchsorted(starts)), _cut(own, starts), strict=True)
-    return Packs(pairs.key[starts].tolist(), list(map(_encode, parts)))
+    parts = [_cut(runs, cuts := firsts.searchsorted(starts)), _cut(own, starts)]
+    if are_alarms:
+        alarms = np.empty(len(firsts), _ALARM)
+        alarms["alarm"], alarms["since"] = pairs.alarm[firsts], pairs.since[firsts]
+        parts += _cut(alarms, cuts), pairs.note[starts].tolist()
+    return Packs(pairs.key[starts].tolist(), list(map(_encode, zip(*parts, strict=True))))
 
 
 def unpack(packs: Packs) -> Pairs:
@@ -74,14 +98,34 @@ def unpack(packs: Packs) -> Pairs:
     parts = list(map(_decode, packs.values))
     runs = np.frombuffer(b"".join([one.runs for one in parts]), _RUN)
     own, counts = np.frombuffer(b"".join([one.pairs for one in parts]), _PAIR), runs["count"].astype(np.int64)
-    return Pairs(
-        np.array(packs.keys, np.uint64).repeat([len(one.pairs) // PAIR_SIZE_BYTES for one in parts]),
+    sizes = [len(one.pairs) // PAIR_SIZE_BYTES for one in parts]
+    pairs = Pairs.padded(
+        np.array(packs.keys, np.uint64).repeat(sizes),
         own["rule"].copy(),
         runs["queue"].repeat(counts),
         runs["seen"].repeat(counts),
         runs["told"].repeat(counts),
         (runs["high"].astype(np.int64) << _LOW_BITS).repeat(counts) | own["low"],
     )
+    if not any([one.alarms for one in parts]):
+        return pairs
+    filled = [one.alarms or bytes(len(one.runs) // _RUN.itemsize * _ALARM.itemsize) for one in parts]
+    alarms, notes = np.frombuffer(b"".join(filled), _ALARM), np.array([one.note for one in parts], np.object_)
+    return pairs._replace(
+        alarm=alarms["alarm"].repeat(counts), since=alarms["since"].repeat(counts), note=notes.repeat(sizes)
+    )
+
+
+def alarms_of(values: Sequence[bytes]) -> Iterator[tuple[int, int, int, int]]:
+    """Yield the index of a pack, a queue, a `Pairs.alarm` of it, and when its earliest wait began."""
+    for at in [at for at, value in enumerate(values) if value[0] == _WITH_ALARMS]:
+        one, found = _decode(values[at]), dict[tuple[int, int], int]()
+        for run, (alarm, since) in zip(_iter_runs(one.runs), _iter_alarms(one.alarms), strict=True):
+            _, queue, _, told, _ = run
+            began = told if alarm == COOLING else since
+            found[queue, alarm] = min(began, found.get((queue, alarm), began))
+        for (queue, alarm), began in found.items():
+            yield at, queue, alarm, began
 
 
 def pair_counts(values: Sequence[bytes]) -> dict[int, int]:

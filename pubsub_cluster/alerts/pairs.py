@@ -14,7 +14,10 @@ from pubsub_cluster.base.grouping import is_uniform, mixed
 NO_KEY = 0
 
 Mask = npt.NDArray[np.bool_]
-DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64)
+DTYPES = (np.uint64, np.uint64, np.uint32, np.uint32, np.int64, np.int64, np.int8, np.int64, np.object_)
+UNKNOWN_TIME = 2**63 - 1
+# The values of `Pairs.alarm`, which are stored. A pending alarm waits for `hold_s`, or for a cooldown.
+NO_ALARM, OPEN, HELD, COOLING = range(4)
 
 
 class Pairs(NamedTuple):
@@ -33,6 +36,12 @@ class Pairs(NamedTuple):
         When a cooldown began, in microseconds since the epoch; or 0.
     sequence : int64[n]
         Of the notification that has the pair in a digest; or 0.
+    alarm : int8[n]
+        `OPEN` if it is reported and will be cleared; `HELD` or `COOLING` if a timer will report it.
+    since : int64[n]
+        When an alarm began, in microseconds since the epoch, or `UNKNOWN_TIME`; without an alarm, 0.
+    note : bytes[n]
+        What the caller keeps of an alarm's event; without an alarm, empty.
     """
 
     key: U8
@@ -41,12 +50,21 @@ class Pairs(NamedTuple):
     seen: U4
     told: I8
     sequence: I8
+    alarm: npt.NDArray[np.int8]
+    since: I8
+    note: npt.NDArray[np.object_]
 
     @classmethod
     def zeros(cls, size: int) -> Pairs:
         """Return blank pairs."""
-        columns: list[np.ndarray] = [np.zeros(size, dtype) for dtype in DTYPES]
-        return cls(*columns)
+        return cls.padded(np.zeros(size, np.uint64))
+
+    @classmethod
+    def padded(cls, *first: np.ndarray) -> Pairs:
+        """Return pairs with these first columns, and blanks in the others."""
+        size = len(first[0])
+        (note := np.empty(size, np.object_)).fill(b"")
+        return cls._make([*first, *[np.zeros(size, dtype) for dtype in DTYPES[len(first) : -1]], note])
 
     @property
     def size(self) -> int:
@@ -65,6 +83,10 @@ class Pairs(NamedTuple):
         """Return which pairs have nothing to remember."""
         is_blank: Mask = (self.seen == 0) & (self.told == 0)
         return is_blank
+
+    def is_pending(self) -> Mask:
+        """Return which pairs wait for a timer."""
+        return self.alarm >= HELD
 
     def handles(self) -> U4:
         """Return the low half of each subscription's handle."""

@@ -31,6 +31,8 @@ class Policies:
     ----------
     is_digest : bool[slots]
         Later events replace what waits. Not so with `notify_cleared`, whose digests list every change.
+    holds : bool[slots]
+        It has `hold_s`, which may be 0.
     """
 
     def __init__(self, settings: Mapping[int, QueueSettings]) -> None:
@@ -39,6 +41,8 @@ class Policies:
                 number,
                 round(one.cooldown_s * 1e6),
                 math.ceil(one.key_ttl_s),
+                round((one.hold_s or 0) * 1e6),
+                one.hold_s is not None,
                 one.is_digest and not one.notify_cleared,
                 one.key is not None,
                 one.repeat,
@@ -46,9 +50,10 @@ class Policies:
             )
             for number, one in sorted(settings.items())
         ]
-        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0)], np.int64).T.copy()
-        self._numbers, self.cooldown_us, self.ttl_s = columns[:3]
-        self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[3:].astype(np.bool_)
+        columns = np.array([*rows, (2**32, 0, -SECONDS_MAX, 0, 0, 0, 0, 0, 0)], np.int64).T.copy()
+        self._numbers, self.cooldown_us, self.ttl_s, self.hold_us = columns[:4]
+        self.holds, self.is_digest, self.has_key, self.repeats, self.notifies_cleared = columns[4:] != 0
+        self.has_alarms = self.holds | self.notifies_cleared
         self._slack_s = np.minimum(self.ttl_s // TTL_SLACK_RATIO, TTL_SLACK_S_MAX)
 
     def __len__(self) -> int:
@@ -62,7 +67,16 @@ class Policies:
     def is_matching(self, pairs: Pairs, slots: I8, now_us: int) -> Mask:
         """Return which pairs matched at their key's latest event, and have not been forgotten."""
         found: Mask = (pairs.seen > 0) & (pairs.seen + self.ttl_s[slots] >= seconds_of(now_us))
-        return found
+        return found | (pairs.is_pending() & self.has_key[slots])
+
+    def has_lasted(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
+        """Return which pairs have been pending for `hold_s`, or for an unknown time, as in `is_cooling`."""
+        is_over: Mask = (pairs.since + self.hold_us[slots] <= now.at_us) | (pairs.since > now.latest_us)
+        return pairs.is_pending() & self.has_key[slots] & is_over
+
+    def is_due(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
+        """Return which pending pairs are to be reported."""
+        return self.has_lasted(pairs, slots, now) & ~self.is_cooling(pairs, slots, now)
 
     def is_cooling(self, pairs: Pairs, slots: I8, now: Now) -> Mask:
         """Return which pairs are in a cooldown. One that begins in the future is over: its age is unknown."""

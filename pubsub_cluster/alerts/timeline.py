@@ -75,7 +75,7 @@ class Timeline:
     before : Pairs
         The offered pairs, then the other known ones. `source` has their indices in `known`, or -1.
     is_edited : bool[pairs]
-        The subscription has another expression now, whose pair takes over at its first offer.
+        The subscription has another expression now, whose pair in `heirs` takes over at its first offer.
     order : int64[m]
         The offers by pair. `pair` and `has_key` are in this order.
     heads, tails : int64[offered pairs]
@@ -102,9 +102,13 @@ class Timeline:
             held[held] = is_waiting(before.queue[held], before.sequence[held])
         # A key does not expire while it is in a digest.
         self.was_matching = policies.is_matching(before, self.slots, now.at_us) | held
-        heirs = _heirs(before, len(self.heads))
+        self.heirs = heirs = _heirs(before, len(self.heads))
         self.is_edited = heirs != np.arange(before.size)
         self._find_gaps(keys, offers.event[self.order], heirs)
+
+    def begins_pending(self) -> Mask:
+        """Return which `gaps` come before any offer of a pending pair."""
+        return np.append(self.before.is_pending(), False).take(self.gap_idx, mode="clip")
 
     def _group(self, known: Pairs, key: U8, offers: Offers) -> None:
         if not (has_key := key != NO_KEY).all():
@@ -115,9 +119,7 @@ class Timeline:
         lengths, firsts = lengths_of(with_end(heads, len(order))), order[heads]
         self.tails, self.pair = heads + lengths - 1, np.arange(len(heads)).repeat(lengths)
         self.has_key = has_key[order]
-        offered = Pairs.zeros(len(heads))._replace(
-            key=key[firsts], rule=offers.rule[firsts], queue=offers.queue[firsts]
-        )
+        offered = Pairs.padded(key[firsts], offers.rule[firsts], offers.queue[firsts])
         self.before, self.source = _with_known(offered, identity[firsts], known)
 
     def _find_gaps(self, keys: U8, event: I8, heirs: I8) -> None:

@@ -17,6 +17,7 @@ import numpy.typing as npt
 from pubsub_cluster.alerts.pairs import Mask
 
 Codes = npt.NDArray[np.int8]
+ModeCodes = npt.NDArray[np.int16]
 
 
 class Phase(IntEnum):
@@ -25,6 +26,8 @@ class Phase(IntEnum):
     NORMAL = 0
     REPORTED = 1
     WAITING = 2  # in a digest
+    PENDING = 3
+    DUE = 4  # pending for long enough; its timer repeats its latest event
 
 
 class Action(IntEnum):
@@ -35,6 +38,7 @@ class Action(IntEnum):
     CLEAR = 2
     REPLACE = 3
     WITHDRAW = 4
+    HOLD = 5
 
 
 class State(NamedTuple):
@@ -50,11 +54,16 @@ class Mode(NamedTuple):
     has_cooldown: bool
     repeats: bool
     is_digest: bool
+    holds: bool = False
+    delays: bool = False  # `hold_s` is above 0
 
 
 def on_match(mode: Mode, state: State) -> tuple[Action, State]:
     """Return the effect of an event that matches."""
-    if (state.phase is Phase.NORMAL or mode.repeats) and not state.is_cooling:
+    must_wait = mode.holds and (mode.delays or state.is_cooling)
+    if state.phase is Phase.PENDING or (state.phase is Phase.NORMAL and must_wait):
+        return Action.HOLD, State(Phase.PENDING, state.is_cooling)
+    if (state.phase in (Phase.NORMAL, Phase.DUE) or mode.repeats) and not state.is_cooling:
         return Action.REPORT, State(Phase.WAITING if mode.is_digest else Phase.REPORTED, mode.has_cooldown)
     if state.phase is Phase.WAITING:
         return Action.REPLACE, state
@@ -67,7 +76,7 @@ def on_end(_: Mode, state: State) -> tuple[Action, State]:
         return Action.CLEAR, State(Phase.NORMAL, state.is_cooling)
     if state.phase is Phase.WAITING:
         return Action.WITHDRAW, State(Phase.NORMAL, is_cooling=False)
-    return Action.NOTHING, state
+    return Action.NOTHING, State(Phase.NORMAL, state.is_cooling)
 
 
 # The code of a state or a mode is its index here.
@@ -77,15 +86,17 @@ PHASE = np.array([one.phase for one in STATES], np.int8)
 IS_COOLING = np.array([one.is_cooling for one in STATES])
 
 
-def state_codes(is_matching: Mask, is_waiting: Mask, is_cooling: Mask) -> Codes:
-    """Return the code of each state. A pair that is waiting is also matching."""
-    codes: Codes = 2 * (is_matching.view(np.int8) + is_waiting) + is_cooling
+def state_codes(phase: Codes, is_cooling: Mask) -> Codes:
+    """Return the code of each state."""
+    codes: Codes = 2 * phase + is_cooling
     return codes
 
 
-def mode_codes(has_cooldown: Mask, repeats: Mask, is_digest: Mask) -> Codes:
-    """Return the code of each mode."""
-    codes: Codes = 2 * (2 * has_cooldown.view(np.int8) + repeats) + is_digest
+def mode_codes(*fields: Mask) -> ModeCodes:
+    """Return the code of each mode, given a column for each of its fields."""
+    codes = fields[0].astype(np.int16)
+    for column in fields[1:]:
+        codes = 2 * codes + column
     return codes
 
 

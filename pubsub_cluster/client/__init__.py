@@ -15,13 +15,14 @@ from pubsub_cluster.client.durable import AsyncDurableListener, DurableListener
 from pubsub_cluster.client.listener import AsyncListener, Listener
 from pubsub_cluster.client.notifications import Notification
 from pubsub_cluster.client.pending import AsyncPending, Pending
-from pubsub_cluster.client.queue_items import QueueItem, QueueItems
+from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems
 
 if TYPE_CHECKING:
     from pubsub_cluster.client.aio import AsyncClient
 
 __all__ = [
     "KEEP",
+    "Alarm",
     "AsyncClient",
     "AsyncDurableListener",
     "AsyncListener",

@@ -239,6 +239,8 @@ class Client:
     queue_release = _blocking(Calls.queue_release)
     queue_extend = _blocking(Calls.queue_extend)
     queue_waiting = _blocking(Calls.queue_waiting)
+    queue_active = _iterating(Calls.queue_active)
+    queue_active_page = _blocking(Calls.queue_active_page)
     queue_skip = _blocking(Calls.queue_skip)
     queue_discard = _blocking(Calls.queue_discard)
     queue_dead_letters = _blocking(Calls.queue_dead_letters)

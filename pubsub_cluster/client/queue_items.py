@@ -71,6 +71,26 @@ class QueueItems(list[QueueItem]):
         return groups
 
 
+class Alarm(msgspec.Struct, frozen=True):
+    """A thing that a queue has reported for a subscription, and not yet cleared.
+
+    Attributes
+    ----------
+    key : object
+        The value of the queue's key; a list if that has several parts.
+    id, owner : str
+        Of the subscription.
+    since : int or None
+        When it began, in microseconds since the epoch. None if 0.3.0 reported it, or the queue did before it
+        had `notify_cleared`; `key` is then None too, until the thing's next matching event.
+    """
+
+    key: Any
+    id: str
+    owner: str
+    since: int | None
+
+
 def items_of(reply: Message, raw: bool = False) -> QueueItems:
     """Decode a reply with notifications. With `raw`, JSON values stay encoded, as `msgspec.Raw`."""
     header, items = reply.header, QueueItems()

@@ -29,9 +29,9 @@ SearchAction: TypeAlias = Literal["waiting", "skip", "discard"]
 SEARCHES: tuple[SearchAction, ...] = ("waiting", "skip", "discard")
 ACTIONS = (
     "put", "check", "get", "list", "delete", "dead", "replay", "purge", "rotate", "resume", "suspend",
-    "watch", *SEARCHES,
+    "watch", "active", *SEARCHES,
 )  # fmt: skip
-READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch")
+READING_ACTIONS = ("get", "list", "check", "dead", "waiting", "watch", "active")
 Key: TypeAlias = str | tuple[str, ...]
 _KeyPart = Annotated[str, Meta(min_length=1, max_length=1_024)]
 _Fields = TypeVar("_Fields", bound=msgspec.Struct)
@@ -85,6 +85,8 @@ class QueueSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     time_zone: Annotated[str, Meta(max_length=100)] = "UTC"
     notify_cleared: bool = False
     repeat: bool = False
+    hold_s: Annotated[float, Meta(ge=0, le=KEY_TTL_S_MAX)] | None = None
+    order_by: _KeyPart | None = None
 
     @property
     def is_digest(self) -> bool:
@@ -141,17 +143,20 @@ def new_webhook_secret() -> str:
 
 
 class Waiting(DeadLetters, frozen=True):
-    """The options of the requests that list, skip or discard waiting notifications.
+    """The options of the requests that list, skip or discard waiting notifications, or list open alarms.
 
     Attributes
     ----------
     through : int or None
         The last sequence to look at; by default the newest.
+    cursor : str or None
+        The ``next`` of the previous page of open alarms.
     """
 
     owner: Annotated[str, Meta(min_length=1)] | None = None
     all_owners: bool = False
     through: Annotated[int, Meta(ge=0)] | None = None
+    cursor: Annotated[str, Meta(pattern="^[0-9a-f]{24}$", max_length=24)] | None = None
 
 
 def read_fields(given: Any, kind: type[_Fields], what: str) -> _Fields:
@@ -212,10 +217,14 @@ def _check_alerts(settings: QueueSettings) -> None:
         raise CallerError(
             "`repeat` needs a cooldown", remedy="Set `cooldown_s` to the time between reminders."
         )
-    if settings.notify_cleared and settings.key is None:
-        raise CallerError(
-            "`notify_cleared` needs a `key`", remedy="Give the attribute that identifies a thing."
-        )
+    given = {
+        "notify_cleared": settings.notify_cleared,
+        "hold_s": settings.hold_s is not None,
+        "order_by": settings.order_by is not None,
+    }
+    for name, is_given in given.items():
+        if is_given and settings.key is None:
+            raise CallerError(f"`{name}` needs a `key`", remedy="Give the attribute that identifies a thing.")
     if settings.notify_cleared and settings.webhook is not None and settings.webhook.body == "event":
         raise CallerError(
             "a webhook that posts only the event cannot show the `state` of `notify_cleared`",

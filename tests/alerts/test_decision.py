@@ -37,11 +37,23 @@ def offers_of(events):
     return keys, Offers(event, (rule << 32).view(np.uint64), np.ones(len(rule), np.uint32), 0 * rule)
 
 
-@pytest.mark.parametrize("settings", [{}, {"cooldown_s": 5}, {"cooldown_s": 5, "repeat": True}])
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"cooldown_s": 5}, {"cooldown_s": 5, "repeat": True}, {"cooldown_s": 5, "hold_s": 0}, {"hold_s": 5}],
+)
 @pytest.mark.parametrize("seed", range(10))
 def test_a_batch_gives_what_its_events_do_in_turn(settings, seed):
     policies = Policies({1: QueueSettings(key="k", notify_cleared=True, **settings)})
-    draw, mode = random.Random(seed), Mode("cooldown_s" in settings, "repeat" in settings, False)
+    draw, mode = (
+        random.Random(seed),
+        Mode(
+            "cooldown_s" in settings,
+            "repeat" in settings,
+            False,
+            "hold_s" in settings,
+            bool(settings.get("hold_s")),
+        ),
+    )
     states, stored = defaultdict(lambda: State(Phase.NORMAL, False)), Packs()
     for _ in range(6):
         events = [
@@ -79,7 +91,7 @@ def test_the_shortcut_for_new_things_gives_the_same(settings):
 
 def test_codes_are_the_indices_of_states_and_modes():
     phase, is_cooling = np.array(STATES).T
-    codes = state_codes(phase != Phase.NORMAL, phase == Phase.WAITING, is_cooling > 0)
+    codes = state_codes(phase, is_cooling > 0)
     assert codes.tolist() == list(range(len(STATES)))
     assert mode_codes(*np.array(MODES).T).tolist() == list(range(len(MODES)))
 

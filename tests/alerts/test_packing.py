@@ -26,9 +26,13 @@ def test_unpacking_gives_the_pairs_that_are_not_blank(monkeypatch, seed):
         [2**32 - 1, 0],
         [0, -5, 2**62],
         [65_535, 65_536, 2**47],
+        [1, 0, 2, 3],
+        [0, -(2**63), 7],
+        [b"a", b"a\0", b"b"],
     )
     for column, values in zip(pairs, choices, strict=True):
         column[:] = random.choice(np.array(values[: random.choice([1, 99])], column.dtype), pairs.size)
+    pairs.since[pairs.alarm == 0], pairs.note[pairs.alarm == 0] = 0, b""
     packs, kept = pack(pairs), pairs.take(~pairs.is_blank())
     assert rows_of(unpack(packs)) == rows_of(kept)
     assert pair_counts(packs.values) == Counter(kept.queue.tolist())

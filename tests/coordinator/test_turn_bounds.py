@@ -18,8 +18,10 @@ from pubsub_cluster.coordinator.delivery.durable import (
     gathering,
     intake,
     lanes,
+    open_alarms,
     outbox,
     searches,
+    timers,
 )
 from pubsub_cluster.coordinator.delivery.durable.news import expiry, memory
 from pubsub_cluster.coordinator.delivery.durable.state import table
@@ -46,6 +48,8 @@ STEPS = {
     memory: ["AT_ONCE_PAIRS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
+    timers: ["PAGE_ROWS"],
+    open_alarms: ["STEP_ROWS"],
     news: ["STEP_WITHDRAWALS"],
     search: ["ROWS_PER_READ"],
 }
@@ -137,6 +141,15 @@ def samples(cluster, size, is_one_batch, folder):
     yield "queue discard, one owner", partial(client.queue_discard, "plain", owner="u0")
     yield "queue discard, all", partial(client.queue_discard, "daily", all_owners=True)
     yield "receive, after a discard", lambda: (cluster.clock.step_wall(86_400), client.queue_receive("daily"))
+    sensors = cluster.client(tenant="sensors", timeout_s=3_600)
+    sensors.queue_put("alarms", key="id", hold_s=600, notify_cleared=True)
+    sensors.subscribe("id >= 0")
+    sensors.publish([{"id": n} for n in range(size)])
+    yield "timers", lambda: (cluster.clock.step_wall(600), sensors.queue_receive("alarms", max=1, wait_s=60))
+    cluster.advance(5)
+    assert sensors.queue_get("alarms")["backlog"] == size
+    yield "queue active", partial(sensors.queue_active_page, "alarms", "nobody")
+    sensors.queue_delete("alarms")
     yield "queue delete", partial(client.queue_delete, "deleted")
     client.queue_put("hook", webhook={"url": "https://example.com/"})  # the simulation sends no webhook
     yield "queue rotate", partial(client.queue_rotate_secret, "hook")

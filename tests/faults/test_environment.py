@@ -292,7 +292,9 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
         for path in sorted((PACKAGE / folder).rglob("*.py")):
             for node in ast.walk(ast.parse(path.read_text())):
                 # `view.time` is the kind of a time column.
+                # The alert state's `now` comes from `registry/clock.py`.
                 is_member = isinstance(node, ast.Attribute) and not ast.unparse(node).startswith("view.")
+                is_member = is_member and not (node.attr == "now" and "durable" in path.parts)
                 if is_member and node.attr in ("time", "time_ns", "now", "utcnow"):
                     users.append(f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}")
     # The others show operators when counting began and when statistics were imported.
@@ -313,9 +315,8 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window
-    # Remembered keys expire across restarts, and a daily digest is due at a time of day.
-    readers = ("news/memory.py: self.now", "news/expiry.py: self._memory.now", "news/expiry.py: memory.now")
-    readers += ("news/judging.py: self.now",) * 2
+    # A daily digest is due at a time of day, and an event must not come from the future.
+    readers = ("news/lateness.py: time.time_ns",)
     readers += ("digest_times.py: time.time",) * 2
     expected += [f"coordinator/delivery/durable/{reader}" for reader in readers]
     assert sorted(users) == sorted([*expected, "client/operations/accounts.py: time.time"])

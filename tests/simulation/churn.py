@@ -45,6 +45,8 @@ class Churn(User):
             settings |= {
                 "key": choice(("room", "room", ["room", "n"], "absent")),
                 "key_ttl_s": choice((1, None)),
+                "hold_s": choice((None, 0, 0.2)),
+                "order_by": choice((None, "n", "v")),
             }
         await self.calls.queue_put(
             QUEUE, owners=choice((None, ["o0"])), attempts_max=choice((1, 3)), **settings

@@ -41,6 +41,13 @@ TINY = {
     "delivery.durable.storm.buckets": {"STEP_MATCHES": (8, 32)},
     "delivery.durable.storm.news": {"STEP_WITHDRAWALS": (2,)},
     "delivery.durable.storm.writer": {"WRITE_SIZE_BYTES": (300, 2_000), "CACHED_SIZE_BYTES": (500,)},
+    "delivery.durable.state.newest": {"JOURNAL_ENTRIES": (20, 60), "STEP_ENTRIES": (2,)},
+    "delivery.durable.open_alarms": {"STEP_ROWS": (2,), "STEP_SIZE_BYTES": (100,), "LISTING_S_MAX": (0,)},
+    "delivery.durable.timers": {
+        "PAGE_ROWS": (2,),
+        "PAGE_SIZE_BYTES": (100,),
+        "REPORTED_SIZE_BYTES_MAX": (100,),
+    },
     "events.batches": {"LIVE_MATCHES_MAX": (16,)},
     "events.clear_when": {"TASK_EVENTS": (4,)},
     "events.publish_queue": {"SMALL_EVENTS_MAX": (3,), "WAITING_MAX": (8,)},

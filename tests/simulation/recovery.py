@@ -39,6 +39,7 @@ def recover(world, users, consumers):
     )
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     _check_arrivals(world, _is_due)
+    _finish(world, world.begin(one.check() for one in world.sensors), "timers run out")
     world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
     world.cluster.advance(2 * DAY_S, idle_turns=3)
     _check_arrivals(world, lambda *_: True)

@@ -6,6 +6,7 @@ import pytest
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
+from pubsub_cluster.coordinator.delivery.durable.timers import Timers
 from pubsub_cluster.coordinator.requests import DECLARATIONS
 from pubsub_cluster.protocol.queues import ACTIONS
 from tests.simulation import run
@@ -16,6 +17,7 @@ SEEDS, GROUP = 200, 25
 SITUATIONS = (
     "storm", "full queue", "failed write", "repeated batch", "leaver", "notified", "cleared",
     "restart by crash", "restart by stop", "shared record", "read of state", "merge", "journal", "narrowed",
+    "timer",
 )  # fmt: skip
 
 
@@ -55,6 +57,13 @@ def test_a_seed_repeats_every_event_at_the_same_time():
 def test_pairs_that_outlive_a_failed_write_are_noticed(monkeypatch):
     monkeypatch.setattr(Memory, "failed", lambda *_: None)
     with pytest.raises(Violation):
+        for seed in range(SEEDS):
+            run_seed(seed)
+
+
+def test_a_wrong_last_message_is_noticed(monkeypatch):
+    monkeypatch.setattr(Timers, "tick", lambda *_: None)
+    with pytest.raises(Violation, match="newest reading"):
         for seed in range(SEEDS):
             run_seed(seed)
 

@@ -21,6 +21,7 @@ from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.operators import Operator
 from tests.simulation.oracle import Oracle
 from tests.simulation.queues import QueueLedger
+from tests.simulation.sensors import Sensors
 from tests.simulation.users import Consumer, Publisher, Steward
 
 DOMAINS = {"batch": "string", "room": "string", "n": "integer", "v": "integer"}
@@ -123,6 +124,8 @@ class World:
     def run(self):
         stewards = [Steward(self, tenant) for tenant in TENANTS]
         churn = [Churn(self, QUEUES)] if self.random.random() < 0.2 else []
+        self.sensors = [Sensors(self)] if self.random.random() < 0.3 else []
+        churn += self.sensors
         assert self.wait_for(self.begin(one.set_up() for one in stewards + churn))
         self._set_faults(self.faults)
         self.has_faults = True

@@ -10,12 +10,15 @@ GUIDE = (Path(__file__).parents[2] / "docs/guides/alerts.md").read_text()
 MATCH, MATCH_IN_COOLDOWN, END = range(3)
 ACTIONS = {
     state: [re.findall(r"\*\*(\w+)\*\*", cell) for cell in cells.split("|")]
-    for state, cells in re.findall(r"^\| \*(normal|reported|waiting)\*[^|]*\|(.*)\|$", GUIDE, re.MULTILINE)
+    for state, cells in re.findall(
+        r"^\| \*(normal|reported|waiting|pending)\*[^|]*\|(.*)\|$", GUIDE, re.MULTILINE
+    )
 }
 assert ACTIONS == {
-    "normal": [["report"], [], []],
-    "reported": [["repeat"], [], ["clear"]],
-    "waiting": [["replace", "repeat"], ["replace"], ["withdraw"]],
+    "normal": [["report"], [], [], []],
+    "reported": [["repeat"], [], ["clear"], []],
+    "waiting": [["replace", "repeat"], ["replace"], ["withdraw"], []],
+    "pending": [["hold"], ["hold"], ["drop"], ["report"]],
 }
 
 

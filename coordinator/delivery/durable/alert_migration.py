@@ -40,7 +40,7 @@ RANGE_PAIRS_MIN, RANGES_MAX = 1 << 20, 8
 PROGRESS_S = 2.0
 
 _QUEUE = Pairs._fields.index("queue")  # this column has no zeros
-_STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES]
+_STORED_DTYPES = [np.dtype(dtype).newbyteorder("<") for dtype in DTYPES[: Pairs._fields.index("alarm")]]
 
 log = logging.getLogger("pubsub_cluster.coordinator")
 
@@ -136,13 +136,13 @@ def _changes_between(entries: Iterator[Entry], masks: Mapping[int, int], low: in
     """Return the changes, in order, of the signed keys from `low` to `high`."""
     parts = []
     for some in slices_of(entries, lambda entry: entry.pair_count, STEP_PAIRS, STEP_PAIRS):
-        pairs = Pairs._make(
+        columns = (
             np.frombuffer(
                 b"".join([one.columns[at] or bytes(one.pair_count * kind.itemsize) for one in some]), kind
             )
             for at, kind in enumerate(_STORED_DTYPES)
         )
-        keys = (pairs := _masked(pairs, masks)).key.view(np.int64)
+        keys = (pairs := _masked(Pairs.padded(*columns), masks)).key.view(np.int64)
         parts.append(pairs.take(((keys >= low) & (keys <= high)).nonzero()[0]))
     return joined(parts)
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from pubsub_cluster.alerts.ordering import Positions
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.errors import LimitError
 from pubsub_cluster.base.grouping import (
@@ -82,6 +83,8 @@ class Matched(NamedTuple):
         Of all events, as they were published.
     members : sequence of Member
         If it stands for several publications of one tenant. It is then named after the first.
+    positions_of : callable
+        Returns where each event stands in the order of an attribute, given the present time.
     """
 
     publisher: str
@@ -97,6 +100,7 @@ class Matched(NamedTuple):
     size_bytes: int = 0
     endings: Endings | None = None
     members: Sequence[Member] = ()
+    positions_of: Callable[[str, int], Steps[Positions]] | None = None
 
     def publications(self) -> Sequence[Member]:
         """Return the members, or the one publication as such."""

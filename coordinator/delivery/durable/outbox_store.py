@@ -36,8 +36,15 @@ from pubsub_cluster.coordinator.delivery.durable import (
 )
 from pubsub_cluster.coordinator.delivery.durable.outbox_format import CHUNK_BITS, OutboxState, StoredRecord
 from pubsub_cluster.coordinator.delivery.durable.queues import Definition
-from pubsub_cluster.coordinator.delivery.durable.state import reading
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Read, Removal, Reset, Tally, Update
+from pubsub_cluster.coordinator.delivery.durable.state import newest_rows, reading
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
+    MoveNewest,
+    Read,
+    Removal,
+    Reset,
+    Tally,
+    Update,
+)
 from pubsub_cluster.coordinator.delivery.durable.state.schema import Totals
 from pubsub_cluster.coordinator.delivery.durable.state.writing import MalformedError, writing
 from pubsub_cluster.coordinator.delivery.durable.stored import (
@@ -125,10 +132,10 @@ class Shrink(NamedTuple):
     """Return some free pages to the file system."""
 
 
-Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update
+Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update | MoveNewest
 Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
 _Write: TypeAlias = Addition | Deletion | MergeRecords
-_OfAlerts: TypeAlias = Update | Removal
+_OfAlerts: TypeAlias = Update | MoveNewest | Removal
 Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Read
 
 
@@ -412,7 +419,11 @@ class OutboxStore:
         records = [job for job in jobs if isinstance(job, StoredRecord)] if self._failure is None else []
         additions: list[Addition] = [
             *records,
-            *(job for job in jobs if isinstance(job, AddQueue | Definition | AddChunks | Update)),
+            *(
+                job
+                for job in jobs
+                if isinstance(job, AddQueue | Definition | AddChunks | Update | MoveNewest)
+            ),
         ]
         deletions = [job for job in jobs if isinstance(job, Deletion)]
         add_error = delete_error = None
@@ -420,7 +431,7 @@ class OutboxStore:
             with_chunks = [job for job in additions if isinstance(job, StoredRecord | AddChunks)]
             size_bytes = sum(sum(map(len, job.chunks)) for job in with_chunks)
             size_bytes += sum(record.pairs.size_bytes for record in records if record.pairs)
-            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, Update))
+            size_bytes += sum(job.size_bytes for job in additions if isinstance(job, Update | MoveNewest))
             try:
                 with self._file.writing(size_bytes):
                     self._file.admit(self._own_connection(), size_bytes)
@@ -679,6 +690,8 @@ def _write_alerts(
         for job in others:
             if isinstance(job, Update):
                 writer.write_ahead(job)
+            elif isinstance(job, MoveNewest):
+                newest_rows.move(connection, job)
             else:
                 writer.remove(job)
         writer.update(updates)

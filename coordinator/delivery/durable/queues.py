@@ -7,8 +7,9 @@ acknowledges them cumulatively, and drops the oldest when it is full.
 
 from __future__ import annotations
 
+import secrets
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -66,6 +67,10 @@ class Definition(msgspec.Struct, frozen=True):
         The last sequence from before the outbox was moved to another change log, whose handles differ.
     has_foreign_pairs : bool
         It may remember pairs from another change log.
+    order_token : str
+        Names the newest values of `order_by`. Queues with the same `key` and `order_by` share them.
+    has_indexed_alarms : bool
+        It has had `notify_cleared` since this release made it, so `alarm_index` has all its open alarms.
     """
 
     number: int
@@ -84,6 +89,22 @@ class Definition(msgspec.Struct, frozen=True):
     is_bound: bool | msgspec.UnsetType = msgspec.UNSET
     moved_through: int = 0
     has_foreign_pairs: bool = False
+    order_token: str = ""
+    has_indexed_alarms: bool = False
+
+    def following(self, before: Definition | None, neighbours: Iterable[Queue]) -> Definition:
+        """Set the fields that depend on its earlier definition, and on its tenant's queues."""
+        settings, token = self.settings, ""
+        if settings.order_by is not None:
+            others = filter(None, [before, *[one.definition for one in neighbours]])
+            alike = (
+                one
+                for one in others
+                if (one.settings.key, one.settings.order_by) == (settings.key, settings.order_by)
+            )
+            token = next((one.order_token for one in alike), None) or secrets.token_hex(8)
+        is_indexed = settings.notify_cleared and (before is None or before.has_indexed_alarms)
+        return msgspec.structs.replace(self, order_token=token, has_indexed_alarms=is_indexed)
 
     def safe_to_clear(self) -> Definition:
         """Forget foreign pairs if they could be cleared: their handles may now be other owners'."""

@@ -44,8 +44,9 @@ from pubsub_cluster.coordinator.delivery.durable.storm.budget import Budget
 from pubsub_cluster.coordinator.delivery.durable.storm.news import StormNews
 from pubsub_cluster.coordinator.delivery.durable.storm.record import StormRecord
 from pubsub_cluster.coordinator.delivery.durable.storm.writer import StormWriter
+from pubsub_cluster.coordinator.delivery.durable.timers import Timers
 from pubsub_cluster.coordinator.runner import Line, Runner
-from pubsub_cluster.coordinator.steps import Steps, awaited
+from pubsub_cluster.coordinator.steps import Condition, Steps, awaited
 from pubsub_cluster.protocol.blocks import Block
 
 OUTSTANDING_MAX = 4_096
@@ -80,6 +81,7 @@ class Recorder:
     intake: QueueIntake
     memory: Memory
     cache: ChunkCache
+    timers: Timers
     consumers: Consumers
     sender: DurableSender
     runner: Runner
@@ -93,6 +95,7 @@ class Recorder:
         self._storms: dict[str, Budget] = {}  # by tenant
         self._refused_storms: dict[str, _Built] = {}  # the latest of each tenant
         self._when_shown: dict[int, Callable[[StoreError | None], None]] = {}  # by the record of a storm
+        self._when_kept: dict[int, Callable[[StoreError | None], None]] = {}  # by that of some timers
         self._outstanding: dict[int, int] = {}  # sizes of uncommitted records
         self._outstanding_bytes = 0
         self._failure: StoreError | None = None  # while later records have yet to fail with it
@@ -143,12 +146,24 @@ class Recorder:
             return None  # a push to a durable receiver is of one record, and names one publication
         return self._store_small(matched, *small)
 
+    def keep_planned(self, matched: Matched, routed: Routed, plan: NewsPlan) -> Steps[None]:
+        """Store what timers report, and wait for the commit; raises as `keep` does."""
+        yield from awaited(partial(self._when_kept.__setitem__, self._store_small(matched, routed, plan)))
+
+    def earlier_have_ended(self) -> Condition:
+        """Return the condition that the records staged so far are committed, or have failed."""
+        last = next(reversed(self._outstanding), 0)
+        return lambda: last not in self._outstanding
+
     def _store_small(self, matched: Matched, routed: Routed, plan: NewsPlan | None) -> int:
         if self._failure is not None and (plan is not None or routed.chunks):
             # Even if it changes nothing: its publisher's last batch may be taken back, but not yet refused.
             raise copy.copy(self._failure)
         if not routed.chunks and (
-            plan is None or (plan.decision is NO_DECISION and not self.memory.needs_record(plan))
+            plan is None
+            or (
+                plan.decision is NO_DECISION and not (plan.lateness.figures or self.memory.needs_record(plan))
+            )
         ):
             if plan is not None:
                 self.memory.origins.pass_over(plan.origins + plan.passed)
@@ -162,16 +177,18 @@ class Recorder:
 
     def _build_small(self, matched: Matched) -> Steps[tuple[Routed, NewsPlan | None] | None]:
         """Decide and build a publication as a whole, which changes nothing; return None if it is a storm."""
-        memory, intake = self.memory, self.intake
+        memory, intake, tenant = self.memory, self.intake, tenant_of(matched.publisher)
+        yield from self.timers.follow_injected(matched)
         if intake.is_storm(matched):
             return None
         origins, plan = memory.unseen_origins(matched), None
         if origins is not None and len(origins) < len(matched.members):
             return None
+        report_due = partial(self.timers.report_keys, tenant)
         for _ in range(DECISIONS_MAX):
             failure_count = memory.table.failure_count
             if origins:
-                if (plan := (yield from memory.plan(matched, origins, intake))) is None:
+                if (plan := (yield from memory.plan(matched, origins, intake, report_due))) is None:
                     return None
                 if memory.table.failure_count != failure_count:
                     continue
@@ -284,13 +301,13 @@ class Recorder:
     def keep_storm(self, matched: Matched) -> Steps[None]:
         """Do `keep` for a publication of any size, and wait for the commit."""
         tenant = tenant_of(matched.publisher)
+        yield from self.timers.report_before(matched)
         budget = self._storms[tenant] = Budget(
             self.outbox.bounds.routing_bytes_max, lambda: sum(one.size_bytes for one in self._storms.values())
         )
         writer = StormWriter(self.outbox.reserve_number(), _new_nonce(), self.run, self.cache)
         try:
-            last = next(reversed(self._outstanding), 0)
-            yield lambda: last not in self._outstanding  # what it builds on must not be taken back
+            yield self.earlier_have_ended()  # what it builds on must not be taken back
             yield from self._write_storm(matched, budget, writer)
         except Exception:
             self._end_storm(tenant)
@@ -318,7 +335,7 @@ class Recorder:
         )
         header, now_s = outbox.without_known(header), time.monotonic()
         yield from news.complete(header.shares, record.news_offsets)
-        if is_stored := bool(header.shares or news.updates):
+        if is_stored := bool(header.shares or news.updates or news.ranks):
             counts = [(one.queue, one.count) for one in header.shares]
             self._refused_storms[tenant] = _Built(content, counts, writer.size_bytes)
             self._check_room(counts, writer.size_bytes, news.withdrawn)
@@ -385,7 +402,7 @@ class Recorder:
             self.cache.forget(number)
             if not self._outstanding:
                 self.store.resume()
-        if (done := self._when_shown.pop(number, None)) is not None:
+        if (done := self._when_shown.pop(number, None) or self._when_kept.pop(number, None)) is not None:
             done(error)
         else:
             self.on_kept(number, error)

@@ -9,9 +9,10 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from pubsub_cluster.base.arrays import U8
+from pubsub_cluster.base.arrays import U4, U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.delivery.durable.intake import Matched
 from pubsub_cluster.coordinator.delivery.durable.news.memory import Memory
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
 from pubsub_cluster.coordinator.runner import Line, Runner
@@ -35,7 +36,13 @@ class StoredMatch(NamedTuple):
 
 
 class Rules(Protocol):
-    """What keyed digests need to know; see `RuleFacts`."""
+    """What keyed digests and alarms need to know; see `RuleFacts`."""
+
+    def publication(self, tenant: str, events: Sequence[bytes], now_us: int) -> Matched:
+        """Return stored events as a new publication without matches."""
+
+    def names(self, tenant: str, handles: U4) -> list[tuple[str, str] | None]:
+        """Return the id and the owner for the low half of each handle; None if it is removed."""
 
     def keys(self, events: Sequence[bytes], key: Key) -> U8:
         """Return the hashes of the keys of stored events."""

@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from pubsub_cluster.alerts.policies import seconds_of
 from pubsub_cluster.base.arrays import I4, U8
 from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.tenants import unqualified
@@ -51,6 +52,7 @@ from pubsub_cluster.coordinator.delivery.durable.recorder import Recorder
 from pubsub_cluster.coordinator.delivery.durable.retest import Retest, Rules
 from pubsub_cluster.coordinator.delivery.durable.sender import DurableSender
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import DropWithdrawals, Removal, Tally
+from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
 from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import (
     Checkpoint,
@@ -58,6 +60,7 @@ from pubsub_cluster.coordinator.delivery.durable.stored import (
     StoredQueue,
 )
 from pubsub_cluster.coordinator.delivery.durable.storm.writer import end_storm
+from pubsub_cluster.coordinator.delivery.durable.timers import Timers
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
@@ -134,7 +137,7 @@ class DurableService:
         clock: Clock | None = None,
     ) -> None:
         self._store, self.runner = store, runner
-        self._given_identities = identities
+        self._given_identities, self.rules = identities, rules
         self.health, self.is_disk_filling = store.health, store.is_disk_filling
         self.on_backlog: Callable[[Queue], None] = lambda _: None
         self.accepted_are_answered: Callable[[str | None], Condition] = lambda _: lambda: True
@@ -151,15 +154,17 @@ class DurableService:
         self._earlier_commands = store.commands()
         self.cache = ChunkCache(store.put)
         self.sender = DurableSender(self.outbox, send, self.cache, on_pushed)
-        restored = store.alerts()
+        restored, clock = store.alerts(), clock or Clock(injected=False)
+        table = PairTable(self._run, lambda: store.state.alerts, restored.counts)
         self.memory = Memory(
             self.outbox.queues,
             lambda queue: self.consumers.of(queue).leases,
             lambda catalogue, rows: self._identities.identities(catalogue, rows),
             bounds.remembered_max,
-            clock or Clock(injected=False),
-            PairTable(self._run, lambda: store.state.alerts, restored.counts),
+            clock,
+            table,
             Origins(restored.origins, restored.passed),
+            NewestRanks(table, runner, restored.ranks, restored.has_moved_ranks, store.alerts_damaged),
         )
         retest = None if rules is None else Retest(rules, self.memory, runner)
         self.consumers: Consumers = Consumers(self.outbox, self.cache, runner, reply or send, retest)
@@ -168,10 +173,24 @@ class DurableService:
             if queue.definition is not None and queue.shares:
                 self.consumers.of(queue).leases.ages.note_successors()
         self.expiry = Expiry(self.memory, runner, self._removed, lambda: store.health.write_error)
-        self.recorder = Recorder(
+        intake = QueueIntake(self.outbox.queues, rule_texts)
+        self.timers = Timers(
+            waits=restored.waits,
+            queues=self.outbox.queues,
+            memory=self.memory,
+            intake=intake,
+            rules=rules,
+            runner=runner,
+            is_injected=clock.is_injected,
+            keep=lambda *planned: self.recorder.keep_planned(*planned),
+            earlier_have_ended=lambda: self.recorder.earlier_have_ended(),
+            accepted_are_answered=lambda tenant: self.accepted_are_answered(tenant),
+        )
+        self.recorder: Recorder = Recorder(
             store=store,
             outbox=self.outbox,
-            intake=QueueIntake(self.outbox.queues, rule_texts),
+            intake=intake,
+            timers=self.timers,
             memory=self.memory,
             cache=self.cache,
             consumers=self.consumers,
@@ -394,6 +413,7 @@ class DurableService:
                     self._on_thinned(done)
                 case Tally() as tally:
                     self.memory.table.count(tally)
+                    self.timers.waits.widen(tally.waits)
                     self._store.alerts_damaged(tally.damaged_count)
                 case Shrink():
                     self._shrinking = False
@@ -438,6 +458,8 @@ class DurableService:
             if not (self._is_checkpointing or may_wait):
                 self._checkpoint()
             self.expiry.tick(now_s)
+            self.timers.tick(now_s)
+            self.memory.newest.tick(seconds_of(self.memory.now().at_us))
             if self.memory.withdrawn_nonces and WITHDRAWALS_LINE not in self.runner:
                 self.runner.start(WITHDRAWALS_LINE, self._drop_withdrawals())
         if now_s - self._unblocked_at_s >= UNBLOCK_S:

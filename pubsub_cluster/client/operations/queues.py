@@ -6,18 +6,21 @@ import builtins
 import contextlib
 import math
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
+import msgspec
+
 from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
-from pubsub_cluster.client.queue_items import QueueItem, QueueItems, items_of
+from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT
 
 POLL_S_MAX = 0.75 * SILENCE_S  # a longer wait would look like a lost request
+ALARMS_PER_PAGE = 2_000
 Receipts: TypeAlias = QueueItem | str | Iterable[QueueItem | str]
 
 
@@ -45,6 +48,8 @@ class QueueCalls:
         time_zone: str | None = None,
         notify_cleared: bool | None = None,
         repeat: bool | None = None,
+        hold_s: float | None = None,
+        order_by: str | None = None,
     ) -> dict[str, Any]:
         """Create a queue, or replace its settings and keep its notifications.
 
@@ -82,6 +87,11 @@ class QueueCalls:
             With a key, also notify when a reported thing stops matching. Items then have a ``state``.
         repeat : bool, optional
             With a cooldown, report a thing again at its first match after each cooldown.
+        hold_s : float, optional
+            With a key, report a thing once it has matched for this long and any cooldown has ended, without
+            a further event. With 0, only the cooldown holds it back.
+        order_by : str, optional
+            With a key, a time or version attribute. An event older than its key's newest changes nothing.
         """
         settings = {
             "owners": _listed(owners),
@@ -99,6 +109,8 @@ class QueueCalls:
             "time_zone": time_zone,
             "notify_cleared": notify_cleared,
             "repeat": repeat,
+            "hold_s": hold_s,
+            "order_by": order_by,
         }
         for field, value in settings.items():
             if isinstance(value, float) and not math.isfinite(value):  # null in JSON
@@ -222,6 +234,29 @@ class QueueCalls:
             if (items := items_of(reply, raw)) or reply.header["next"] is None:
                 return items
             after = reply.header["next"]
+
+    async def queue_active(self, name: str, owner: str | None = None) -> AsyncGenerator[Alarm, None]:
+        """Yield the open alarms of a queue with `notify_cleared`, or one owner's, fetching a page at a time.
+
+        They come in no particular order. One that is open throughout is yielded exactly once.
+        """
+        after = None
+        while True:
+            alarms, after = await self.queue_active_page(name, owner, after=after, max=ALARMS_PER_PAGE)
+            for alarm in alarms:
+                yield alarm
+            if after is None:
+                return
+
+    async def queue_active_page(
+        self, name: str, owner: str | None = None, *, after: str | None = None, max: int = RECEIVE_DEFAULT
+    ) -> tuple[list[Alarm], str | None]:
+        """Return one page of `queue_active`, and the `after` of the next page; None after the last.
+
+        A page may be short or empty without being the last.
+        """
+        page = await self._queue_request("active", name, owner=owner, cursor=after, max=max)
+        return msgspec.convert(page["alarms"], list[Alarm]), page["next"]
 
     async def queue_skip(self, name: str, sequences: Iterable[int | QueueItem]) -> int:
         """Make dead letters of waiting notifications, so that later ones continue; return how many."""

@@ -9,13 +9,16 @@ from typing import NamedTuple
 import numpy as np
 
 from pubsub_cluster.alerts.decision import Decision, decide, decide_new
-from pubsub_cluster.alerts.pairs import Mask, Pairs
-from pubsub_cluster.alerts.policies import Now, Policies
+from pubsub_cluster.alerts.pairs import OPEN, Mask, Pairs
+from pubsub_cluster.alerts.policies import Now
 from pubsub_cluster.alerts.timeline import NEVER, Gaps, Offers, Timeline
 from pubsub_cluster.base.arrays import I4, I8, U4, U8
 from pubsub_cluster.base.grouping import distinct
 from pubsub_cluster.coordinator.delivery.durable.endings import NO_ROW
 from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, QueueIntake
+from pubsub_cluster.coordinator.delivery.durable.news.lateness import Lateness
+from pubsub_cluster.coordinator.delivery.durable.news.notes import add_notes
+from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
 from pubsub_cluster.coordinator.steps import Steps
 
 
@@ -24,19 +27,45 @@ class Judge(NamedTuple):
 
     matched: Matched
     intake: QueueIntake
-    policies: Policies
+    policies: QueuePolicies
     now: Now
     is_waiting: Callable[[U4, I8], Mask]
+    within_limit: Callable[[Decision], Mask]
+    lateness: Lateness = Lateness()
 
     def decide(
         self, known: Pairs, keys: U8, events: I8, offers: Offers, gap_count_max: float = math.inf
     ) -> Steps[tuple[Decision, News | None] | None]:
         """Return the decision and its clearings, or None if the subscriptions of too many gaps are needed.
 
-        `events` has the index in the publication for each of the `keys`.
+        `events` has the index in the publication for each of the `keys`. No offer may be late.
         """
-        if not known.size and np.count_nonzero(distinct(keys)) == len(keys):
-            return decide_new(keys, offers, self.policies, self.now), None
+        policies, lateness = self.policies, self.lateness
+        is_new = not known.size and np.count_nonzero(distinct(keys)) == len(keys)
+        if is_new and not policies.has_alarms[offers.slot].any():
+            return decide_new(keys, offers, policies, self.now), None
+        if lateness.late:
+            keys, events, offers = lateness.apart(keys, events, offers, policies.order[offers.slot])
+            known = lateness.toggled(known, policies)
+        if (found := (yield from self._decide(known, keys, events, offers, gap_count_max))) is None:
+            return None
+        decision, cleared = found
+        if lateness.late:
+            before, after = (lateness.toggled(one, policies) for one in (decision.before, decision.after))
+            decision = decision._replace(before=before, after=after)
+        self._report_unkept(decision)
+        add_notes(decision, events[offers.event], self.matched, policies)
+        return decision, cleared
+
+    def _report_unkept(self, decision: Decision) -> None:
+        """An alarm for whose timer there is no room is reported at once, or it would never be."""
+        if (is_pending := decision.after.is_pending()).any():
+            unkept = is_pending & ~self.within_limit(decision)
+            decision.is_news[decision.noted[unkept]], decision.after.alarm[unkept] = True, OPEN
+
+    def _decide(
+        self, known: Pairs, keys: U8, events: I8, offers: Offers, gap_count_max: float
+    ) -> Steps[tuple[Decision, News | None] | None]:
         line, endings = (
             Timeline(known, keys, offers, self.policies, self.now, self.is_waiting),
             self.matched.endings,
@@ -49,7 +78,8 @@ class Judge(NamedTuple):
             return None
         ends, rows = yield from endings.find(gaps := gaps._replace(events=events[gaps.events]))
         # That a paused rule has no match says nothing about the thing, so its owner must not hear "cleared".
-        ends = np.where(self._is_active(gaps, rows), ends, np.where(notifies, NEVER, gaps.start))
+        stays = notifies & ~line.begins_pending()
+        ends = np.where(self._is_active(gaps, rows), ends, np.where(stays, NEVER, gaps.start))
         decision = decide(line, ends)
         if not len(due := decision.cleared):
             return decision, None

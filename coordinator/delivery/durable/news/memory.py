@@ -27,10 +27,12 @@ from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, Qu
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
 from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
+from pubsub_cluster.coordinator.delivery.durable.news.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origins_of
 from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update, Withdrawal
+from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
 from pubsub_cluster.coordinator.delivery.durable.state.reading import Restored
 from pubsub_cluster.coordinator.delivery.durable.state.table import PairTable
 from pubsub_cluster.coordinator.delivery.durable.stored import StoredShare
@@ -44,13 +46,13 @@ AT_ONCE_KEYS_MAX = 1 << 11  # or that changes more keys, each of which writes a 
 RECENT_OFFERS = 1_000
 WARNING_SHARE = 0.7  # of the limit
 OPEN_SHARE = 0.8  # of the limit; the rest is kept for queues that have less than an equal share
-FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered")
+FIGURES = ("suppressed", "withdrawn", "without_key", "not_remembered", "late", "without_order")
 RuleIdentities = Callable[[CatalogueReader, I4], U8]
 """Returns `Pairs.rule` for catalogue rows."""
 
 
 class NewsPlan(NamedTuple):
-    """A decision about a publication, and the matches that it lets through. See `Update` for the origins."""
+    """A decision about a publication, and the matches that it lets through. See `Update` for the rest."""
 
     news: News | None
     decision: Decision
@@ -60,13 +62,15 @@ class NewsPlan(NamedTuple):
     passed: list[int]
     offered: U4
     without_key: U4
+    lateness: Lateness = Lateness()
+    rows: Sequence[int] = ()
 
 
 class Change(NamedTuple):
     """An update, its figures, and by queue the pairs that it writes and those of them that are new."""
 
     update: Update
-    figures: Sequence[tuple[str, U4]] = ()
+    figures: Sequence[tuple[str, int, int]] = ()
     written: Sequence[tuple[int, int]] = ()
     added: Sequence[tuple[int, int]] = ()
 
@@ -95,10 +99,11 @@ class Memory:
         clock: Clock,
         table: PairTable,
         origins: Origins,
+        newest: NewestRanks,
     ) -> None:
         self._queues, self._leases_of, self.identities = queues, leases_of, identities
         self._size_max, self._clock = size_max, clock
-        self.table, self.origins = table, origins
+        self.table, self.origins, self.newest = table, origins, newest
         self.figures: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
@@ -149,38 +154,59 @@ class Memory:
             return None
         return [one for one in origins_of(matched) if not self.origins.is_resent(one)]
 
-    def judge(self, matched: Matched, intake: QueueIntake) -> Judge:
-        """Return what decides about a publication, at the present time."""
-        return Judge(matched, intake, self.policies, self.now(matched.matched_at), self.is_waiting)
+    def judge(self, matched: Matched, intake: QueueIntake, added: Mapping[int, int]) -> Steps[Judge]:
+        """Return what decides about a publication, at the present time; for `added`, see `within_limit`."""
+        policies, now = self.policies, self.now(matched.matched_at)
+        lateness = yield from find_lateness(matched, policies, self.newest, now.at_us)
+        return Judge(
+            matched, intake, policies, now, self.is_waiting, partial(self._fitting, added=added), lateness
+        )
 
-    def plan(self, matched: Matched, origins: list[int], intake: QueueIntake) -> Steps[NewsPlan | None]:
+    def plan(
+        self,
+        matched: Matched,
+        origins: list[int],
+        intake: QueueIntake,
+        report_due: Callable[[U8, Now], Steps[None]],
+    ) -> Steps[NewsPlan | None]:
         """Decide which matches are news; None if that is too much for one step, or not for a group.
 
         It may wait for the disk and for a worker. The plan is valid unless a write has failed meanwhile.
+        It first calls `report_due` with the keys whose timers have run out: its events may end their alarms.
         """
         policies, tenant, matches = self.policies, tenant_of(matched.publisher), matched.matches
         offered, count = intake.offered(matched, matches.rows), len(matches.offsets) - 1
-        if not (len(offered.match) or self.table.size or self._staged):
+        if not (len(offered.match) or self.table.size or self._staged or tenant in policies.orders):
             return NewsPlan(
                 None, NO_DECISION, NO_PAIRS, NO_PAIRS.key, [], origins, offered.queue, offered.queue
             )
         if count > AT_ONCE_PAIRS_MAX:
             return None
-        slots = policies.slots(offered.queue)
-        if not (is_open := slots < len(policies)).all():
-            offered, slots = QueueMatches(offered.match[is_open], offered.queue[is_open]), slots[is_open]
+        judge = yield from self.judge(matched, intake, {})
+        slots, event = (
+            policies.slots(offered.queue),
+            np.arange(count).repeat(lengths_of(matches.offsets))[offered.match],
+        )
+        if not (
+            counts := (slots < len(policies)) & judge.lateness.counts(policies.order[slots], event)
+        ).all():
+            offered, slots, event = (
+                QueueMatches(offered.match[counts], offered.queue[counts]),
+                slots[counts],
+                event[counts],
+            )
         keys = yield from self._keys(matched, policies, slots, count)
         if matched.members and self._may_replace_each_other(tenant, keys):
             return None
-        event, rows = (
-            np.arange(count).repeat(lengths_of(matches.offsets))[offered.match],
-            matches.rows[offered.match],
-        )
+        rows = matches.rows[offered.match]
         key_idx = event + policies.source[slots] * count if len(keys) > count else event
         offers = Offers(key_idx, self.identities(matched.catalogue, rows), offered.queue, slots)
-        if (known := (yield from self.table.find(needed_keys(keys, offers), AT_ONCE_PAIRS_MAX))) is None:
+        known = yield from self.table.find(needed := needed_keys(keys, offers), AT_ONCE_PAIRS_MAX)
+        if known is not None and len(due := _due_keys(known, judge)):
+            yield from report_due(due, judge.now)
+            known = yield from self.table.find(needed, AT_ONCE_PAIRS_MAX)
+        if known is None:
             return None
-        judge = self.judge(matched, intake)._replace(policies=policies)  # other tenants may move the slots
         events = np.arange(len(keys)) % max(count, 1)
         if (found := (yield from judge.decide(known, keys, events, offers, AT_ONCE_GAPS_MAX))) is None:
             return None
@@ -198,7 +224,9 @@ class Memory:
             has_effect[0] = len(news.event) or len(changed_keys)
         stored, passed = list(compress(origins, has_effect)), list(compress(origins, ~has_effect))
         without_key = offered.queue[keys[key_idx] == NO_KEY]
-        return NewsPlan(news, decision, known, changed_keys, stored, passed, offered.queue, without_key)
+        return NewsPlan(
+            news, decision, known, changed_keys, stored, passed, offered.queue, without_key, judge.lateness
+        )
 
     def _may_replace_each_other(self, tenant: str, keys: U8) -> bool:
         """Within one decision a replacement leaves no trace, so a digest's figures would depend on timing."""
@@ -232,13 +260,17 @@ class Memory:
             withdrawals = list(successors.take_withdrawals())
             successors.finish()
         is_kept = self.within_limit(decision, {})
-        figures = self.figures_of(decision, plan.offered, plan.without_key, is_kept)
+        figures = [
+            *self.figures_of(decision, plan.offered, plan.without_key, is_kept),
+            *plan.lateness.figures,
+        ]
         after = after if is_kept.all() else after.take(is_kept)
         if (known := plan.known).size:  # the whole state of a key is written
             is_unchanged = is_among(known.key, plan.changed_keys)
             is_unchanged[decision.replaced] = False
             after = joined([known.take(is_unchanged), after])
         update = Update(plan.changed_keys.tolist(), pack(after), withdrawals, 0, plan.origins, plan.passed)
+        update.rows, update.ranks = plan.rows, plan.lateness.ranks
         return Change(update, figures, counts_by_queue(after.queue), added_counts(decision, is_kept))
 
     def successors(self, shares: Sequence[StoredShare], now_s: float) -> Successors:
@@ -246,25 +278,29 @@ class Memory:
         return Successors(self._queues, shares, now_s)
 
     @staticmethod
-    def figures_of(decision: Decision, offered: U4, without_key: U4, is_kept: Mask) -> list[tuple[str, U4]]:
-        """Return figures, each with a queue number for every time that it counts."""
-        return [
+    def figures_of(
+        decision: Decision, offered: U4, without_key: U4, is_kept: Mask
+    ) -> list[tuple[str, int, int]]:
+        """Return the names of figures, each with a queue and a count."""
+        found = [
             ("offered", offered),
             ("suppressed", offered[~decision.is_news]),
             ("without_key", without_key),
             ("not_remembered", decision.after.queue[~is_kept]),
         ]
+        return [(name, *one) for name, queues in found for one in counts_by_queue(queues)]
 
     def needs_record(self, plan: NewsPlan) -> bool:
         """Return whether a publication without notifications must wait for a commit.
 
         It must even if it changes nothing, while a change that it has seen may yet be taken back.
         """
-        return bool(plan.decision.after.size or self._staged)
+        return bool(plan.decision.after.size or plan.rows or plan.lateness.ranks or self._staged)
 
     def stage(self, record: int, change: Change) -> None:
         """Apply a change that is about to be written with a record."""
         self.table.stage(change.update)
+        self.newest.stage(change.update)
         self._staged[record] = change, self.origins.stage(change.update)
         self._count_staged(change, 1)
 
@@ -280,6 +316,7 @@ class Memory:
             return
         change, _ = self._staged.pop(record)
         self.table.committed(change.update)
+        self.newest.committed(change.update)
         self._count_staged(change, -1)
         self.count(change)
         if change.update.withdrawals:
@@ -298,6 +335,7 @@ class Memory:
         """Take back all staged changes, because the oldest record that is being written has failed."""
         if self._staged:
             self.table.failed()
+            self.newest.failed()
         while self._staged:
             _, (change, take_back) = self._staged.popitem()
             take_back()
@@ -305,9 +343,8 @@ class Memory:
 
     def count(self, change: Change) -> None:
         """Add a change's figures."""
-        for name, queues in change.figures:
-            for number, count in counts_by_queue(queues):
-                self.add_figure(name, number, count)
+        for figure in change.figures:
+            self.add_figure(*figure)
 
     def add_figure(self, name: str, number: int, count: int) -> None:
         """Add to one of `FIGURES` of a queue, or to its ``offered`` matches."""
@@ -336,6 +373,9 @@ class Memory:
 
         `added` counts, by queue, the new pairs of a storm that are not in the table yet.
         """
+        return self._fitting(decision, added) | decision.after.is_pending()  # `Judge` has admitted these
+
+    def _fitting(self, decision: Decision, added: Mapping[int, int]) -> Mask:
         table, queues = self.table, decision.after.queue
         is_kept = np.ones(len(queues), np.bool_)
         size = table.size + self._staged_added.total() + sum(added.values())
@@ -388,6 +428,12 @@ class Memory:
         leases = self._leases_of(queue)
         has_lost_successor = withdrawal.successor and leases.deliverable(withdrawal.successor) is None
         return not has_lost_successor and leases.withdraw(withdrawal.sequence)
+
+
+def _due_keys(pairs: Pairs, judge: Judge) -> U8:
+    if not pairs.is_pending().any():
+        return NO_PAIRS.key
+    return distinct(pairs.key[judge.policies.is_due(pairs, judge.policies.slots(pairs.queue), judge.now)])
 
 
 def added_counts(decision: Decision, is_kept: Mask) -> list[tuple[int, int]]:

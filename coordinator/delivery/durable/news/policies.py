@@ -29,14 +29,29 @@ class KeySource(NamedTuple):
         return np.where(keys == NO_KEY, keys, mixed(keys ^ self.salt) ^ self.mask)
 
 
+class Order(NamedTuple):
+    """A `key` and an `order_by` that some queues of one tenant share; `salt` also identifies it."""
+
+    key: Key
+    attribute: str
+    salt: np.uint64
+    queues: list[int]
+
+
 class QueuePolicies(Policies):
-    """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list."""
+    """`sources` lists the keys of each tenant, and `source` has each slot's index in its tenant's list.
+
+    `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0.
+    """
 
     def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
         ordered = sorted(queues, key=lambda queue: queue.number)
         super().__init__({queue.number: queue.defined.settings for queue in ordered})
         self.sources: dict[str, list[KeySource]] = {}
         self.source = np.zeros(len(ordered) + 1, np.int64)
+        self.definitions = {queue.number: queue.defined for queue in ordered}
+        self.orders: dict[str, dict[int, Order]] = {}
+        self.order = np.zeros(len(ordered) + 1, np.uint64)
         indexes: dict[tuple[str, Key | None, int], int] = {}
         for slot, queue in enumerate(ordered):
             own = self.sources.setdefault(queue.tenant, [])
@@ -46,3 +61,7 @@ class QueuePolicies(Policies):
                 mask = totals.mask_of(queue.tenant)
                 own.append(KeySource(name[1], np.uint64(stable_hash(*name)), np.uint64(mask), []))
             own[at].queues.append(queue.number)
+            if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
+                self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)
+                order = Order(settings.key, settings.order_by, np.uint64(salt), [])
+                self.orders.setdefault(queue.tenant, {}).setdefault(salt, order).queues.append(queue.number)

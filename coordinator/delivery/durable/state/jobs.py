@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
@@ -42,6 +42,10 @@ class Update(msgspec.Struct):
         Of the publication. The update of its record makes those count that were written ahead.
     origins, passed : sequence of int
         See `Origins`.
+    rows : sequence of int
+        If there are any, only these rows of the keys are deleted.
+    ranks : bytes
+        Entries for the row `ranks_number` of the journal; see `newest`.
     """
 
     keys: Sequence[int] = ()
@@ -50,11 +54,14 @@ class Update(msgspec.Struct):
     nonce: int = 0
     origins: Sequence[int] = ()
     passed: Sequence[int] = ()
+    rows: Sequence[int] = ()
+    ranks: bytes = b""
+    ranks_number: int = 0
 
     @property
     def size_bytes(self) -> int:
         """About what it adds to the file."""
-        return self.packs.size_bytes + WITHDRAWAL_SIZE_BYTES * len(self.withdrawals)
+        return self.packs.size_bytes + len(self.ranks) + WITHDRAWAL_SIZE_BYTES * len(self.withdrawals)
 
 
 @dataclass(slots=True)
@@ -97,7 +104,41 @@ class Correction(msgspec.Struct, tag=True):
     pairs: list[tuple[int, int]]
 
 
-Removal: TypeAlias = Trim | EndStorm | DropWithdrawals | Reset | Correction
+class MoveNewest(NamedTuple):
+    """Put entries of the journal into the table, and delete its rows up to `through`."""
+
+    entries: bytes
+    through: int
+
+    @property
+    def size_bytes(self) -> int:
+        """About what it adds to the file."""
+        return 2 * len(self.entries)
+
+
+@dataclass(slots=True)
+class DropNewest:
+    """Delete the expired entries among `count` from a key on. `following` is the key after these, if any."""
+
+    first: int
+    count: int
+    now_s: int
+    following: int | None = None
+
+
+Removal: TypeAlias = Trim | EndStorm | DropWithdrawals | DropNewest | Reset | Correction
+Ranges: TypeAlias = Sequence[tuple[int, int, int, int]]
+"""Each has a queue, a `Pairs.alarm`, and the first and last place; see `alarm_index`."""
+
+
+class Waits(dict[tuple[int, int], tuple[int, int]]):
+    """By queue and `Pairs.alarm`, bounds of the times at which its pending alarms began to wait."""
+
+    def widen(self, others: Mapping[tuple[int, int], tuple[int, int]]) -> None:
+        """Include further waits."""
+        for own, (first, last) in others.items():
+            known = self.get(own, (first, last))
+            self[own] = min(first, known[0]), max(last, known[1])
 
 
 @dataclass(slots=True)
@@ -107,6 +148,7 @@ class Tally:
     pairs: Counter[int] = field(default_factory=Counter)
     damaged_count: int = 0
     is_reset: bool = False  # `pairs` counts from nothing
+    waits: Waits = field(default_factory=Waits)
 
 
 @dataclass(slots=True)
@@ -120,13 +162,25 @@ class Page:
     following: int | None = None  # `Read.after` for the next page, if there is one
     listed: list[int] = field(default_factory=list)  # signed and ascending
     is_malformed: bool = False
+    waits: Waits = field(default_factory=Waits)
+    open_keys: list[int] = field(default_factory=list)  # signed and ascending, once for each row
+    ranks: bytes = b""
 
 
 @dataclass(slots=True)
 class Read:
     """Read the rows of some keys or of all into `page`, up to the one that reaches `size_bytes_max`.
 
-    With `list_from`, also list the next stored keys from that signed one on, for the filter.
+    Attributes
+    ----------
+    list_from : int or None
+        Also list the next stored keys from that signed one on, for the filter.
+    due : Ranges
+        Read the rows with these timers instead, and `Page.waits` of their queue.
+    open_from : (int or None, int) or None
+        Find `Page.open_keys`: a queue's, or those of all rows, from a signed key on.
+    ranked : sequence of int
+        Find `Page.ranks` for these signed keys.
     """
 
     keys: Sequence[int] | None
@@ -134,4 +188,7 @@ class Read:
     after: int = 0
     row_count_max: int = -1
     list_from: int | None = None
+    due: Ranges = ()
+    open_from: tuple[int | None, int] | None = None
+    ranked: Sequence[int] = ()
     page: Page = field(default_factory=Page)

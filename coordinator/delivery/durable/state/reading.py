@@ -12,7 +12,10 @@ from typing import NamedTuple
 import msgspec
 
 from pubsub_cluster.alerts.packing import pair_counts
-from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Page, Read, Withdrawal
+from pubsub_cluster.alerts.pairs import OPEN
+from pubsub_cluster.base.limits import INT64_MAX
+from pubsub_cluster.coordinator.delivery.durable.state import alarm_index, newest_rows
+from pubsub_cluster.coordinator.delivery.durable.state.jobs import Correction, Page, Read, Waits, Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.state.schema import (
     IS_VISIBLE,
     LISTED,
@@ -39,15 +42,15 @@ _decode_withdrawals = msgspec.msgpack.Decoder(list[Withdrawal]).decode
 def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page:
     """Carry out a read. Its statements need no common snapshot, since a row can only shrink or go."""
     try:
-        page = _read_rows(connection, job, totals)
+        page = _read_rows(connection, job, totals) if job.keys is None or job.keys else Page()
+        if job.due:
+            page.waits = alarm_index.waits_of(connection, [job.due[0][0]], totals)
+        if job.ranked:
+            page.ranks = newest_rows.read(connection, job.ranked)
+        if job.open_from is not None:
+            page.open_keys = _list_keys(connection, *job.open_from, job.row_count_max, totals)
         if job.list_from is not None:
-            query = (
-                f"SELECT {integers('key')} FROM (SELECT key FROM alerts WHERE key >= ? ORDER BY key LIMIT ?)"
-            )
-            (listed,) = connection.execute(query, (job.list_from, LISTED_KEYS)).fetchone()
-            page.listed = decode_integers(listed)
-            if [job.list_from, *page.listed] != sorted([job.list_from, *page.listed]):
-                raise DamagedError("the index of the alert state is out of order")
+            page.listed = _list_keys(connection, None, job.list_from, LISTED_KEYS, totals)
     except SQLITE_ERRORS as error:
         if not is_damage(error):
             raise
@@ -55,9 +58,25 @@ def read_page(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page
     return page
 
 
+def _list_keys(
+    connection: sqlite3.Connection, queue: int | None, first: int, count: int, totals: Totals
+) -> list[int]:
+    if queue is None:
+        query = f"SELECT {integers('key')} FROM (SELECT key FROM alerts WHERE key >= ? ORDER BY key LIMIT ?)"
+        keys = decode_integers(connection.execute(query, (first, count)).fetchone()[0])
+    else:
+        keys = alarm_index.select(connection, "place", [(queue, OPEN, first, INT64_MAX)], count, totals)
+    if [first, *keys] != sorted([first, *keys]):
+        raise DamagedError("the index of the alert state is out of order")
+    return keys
+
+
 def _read_rows(connection: sqlite3.Connection, job: Read, totals: Totals) -> Page:
     parameters: tuple[object, ...] = ()
-    if job.keys is None:  # a storm's rows may refer to notifications that do not exist yet
+    if job.due:
+        condition = f"number IN {LISTED} AND +number > ?"
+        parameters = (as_json(alarm_index.select(connection, "row", job.due, job.row_count_max, totals)),)
+    elif job.keys is None:  # a storm's rows may refer to notifications that do not exist yet
         condition = "number NOT IN (SELECT number FROM alert_marks) AND number > ? ORDER BY number"
     else:  # the plus keeps SQLite from scanning by number
         condition = f"key IN {LISTED} AND {IS_VISIBLE} AND +number > ?"
@@ -96,6 +115,8 @@ class Restored(NamedTuple):
         By nonce, in order; None if they are damaged. The checkpoint after them may be missing.
     storms : list of int
         Those that need `EndStorm`.
+    ranks, has_moved_ranks
+        See `NewestRanks`.
     """
 
     counts: Counter[int]
@@ -103,12 +124,15 @@ class Restored(NamedTuple):
     passed: list[int]
     withdrawals: list[tuple[int, list[Withdrawal] | None]]
     storms: list[int]
+    waits: Waits
+    ranks: list[tuple[int, bytes]]
+    has_moved_ranks: bool
 
 
 def restore(connection: sqlite3.Connection, totals: Totals) -> Restored:
     """Read the small tables; raises `DamagedError` if it is unknown which rows count."""
     if not totals.has_tables:
-        return Restored(Counter(), [], [], [], [])
+        return Restored(Counter(), [], [], [], [], Waits(), [], False)
     if connection.execute(f"SELECT 1 FROM alert_marks WHERE checksum IS NOT {MARK_CHECKSUM}").fetchone():
         raise DamagedError("the marks of a storm are damaged")
     connection.execute("SELECT 1 FROM alerts INDEXED BY alert_keys WHERE key = 0")
@@ -124,7 +148,17 @@ def restore(connection: sqlite3.Connection, totals: Totals) -> Restored:
             withdrawals.append((nonce, None if value is None else _decode_withdrawals(value)))
     marked = [nonce for (nonce,) in connection.execute("SELECT DISTINCT nonce FROM alert_marks")]
     counts = Counter(_mapping(connection, "alert_counts", "queue", "count"))
-    return Restored(counts, origins, passed, withdrawals, sorted({*marked, *totals.open_storms}))
+    queues = [number for (number,) in connection.execute("SELECT number FROM definitions")]
+    return Restored(
+        counts,
+        origins,
+        passed,
+        withdrawals,
+        sorted({*marked, *totals.open_storms}),
+        alarm_index.waits_of(connection, queues, totals),
+        newest_rows.read_journal(connection),
+        bool(connection.execute("SELECT 1 FROM newest LIMIT 1").fetchone()),
+    )
 
 
 def _mapping(connection: sqlite3.Connection, table: str, key: str, value: str) -> dict[int, int]:
@@ -156,6 +190,8 @@ def check(connection: sqlite3.Connection, totals: Totals) -> tuple[int, Correcti
         row_count += len(page.numbers) + len(page.damaged)
         damaged_count += len(page.damaged)
         pairs.update(pair_counts(page.packs.values))
+        if not alarm_index.has_all(connection, alarm_index.entries_of(page.numbers, page.packs)):
+            raise DamagedError("the index of the alarms lacks some")
     # SQLite's own comparison of an index with its table seeks once for each row.
     sums = "SELECT count(*), sum((key % 2147483647) * (number % 65521 + 1) % 2147483647) FROM alerts"
     of_table = connection.execute(f"{sums} NOT INDEXED").fetchone()

@@ -32,6 +32,12 @@ TABLES = {
     "alert_counts": "CREATE TABLE alert_counts (queue INTEGER PRIMARY KEY, count INTEGER NOT NULL)",
     "withdrawals": "CREATE TABLE withdrawals (nonce INTEGER NOT NULL, value BLOB NOT NULL)",
     "origins": "CREATE TABLE origins (slot INTEGER PRIMARY KEY, origin INTEGER NOT NULL)",
+    # See `alarm_index`.
+    "alarms": "CREATE TABLE alarms (queue INTEGER, alarm INTEGER, place INTEGER, row INTEGER, "
+    "PRIMARY KEY (queue, alarm, place, row)) WITHOUT ROWID",
+    # See `newest`.
+    "newest": "CREATE TABLE newest (key INTEGER PRIMARY KEY, value BLOB NOT NULL)",
+    "newest_journal": "CREATE TABLE newest_journal (number INTEGER PRIMARY KEY, value BLOB NOT NULL)",
 }
 MARK_CHECKSUM = "nonce - 2 * number - is_new"
 LISTED = "(SELECT value FROM json_each(?))"

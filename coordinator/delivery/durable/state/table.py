@@ -20,6 +20,7 @@ from pubsub_cluster.base.errors import StoreError
 from pubsub_cluster.base.grouping import distinct, is_among
 from pubsub_cluster.coordinator.delivery.durable.state import reading
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
+    MoveNewest,
     Page,
     Read,
     Removal,
@@ -54,13 +55,17 @@ class PairTable:
     """
 
     def __init__(
-        self, run: Callable[[Read | Removal], Steps[None]], totals: Callable[[], Totals], counts: Counter[int]
+        self,
+        run: Callable[[Read | MoveNewest | Removal], Steps[None]],
+        totals: Callable[[], Totals],
+        counts: Counter[int],
     ) -> None:
         self.run, self.totals, self.counts, self.size = run, totals, counts, counts.total()
         self.added_count = self.failure_count = self._trim_count = self._cached_bytes = 0
         self._filter = KeyFilter(is_empty=not totals().row_count)
         self._cache: OrderedDict[int, _Values] = OrderedDict()  # committed; the least recently used first
         self._staged: dict[int, tuple[Update, _Values]] = {}  # the latest of each key
+        self._partly_staged: set[int] = set()  # keys of which only some rows are being replaced
 
     # ---- reading; each call raises `StoreError` ------------------------------------------------
 
@@ -68,6 +73,8 @@ class PairTable:
         """Return the pairs of distinct keys, or None if there are more than about `count_max`."""
         if not (wanted := keys[self._filter.may_have(keys)].tolist()):
             return NO_PAIRS
+        if self._partly_staged and (awaited := self._partly_staged.intersection(wanted)):
+            yield lambda: self._partly_staged.isdisjoint(awaited)
         found_keys, values, left_bytes = list[int](), list[bytes](), count_max * PAIR_SIZE_BYTES
         for first in range(0, len(wanted), READ_KEYS):
             if first:
@@ -110,12 +117,12 @@ class PairTable:
             sizes[at] = [page.sizes.get(key, 0) for key in some]
         return sizes // PAIR_SIZE_BYTES
 
-    def visit(self, keys: U8, take: Callable[[Page], Steps[None]]) -> Steps[None]:
+    def visit(self, keys: U8, take: Callable[[Page], Steps[None]], size_bytes: int = 0) -> Steps[None]:
         """Pass all committed rows of some keys to `take`, a page at a time."""
         for at in self._candidates(keys):
             after: int | None = 0
             while after is not None:
-                page = yield from self.read(Read(keys[at].tolist(), READ_SIZE_BYTES, after))
+                page = yield from self.read(Read(keys[at].tolist(), size_bytes or READ_SIZE_BYTES, after))
                 yield from take(page)
                 after = page.following
 
@@ -143,18 +150,25 @@ class PairTable:
     def stage(self, update: Update) -> None:
         """Let `find` see an update that is being written."""
         self._filter.add(update.packs.keys)
+        if update.rows:
+            self._partly_staged.update(update.keys)
+            self._evict(update.keys)
+            return
         for key, values in _by_key(update.keys, update.packs).items():
             self._staged[key] = update, values
 
     def committed(self, update: Update) -> None:
         """Move a staged update to the cache."""
+        if update.rows:
+            self._partly_staged.difference_update(update.keys)
+            return
         staged = self._staged
         self._keep([(key, staged.pop(key)[1]) for key in update.keys if staged[key][0] is update])
 
     def failed(self) -> None:
         """Take back all staged updates. Failures are reported in order, so none of them can succeed."""
         self._evict(self._staged)
-        self._staged = {}
+        self._staged, self._partly_staged = {}, set()
         self.failure_count += 1
 
     def written_ahead(self, update: Update) -> None:

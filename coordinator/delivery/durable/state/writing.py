@@ -11,8 +11,10 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from pubsub_cluster.alerts.packing import Packs, pair_counts
+from pubsub_cluster.coordinator.delivery.durable.state import alarm_index, newest_rows
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import (
     Correction,
+    DropNewest,
     DropWithdrawals,
     EndStorm,
     Page,
@@ -82,10 +84,18 @@ class Writer:
                 if key not in replaced:
                     keys.append(key)
                     values.append(value)
-            replaced.update(update.keys)
+            if update.rows:
+                self._delete(f"number IN {LISTED}", as_json(update.rows))
+            else:
+                replaced.update(update.keys)
         if replaced:
             self._delete(f"key IN {LISTED}", as_json(signed(replaced)))
         self._append(Packs(keys, values))
+        insert_rows(
+            self._connection,
+            "newest_journal",
+            [(one.ranks_number, one.ranks) for one in updates if one.ranks],
+        )
         for update in updates:
             self._add_withdrawals(update)
             self._close_storm(update.nonce)
@@ -113,6 +123,8 @@ class Writer:
             case Correction(self.totals.reset_count, rows, pairs):
                 self.totals.row_count += rows
                 self._tally.pairs.update(dict(pairs))
+            case DropNewest():
+                newest_rows.drop(self._connection, job)
             case EndStorm():
                 job.is_done = self._end_storm(job.nonce)
             case DropWithdrawals(nonces):
@@ -145,6 +157,7 @@ class Writer:
         if numbers:
             rows = list(zip(numbers, signed(packs.keys), map(sealed, packs.keys, packs.values), strict=True))
             insert_rows(self._connection, "alerts", rows)
+            alarm_index.insert(self._connection, alarm_index.entries_of(numbers, packs), self._tally.waits)
             self.totals.row_count += len(rows)
             self._tally.pairs.update(pair_counts(packs.values))
 
@@ -153,6 +166,7 @@ class Writer:
         page = read_rows(self._connection, condition, parameters)
         if numbers := page.numbers + page.damaged:
             self._connection.execute(f"DELETE FROM alerts WHERE number IN {LISTED}", [as_json(numbers)])
+            alarm_index.delete(self._connection, alarm_index.entries_of(page.numbers, page.packs))
             self.totals.row_count -= len(numbers)
             self._tally.pairs.subtract(pair_counts(page.packs.values))
             self._tally.damaged_count += len(page.damaged)

@@ -18,7 +18,7 @@ import numpy as np
 
 from pubsub_cluster.alerts.decision import Decision
 from pubsub_cluster.alerts.packing import pack
-from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs, counts_by_queue
+from pubsub_cluster.alerts.pairs import NO_KEY, Mask, Pairs
 from pubsub_cluster.alerts.timeline import Offers
 from pubsub_cluster.base import grouping
 from pubsub_cluster.base.arrays import I4, I8, U8
@@ -66,13 +66,13 @@ class StormNews:
         To be written ahead, after `complete`.
     withdrawn : Counter of int
         The notifications that leave each queue, after `decide`.
+    ranks : bytes
+        See `Update`.
     """
 
     def __init__(self, matched: Matched, intake: QueueIntake, memory: Memory, budget: Budget) -> None:
         self._matched, self._intake, self._memory, self._budget = matched, intake, memory, budget
-        self._policies, self._tenant = memory.policies, tenant_of(matched.publisher)
-        self._origins, self._judge = memory.unseen_origins(matched) or [], memory.judge(matched, intake)
-        self._sources = self._policies.sources[self._tenant] if self._origins else []
+        self._origins, self.ranks = memory.unseen_origins(matched) or [], b""
         # A clearing has no match, but the complement of its index among the cleared events and rows.
         self._match, self._queue = array("i"), array("I")
         self._cleared_event, self._cleared_row = array("i"), array("i")
@@ -97,7 +97,12 @@ class StormNews:
 
     def decide(self, offer_counts: I8) -> Steps[None]:
         """Find the news, given each event's number of offers."""
-        for source_idx, source in enumerate(self._sources):
+        if not self._origins:
+            return
+        self._judge = judge = yield from self._memory.judge(self._matched, self._intake, self._added)
+        self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
+        self.ranks = judge.lateness.ranks
+        for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
             keys = np.zeros(len(offer_counts), np.uint64)
             if source.key is not None:
                 keys = source.salted((yield from self._matched.keys_of(source.key)))
@@ -139,12 +144,16 @@ class StormNews:
     def _decide_bucket(
         self, bucket: Bucket, known: KnownPairs, source_idx: int, events: I8, keys: U8, chosen: I8
     ) -> Steps[None]:
-        matched, memory, policies = self._matched, self._memory, self._policies
+        matched, memory, policies = self._matched, self._memory, self._judge.policies
         rows = matched.matches.rows[chosen]
         self._budget.check(OFFER_SIZE_BYTES * int(self._intake.queue_counts(matched, rows, True).sum()))
         at, queue = self._intake.offered(matched, rows)
         slots = policies.slots(queue)
         is_own = (slots < len(policies)) & (policies.source[slots] == source_idx)
+        if self._judge.lateness.late:
+            is_own &= self._judge.lateness.counts(
+                policies.order[slots], matched.matches.events_of(chosen)[at]
+            )
         at, queue, slots = at[is_own], queue[is_own], slots[is_own]
         event = events.searchsorted(matched.matches.events_of(chosen))[at]
         offers = Offers(event, memory.identities(matched.catalogue, rows[at]), queue, slots)
@@ -154,8 +163,8 @@ class StormNews:
         decision, cleared = found
         known.take(bucket.part, decision)
         is_kept = memory.within_limit(decision, self._added)
-        for name, queues in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
-            self._figures.update({(name, number): count for number, count in counts_by_queue(queues)})
+        for name, number, count in memory.figures_of(decision, queue, queue[keys[event] == NO_KEY], is_kept):
+            self._figures[name, number] += count
         if decision.after.size:
             self._add_part(bucket, decision, is_kept)
         self._budget.take(NEWS_SIZE_BYTES * int(decision.is_news.sum()))
@@ -214,7 +223,7 @@ class StormNews:
 
     def last_update(self, nonce: int) -> Update | None:
         """Return the update that is stored with the record, if any queue takes only news."""
-        return Update(nonce=nonce, origins=self._origins) if self._origins else None
+        return Update(nonce=nonce, origins=self._origins, ranks=self.ranks) if self._origins else None
 
     def apply(self, nonce: int | None) -> Steps[None]:
         """Change the digests once the record with this nonce is committed, or if none is needed."""

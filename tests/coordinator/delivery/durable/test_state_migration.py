@@ -44,7 +44,9 @@ def write_log(folder, seed, lost=None, name="5"):
                 (KEYLESS, 9, 1),
             ]
             rows = [(*name, draw.choice([0, number]), draw.choice([0, 0, number]), number) for name in names]
-            columns = [np.array(*one).tobytes() for one in zip(zip(*rows, strict=True), DTYPES, strict=True)]
+            columns = [
+                np.array(*one).tobytes() for one in zip(zip(*rows, strict=True), DTYPES[:6], strict=True)
+            ]
             ahead = {4: FINISHED, 5: FINISHED, 11: UNFINISHED}.get(number, 0)
             entry = Entry(columns, [] if ahead else [number], ahead=ahead, completes=FINISHED * (number == 6))
             value = msgspec.msgpack.encode(entry)

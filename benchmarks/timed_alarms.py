@@ -1,0 +1,73 @@
+"""What `hold_s` and `order_by` cost: ``python -m benchmarks.timed_alarms``.
+
+The sensors are those of `keyed_queues`, and each reading also has an ISO time. Times are CPU time of all
+processes, until the last timer has reported and the cluster is idle.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import time
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
+from typing import Any
+
+from benchmarks.keyed_queues import SHOPS, WARM_EVERY, readings
+from pubsub_cluster.benchmarks.clock import Stopwatch, wait_until_idle
+from pubsub_cluster.benchmarks.runner import Options, Results, alternate, benchmark
+from pubsub_cluster.cluster import Cluster
+
+SETTINGS: dict[str, dict[str, Any]] = {
+    "neither": {},
+    "hold_s": {"hold_s": 0.5},
+    "order_by": {"order_by": "time"},
+}
+TARGETS = {"hold_s / neither": "<= 1.3", "order_by / neither": "<= 3"}
+AFTERMATH_S = 1.0
+
+
+def timed(sensor_count: int, settings: dict[str, Any]) -> Generator[float, None, None]:
+    """Yield the CPU seconds of each round of readings."""
+    with Cluster() as cluster, cluster.client(timeout_s=300) as client:
+        client.queue_put("q", key="sensor", notify_cleared=True, **settings)
+        client.subscribe_many(
+            {"expr": f"site = {site} AND celsius > 8", "clear_when": "celsius < 6", "owner": f"user{site}"}
+            for site in range(SHOPS)
+        )
+        expected = 0
+        for turn in itertools.count():
+            events = readings(sensor_count, turn, time=datetime.now(UTC).isoformat())
+            expected += sum(len(range(one, sensor_count, WARM_EVERY)) for one in (turn, turn - 2) if one >= 0)
+            watch = Stopwatch(tree=True)
+            for _ in client.publish_stream(iter(events), answer="none"):
+                pass
+            time.sleep(AFTERMATH_S)
+            wait_until_idle(os.getpid())
+            seconds, figures = watch.cpu_s(), client.queue_get("q")
+            if (figures["queued"], figures["without_order"]) != (expected, 0):
+                raise SystemExit(
+                    f"expected {expected:,} notifications and a time in each event, but got {figures}"
+                )
+            yield seconds
+
+
+@benchmark("timed_alarms", sensors=1_000_000, rounds=3)
+def main(options: Options) -> Iterator[Results]:
+    """Let three clusters take turns."""
+    results = Results("sensors", options.sensors, targets=TARGETS)
+    with ExitStack() as stack:
+        runs = {
+            name: stack.enter_context(closing(timed(options.sensors, own))) for name, own in SETTINGS.items()
+        }
+        seconds = alternate({name: run.__next__ for name, run in runs.items()}, options.rounds, warm_up=2)
+    for name, values in seconds.items():
+        results.add(name, "us per event", *(1e6 * one / options.sensors for one in values))
+    for name in ("hold_s", "order_by"):
+        results.add_ratio(f"{name} / neither", seconds[name], seconds["neither"])
+    yield results
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,98 @@
+"""Finds the events that are older than the newest of their key, by the attribute that `order_by` names.
+
+One wrong value must not silence its key. So a time in the future has no position. A number may be a version,
+or a time in any unit, so numbers are compared only within a *scale*: they lie on the same side of the
+present, whether that is counted in seconds, milliseconds, microseconds or nanoseconds.
+Scales and ranks are stored, so their meaning must not change.
+"""
+
+from __future__ import annotations
+
+import math
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from pubsub_cluster.alerts.pairs import Mask
+from pubsub_cluster.base.arrays import I8, U8
+from pubsub_cluster.base.limits import INT64_MAX, INT64_MIN
+from pubsub_cluster.language.timestamps import datetime_us, local_timestamp_us
+
+AHEAD_S_MAX = 300  # a sender's clock may be so fast
+NO_SCALE, _TIME, _FIRST_NUMBERS = range(3)
+NO_RANK = INT64_MIN
+_DAY_S, _PRESENT_S_MIN = 86_400, 10**9  # an injected clock near 0 must not divide small versions
+_UNITS = (1, 10**3, 10**6, 10**9)
+_EXACT_SCALE_MIN = _FIRST_NUMBERS + 6  # above the present in microseconds, floats soon skip integers
+_DIGITS_MAX = 19
+
+
+class Positions(NamedTuple):
+    """Each event's scale, which is `NO_SCALE` without a usable value, and its rank within that scale."""
+
+    scale: U8
+    rank: I8
+
+
+def positions_of(values: list[Any], now_us: int) -> Positions:
+    """Read numbers, digits and times. A time without an offset is in UTC."""
+    if set(map(type, values)) == {int} and min(values) >= INT64_MIN and max(values) <= INT64_MAX:
+        integers = np.array(values, np.int64)
+        return _of_numbers(integers.astype(np.float64), integers, now_us)
+    numbers, times, latest_us = dict[int, float](), dict[int, int](), now_us + AHEAD_S_MAX * 10**6
+    for at, value in enumerate(values):
+        if type(value) is str and value.isdecimal() and len(value) <= _DIGITS_MAX:
+            value = int(value)
+        if type(value) is int or (type(value) is float and math.isfinite(value)):
+            if INT64_MIN <= value <= INT64_MAX:
+                numbers[at] = value
+        elif (
+            type(value) in (str, datetime)
+            and (time_us := _time_us(value)) is not None
+            and time_us <= latest_us
+        ):
+            times[at] = time_us
+    found = Positions(np.zeros(len(values), np.uint64), np.zeros(len(values), np.int64))
+    if times:
+        found.scale[list(times)], found.rank[list(times)] = _TIME, list(times.values())
+    if numbers:
+        floats, integers = (
+            np.fromiter(numbers.values(), np.float64),
+            np.fromiter(map(int, numbers.values()), np.int64),
+        )
+        found.scale[list(numbers)], found.rank[list(numbers)] = _of_numbers(floats, integers, now_us)
+    return found
+
+
+def _time_us(value: str | datetime) -> int | None:
+    if isinstance(value, datetime):
+        return datetime_us(value)
+    try:
+        moment = datetime.fromisoformat(value)  # several times as fast
+    except ValueError:
+        return local_timestamp_us(value)
+    return datetime_us(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+
+
+def _of_numbers(floats: np.ndarray, integers: I8, now_us: int) -> Positions:
+    now_s = max(now_us / 1e6, _PRESENT_S_MIN)
+    # The second bound keeps a clock that is in the wrong zone apart from one that is in the wrong year.
+    bounds = np.array([(now_s + ahead_s) * unit for unit in _UNITS for ahead_s in (AHEAD_S_MAX, _DAY_S)])
+    scale, bits = _FIRST_NUMBERS + bounds.searchsorted(floats), np.abs(floats).view(np.int64)
+    rank = np.where(scale >= _EXACT_SCALE_MIN, integers, np.where(floats < 0, -bits, bits))
+    return Positions(scale.astype(np.uint64), rank)
+
+
+def find_late(series: I8, rank: I8, newest: I8) -> tuple[Mask, I8]:
+    """Return which events are late, and the newest ranks after them.
+
+    `series` has each event's index in `newest`, which is `NO_RANK` for a new key. Every series must occur.
+    """
+    is_late, after = rank < newest[series], newest.copy()
+    np.maximum.at(after, series, rank)
+    if len(series) > len(newest):
+        order = series.argsort(kind="stable")
+        rising = (series * len(rank) + np.unique(rank, return_inverse=True)[1])[order]
+        is_late[order] |= rising < np.maximum.accumulate(rising)
+    return is_late, after
