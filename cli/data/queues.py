@@ -5,9 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import click
+import msgspec
 
 from pubsub_cluster.base.errors import CallerError, ReplyTimeoutError, UnknownQueueError
 from pubsub_cluster.cli.common import cluster_options, emit_json, json_option, note
@@ -115,6 +117,10 @@ def _print_result(result: Any, text: str, as_json: bool) -> None:
     click.option(
         "--notify-cleared", is_flag=True, default=None, help="Also notify when a thing stops matching."
     ),
+    click.option(
+        "--hold", "hold_s", **_SECONDS, help="Report a thing once it has matched this long, after a cooldown."
+    ),
+    click.option("--order-by", metavar="ATTRIBUTE", help="Ignore events older than their key's newest."),
     click.option("--webhook", "url", metavar="URL", help="Post the notifications to this URL."),
     click.option(
         "--body", type=click.Choice(["notification", "event"]), help="What to post [default: notification]."
@@ -417,6 +423,31 @@ def waiting(
     """
     with connect() as client:
         _print_pages(partial(client.queue_waiting, name, owner=owner), after, max_count, as_json, False)
+
+
+@_queue_command(click.option("--owner", help="List only this owner's."), _PAGING[1])
+def active(
+    connect: Callable[[], Client], name: str, owner: str | None, max_count: int | None, as_json: bool
+) -> None:
+    """List the open alarms of a queue with --notify-cleared.
+
+    These have been reported, and not yet cleared. --json prints one per line.
+
+    \b
+    Example:
+      pubsub-cluster queue active alarms --owner ann
+    """
+    with connect() as client:
+        alarms = client.queue_active(name, owner)
+        if as_json:
+            for alarm in islice(alarms, max_count):
+                emit_json(msgspec.structs.asdict(alarm))
+        elif shown := list(islice(alarms, max_count or RECEIVE_DEFAULT)):
+            click.echo(queue_text.alarms(shown))
+        else:
+            note("No alarm is open.")
+        if next(alarms, None) is not None:
+            note("There are more; raise --max.")
 
 
 @_queue_command(click.argument("sequences", nargs=-1, required=True, type=click.IntRange(1)))

@@ -7,8 +7,11 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from pubsub_cluster.cli.output.render import counted, fields, number, size, table, terminal_width
 from pubsub_cluster.cli.output.timestamps import format_timestamp
+from pubsub_cluster.client.queue_items import Alarm
 from pubsub_cluster.protocol.queues import RECEIVE_MAX
 
 if TYPE_CHECKING:
@@ -64,7 +67,8 @@ def page(queue: dict[str, Any]) -> str:
         + f", {counted(queue['refused'], 'publication')} refused",
     }
     if queue.get("key") or queue.get("cooldown_s"):
-        counts = ("suppressed", "withdrawn", "without_key", "not_remembered")
+        counts = ["suppressed", "withdrawn", "without_key", "not_remembered"]
+        counts += ["late", "without_order"] if queue.get("order_by") else []
         shown["filtered"] = ", ".join(f"{queue[key]:,} {key.replace('_', ' ')}" for key in counts)
         shown["remembered"] = counted(queue["remembered"], "pair")
     if error := queue["last_error"]:
@@ -91,6 +95,20 @@ def notifications(items: Sequence[QueueItem], with_errors: bool) -> str:
     return table(headers, rows, width_max=terminal_width())
 
 
+def alarms(items: Sequence[Alarm]) -> str:
+    """Return a table of open alarms, the oldest first."""
+    rows = [
+        (
+            "unknown" if one.since is None else _second(one.since),
+            one.owner,
+            one.id,
+            "unknown" if one.key is None else msgspec.json.encode(one.key).decode(),
+        )
+        for one in sorted(items, key=lambda one: one.since or 0)
+    ]
+    return table(("since", "owner", "id", "key"), rows, width_max=terminal_width())
+
+
 def _settings(queue: dict[str, Any]) -> dict[str, Any]:
     when_full = "refuse publications" if queue["on_full"] == "refuse" else "drop the oldest"
     shown = {
@@ -107,6 +125,10 @@ def _settings(queue: dict[str, Any]) -> dict[str, Any]:
         shown["key"] = f"{names}, forgotten after {timedelta(seconds=queue['key_ttl_s'])}"
     if queue.get("cooldown_s"):
         shown["cooldown"] = f"{number(queue['cooldown_s'])} s{', then repeat' if queue.get('repeat') else ''}"
+    if (hold_s := queue.get("hold_s")) is not None:
+        shown["hold"] = f"{number(hold_s)} s" if hold_s else "until the cooldown ends"
+    if queue.get("order_by"):
+        shown["ordered_by"] = queue["order_by"]
     if queue.get("notify_cleared"):
         shown["notifies"] = "when matched and when cleared"
     if hook := queue["webhook"]:

@@ -55,6 +55,8 @@ QUEUE_FIGURES = (
     ("withdrawn_total", "Notifications that left a digest as out of date", "withdrawn"),
     ("without_key_total", "Matches of events that lack the key", "without_key"),
     ("not_remembered_total", "Matches that will repeat because of remembered_max", "not_remembered"),
+    ("late_total", "Events that order_by has ignored", "late"),
+    ("without_order_total", "Events without a usable value of order_by", "without_order"),
     ("remembered", "Remembered pairs of a key and a subscription", "remembered"),
 )
 QUEUE_TOTALS = (

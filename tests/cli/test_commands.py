@@ -86,7 +86,7 @@ def test_command_list_is_complete() -> None:
         *(f"account {name}" for name in ("add", "list", "rotate", "revoke", "whoami")),
         *(f"queue {name}" for name in ("put", "list", "show", "delete", "receive", "ack", "nack")),
         *(f"queue {name}" for name in ("dead", "replay", "purge", "rotate-secret", "resume")),
-        *(f"queue {name}" for name in ("waiting", "skip", "discard")),
+        *(f"queue {name}" for name in ("active", "waiting", "skip", "discard")),
         "quota",
         "login",
         "bridge kafka",

@@ -122,6 +122,11 @@ def check_queues(call: Checked) -> None:
     call("purge", at="q")
     call("skip", {"sequences": [call("list_waiting", at="q")["items"][0]["sequence"]]}, at="q")
     call("discard", {"all_owners": True}, at="q")
+    alarms = {"key": "n", "notify_cleared": True, "hold_s": 0, "order_by": "t"}
+    assert call("put_queue", alarms, at="q").items() >= alarms.items()
+    call("publish", {"n": 2})
+    alarm = call("list_active", at="q")["items"][0]
+    assert (alarm["key"], instant_us(alarm["since_time"])) == (2, alarm["since"])
 
 
 def check_streams(call: Checked) -> None:

@@ -40,6 +40,7 @@ def recover(world, users, consumers):
     world.cluster.advance(LEASE_S + 0.5, idle_turns=3)
     _check_arrivals(world, _is_due)
     _finish(world, world.begin(one.check() for one in world.sensors), "timers run out")
+    world.cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)  # its timers may wait for room
     world.cluster.patch.setattr(expiry, "INTERVAL_S", DAY_S)  # a tiny one would leave no idle time to skip
     world.cluster.advance(2 * DAY_S, idle_turns=3)
     _check_arrivals(world, lambda *_: True)
@@ -99,7 +100,6 @@ def _check_arrivals(world, is_due):
 def _check_space(world, client):
     cluster = world.cluster
     client.queue_delete("hook")
-    cluster.client(tenant=churn.TENANT).queue_delete(churn.QUEUE)
     client.forget("a1-default", "phone")
     tables = ("records", "chunks", "progress", "alert_marks", "withdrawals")
     with contextlib.closing(sqlite3.connect(cluster.data_dir / OUTBOX_FILE)) as connection:

@@ -83,6 +83,14 @@ export class Queues {
     yield* this.#transport.pages<QueueItem<Event>>(path(name, "/waiting"), { ...options, query: { owner } });
   }
 
+  /** Yields the open alarms of a queue with `notify_cleared`, of one `owner` or of all. */
+  async *active(
+    name: string,
+    { owner, ...options }: CallOptions & { owner?: string } = {},
+  ): AsyncGenerator<Schemas["Alarm"]> {
+    yield* this.#transport.pages<Schemas["Alarm"]>(path(name, "/active"), { ...options, query: { owner } });
+  }
+
   /** Makes dead letters of the waiting notifications in `sequences`; returns their number. */
   skip(name: string, options: Schemas["SkipRequest"] & ChangeOptions): Promise<number> {
     return this.#changeCounted(name, "/skip", options);

@@ -54,7 +54,7 @@ export interface Result<T> {
 
 interface Page<Item> {
   items: Item[];
-  next: number | null;
+  next: number | string | null;
 }
 
 export class Transport {
@@ -85,7 +85,7 @@ export class Transport {
 
   /** Yields the items of all pages of a listing. */
   async *pages<Item>(path: string, call: Call): AsyncGenerator<Item> {
-    for (let after: number | null = 0; after !== null;) {
+    for (let after: Page<Item>["next"] | undefined; after !== null;) {
       const query: Call["query"] = { ...call.query, after };
       const page: Page<Item> = (await this.send<Page<Item>>("GET", path, { ...call, query })).body;
       yield* page.items;

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -9,13 +11,21 @@ from typing import Any
 
 from pubsub_cluster.api.file_items import FileItems, keep_disabled
 from pubsub_cluster.api.plans import Definition, Plan, refusal
-from pubsub_cluster.base.errors import CallerError, LimitError, PreconditionError, PubSubError, UnknownIdError
+from pubsub_cluster.base.errors import (
+    CallerError,
+    LimitError,
+    PreconditionError,
+    PubSubError,
+    UnknownIdError,
+)
 from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import QueueCalls
+from pubsub_cluster.language.record import DEFAULT_OWNER
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import OWNERS_MAX
+from pubsub_cluster.protocol.sets import REPORTED_MAX
 
 ATTEMPTS_MAX = 5
 WAIT_S_PER_CHANGE = 0.002
@@ -172,13 +182,34 @@ class SetCalls(PreviewCalls, QueueCalls):
             raise refusal(definition.errors, len(definition.errors))
         if not buffers:
             return plan
+        abandoned = await self._abandoned_alarms(plan, definition)  # afterwards, they are no longer listed
         fields = {**definition.fields(), "dry_run": dry_run, "adopt": adopt}
         request = await self._session.send(Op.APPLY, fields, buffers)
         request.deadline_s += WAIT_S_PER_CHANGE * sum(map(len, (plan.added, plan.changed, plan.removed)))
         reply = (await self._session.wait(request)).header
         if reply["errors"]:
             raise refusal(reply["errors"], reply["error_count"])
-        return replace(plan, warnings=reply["warnings"])
+        return replace(plan, warnings=abandoned + reply["warnings"])
+
+    async def _abandoned_alarms(self, plan: Plan, definition: Definition) -> list[dict[str, Any]]:
+        """Warn of the open alarms of rules that are removed, or made anew for another owner."""
+        removed, changed, counts = set(plan.removed), set(plan.changed), Counter[tuple[str, str]]()
+        for queue in await self.queue_list() if removed or changed else ():
+            if not (
+                queue.get("notify_cleared") and queue["remembered"] and "hold_s" in queue
+            ):  # 0.3.0 cannot
+                continue
+            default = (await self._session.ask(Op.WHOAMI, {})).header.get("owner") or DEFAULT_OWNER
+            with contextlib.suppress(CallerError):  # the queue has changed meanwhile
+                async for alarm in self.queue_active(queue["name"]):
+                    owner = definition.rules[alarm.id].get("owner") if alarm.id in changed else alarm.owner
+                    if alarm.id in removed or str(default if owner is None else owner) != alarm.owner:
+                        counts[alarm.id, queue["name"]] += 1
+        message = "its open alarms in the queue {} ({:,}) will not be cleared. Close them at the receiver."
+        return [
+            {"id": id, "code": "open_alarms", "message": message.format(name, count)}
+            for (id, name), count in sorted(counts.items())[:REPORTED_MAX]
+        ]
 
     async def _with_effects(self, plan: Plan, definition: Definition) -> Plan:
         ids = [*plan.changed, *plan.removed, *plan.added][:EFFECTS_MAX]

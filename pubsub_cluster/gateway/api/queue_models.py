@@ -106,6 +106,8 @@ class QueueSummary(Struct, kw_only=True):
     cooldown_s: float
     repeat: bool
     notify_cleared: bool
+    hold_s: float | None
+    order_by: str | None
     webhook: ShownWebhook | None
     suspended: Annotated[str | None, Meta(description="Why the webhook gets no requests.")]
     backlog: Annotated[int, Meta(description="Unsettled notifications, without dead letters.")]
@@ -124,6 +126,8 @@ class QueueSummary(Struct, kw_only=True):
     withdrawn: Annotated[int, Meta(description="Notifications that left a digest as out of date.")]
     without_key: Annotated[int, Meta(description="Matches of events that lack the key.")]
     not_remembered: Annotated[int, Meta(description="Matches beyond `remembered_max`, which will repeat.")]
+    late: Annotated[int, Meta(description="Events that `order_by` has ignored.")]
+    without_order: Annotated[int, Meta(description="Events without a usable value of `order_by`.")]
     remembered: Annotated[int, Meta(description="Pairs of a key and a subscription.")]
     queued_per_s: float
     acknowledged_per_s: float
@@ -175,6 +179,19 @@ class DeadLetterPage(Received):
 
 class WaitingPage(DeadLetterPage):
     """Waiting notifications, oldest first."""
+
+
+class Alarm(queue_items.Alarm, frozen=True):
+    """A thing that has been reported for a subscription and not cleared. `since` is in microseconds."""
+
+    since_time: _TimeText
+
+
+class AlarmPage(Struct):
+    """Open alarms, in no particular order. A page may be short or empty without being the last."""
+
+    items: list[Alarm]
+    next: Annotated[str | None, Meta(description="Pass it as `after`; null on the last page.")]
 
 
 class Counted(Struct):

@@ -134,6 +134,20 @@ async def list_waiting(
     return _page(await caller.client.queue_waiting(name, owner=owner, after=after, max=limit, raw=True))
 
 
+@router.get("/{name}/active", **documented(None, models.AlarmPage))
+async def list_active(
+    caller: CurrentCaller,
+    name: str,
+    owner: Annotated[str | None, Query(description="Only this owner's.")] = None,
+    after: Annotated[str | None, Query(description="The `next` of the previous page.")] = None,
+    limit: _Limit = RECEIVE_DEFAULT,
+) -> Response:
+    """Return a page of the open alarms of a queue with `notify_cleared`."""
+    alarms, following = await caller.client.queue_active_page(name, owner, after=after, max=limit)
+    items = [msgspec.structs.asdict(one) | {"since_time": time_text(one.since)} for one in alarms]
+    return json_response({"items": items, "next": following})
+
+
 @router.post("/{name}/skip", **documented(models.SkipRequest, models.Counted))
 @body_needs(Op.QUEUE, action="skip")
 async def skip(

@@ -7,11 +7,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Literal, TypeAlias
 
+import msgspec
+
 from pubsub_cluster.client.aio import AsyncClient
 from pubsub_cluster.client.queue_items import QueueItems
 
 QUEUES_SHOWN = 100
-NOTIFICATIONS_SHOWN = 20
+NOTIFICATIONS_SHOWN, ALARMS_SHOWN = 20, 100
 EVENT_BYTES_SHOWN = 4 << 10
 FAILING_S = 60.0
 IDLE_PER_S = 0.05
@@ -53,6 +55,19 @@ async def details(client: AsyncClient, name: str, after: int) -> dict[str, Any]:
 async def waiting(client: AsyncClient, name: str, owner: str, after: int) -> dict[str, Any]:
     """Return a page of a queue's waiting notifications, of one owner if that is not empty."""
     items, following = await _page(partial(client.queue_waiting, name, owner=owner or None), after)
+    return {"items": items, "next": following}
+
+
+async def active(client: AsyncClient, name: str, owner: str, after: str) -> dict[str, Any]:
+    """Return a page of a queue's open alarms. Keys are text, since JavaScript rounds large integers."""
+    alarms, following = await client.queue_active_page(
+        name, owner or None, after=after or None, max=ALARMS_SHOWN
+    )
+    items = [
+        msgspec.structs.asdict(one)
+        | {"key": None if one.key is None else _shortened(msgspec.json.encode(one.key))}
+        for one in sorted(alarms, key=lambda one: one.since or 0)
+    ]
     return {"items": items, "next": following}
 
 

@@ -82,6 +82,14 @@ async def console_queue(caller: CurrentCaller, name: str, after: Cursor = 0) -> 
     return await queues.details(caller.client, name, after)
 
 
+@router.get("/active")
+async def console_active(
+    caller: CurrentCaller, name: str, owner: str = "", after: str = ""
+) -> dict[str, Any]:
+    """Return a page of a queue's open alarms."""
+    return await queues.active(caller.client, name, owner, after)
+
+
 @router.get("/waiting")
 async def console_waiting(
     caller: CurrentCaller, name: str, owner: str = "", after: Cursor = 0

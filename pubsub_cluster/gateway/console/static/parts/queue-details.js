@@ -5,7 +5,7 @@ import { action, badge, button, element, emptyState, fill, notice, slot } from "
 import { NONE, ago, bytes, capitalised, counted, duration, integer, rounded } from "../format.js";
 import { backlogChart } from "./chart.js";
 import { Table } from "./table.js";
-import { EVENT_COLUMN, NOTIFICATION_COLUMNS, waitingNotifications } from "./waiting.js";
+import { ALARMS, EVENT_COLUMN, NOTIFICATION_COLUMNS, WAITING, queueListing } from "./waiting.js";
 
 const REFRESH_MS = 2000;
 const TONES = {
@@ -30,7 +30,7 @@ export const stateBadge = ({ state }) => badge(TONES[state], capitalised(state))
 /** Without `onEdit`, the queue cannot be edited. */
 export function queueDetails({ name, signal, onChange, onEdit }) {
   const backlog = backlogChart(signal);
-  const [problems, outcome, suspension] = [slot(), slot(), slot()];
+  const [problems, outcome, suspension, alarms] = [slot(), slot(), slot(), slot()];
   const [state, facts, count] = [element("span.grow"), element("dl.facts"), element("h3.grow")];
   const title = element("h2", { tabIndex: -1 }, name);
   const cursors = [0]; // of this page of dead letters and those before it
@@ -96,7 +96,8 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
     { hidden: true },
     facts,
     backlog.node,
-    waitingNotifications(name, signal),
+    alarms,
+    queueListing(WAITING, name, signal),
     element("div.row", count, forAll),
     element("div.short", letters.node),
     pager,
@@ -125,6 +126,8 @@ export function queueDetails({ name, signal, onChange, onEdit }) {
       );
       fill(suspension, queue.suspended && notice("bad", element("div.row", reason, resume)));
     }
+    if (queue.notify_cleared !== shown?.queue.notify_cleared)
+      fill(alarms, queue.notify_cleared && queueListing(ALARMS, name, signal));
     if (JSON.stringify(found.dead_letters) !== JSON.stringify(shown?.dead_letters))
       letters.show(
         found.dead_letters,
@@ -171,6 +174,10 @@ function factsOf(queue) {
       : queue.digest_s > 0 && `After ${duration(queue.digest_s)}`,
     Key: queue.key && `${queue.key_parts.join(" + ")}, forgotten after ${duration(queue.key_ttl_s)}`,
     Cooldown: queue.cooldown_s > 0 && duration(queue.cooldown_s) + (queue.repeat ? ", then repeat" : ""),
+    Hold: queue.hold_s !== null && (queue.hold_s ? duration(queue.hold_s) : "Until the cooldown ends"),
+    "Ordered by":
+      queue.order_by &&
+      `${queue.order_by} (${integer(queue.late)} late, ${integer(queue.without_order)} without it)`,
     Notifies: queue.notify_cleared && "When matched and when cleared",
     Filtered:
       (queue.key || queue.cooldown_s > 0) &&

@@ -7,6 +7,8 @@ const PLAIN = {
   owner_prefix: ["Or owners starting with", { placeholder: "Any" }],
   key_ttl_s: ["Forget a key after (s)", { type: "number", step: "any", placeholder: "30 days" }],
   cooldown_s: ["Cooldown (s)", { type: "number", step: "any", placeholder: "None" }],
+  hold_s: ["Hold an alarm for (s)", { type: "number", step: "any", placeholder: "No timer" }],
+  order_by: ["Order events by", { placeholder: "Arrival" }],
   digest_s: ["Digest after (s)", { type: "number", step: "any", placeholder: "None" }],
   digest_at: ["Or daily at", { placeholder: "08:00" }],
   time_zone: ["Time zone", { placeholder: "UTC" }],
@@ -16,6 +18,9 @@ const PLAIN = {
 const WHEN_FULL = { "": "Default", refuse: "Refuse publications", drop_oldest: "Drop the oldest" };
 const SWITCHES = { notify_cleared: "Notify when cleared", repeat: "Repeat after each cooldown" };
 const INCLUDED = { metadata: "Include metadata", expr: "Include expressions" };
+
+/** Only for `hold_s` does 0 differ from no value. */
+const shownValue = (stored, key) => (key === "hold_s" ? (stored?.hold_s ?? "") : stored?.[key] || "");
 
 /** `stored` and `tag` are null for a new queue. `onClose` gets { name, secret, isDeleted } after a change. */
 export function queueEditor({ stored, tag, onClose }) {
@@ -30,7 +35,7 @@ export function queueEditor({ stored, tag, onClose }) {
   const inputs = Object.fromEntries(
     Object.entries(PLAIN).map(([key, [, properties]]) => [
       key,
-      element("input", { ...properties, value: stored?.[key] || "" }),
+      element("input", { ...properties, value: String(shownValue(stored, key)) }),
     ]),
   );
   const onFull = select({}, WHEN_FULL);
@@ -75,6 +80,7 @@ export function queueEditor({ stored, tag, onClose }) {
     element("h2", title),
     element("div.fields", field("Name", name), field("Owners", owners), row("owner_prefix")),
     element("div.fields", field("Key", keyParts), row("key_ttl_s", "cooldown_s")),
+    element("div.fields", row("hold_s", "order_by")),
     element(
       "div.row",
       switches.map((box) => element("label.row.choice", box, SWITCHES[box.value])),

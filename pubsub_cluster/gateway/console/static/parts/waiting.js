@@ -1,8 +1,8 @@
-// A queue's oldest waiting notifications. They are read on request, because selecting an owner reads the backlog.
+// A queue's waiting notifications and open alarms. They are read on request, because selecting an owner reads all.
 
 import { get, latestOnly } from "../api.js";
 import { element, emptyState, fill, form, slot } from "../dom.js";
-import { ago, indented, integer } from "../format.js";
+import { NONE, ago, indented, integer } from "../format.js";
 import { Table } from "./table.js";
 
 /** The first columns of a table of notifications, and the one with the event. */
@@ -23,23 +23,46 @@ export const EVENT_COLUMN = [
   "excerpt",
 ];
 
-export function waitingNotifications(name, signal) {
+export const WAITING = {
+  kind: "waiting",
+  title: "Waiting notifications",
+  columns: [...NOTIFICATION_COLUMNS, EVENT_COLUMN],
+  buttons: ["Show the oldest", "Later ones"],
+  empty: "No notification is waiting.",
+  start: 0,
+};
+export const ALARMS = {
+  kind: "active",
+  title: "Open alarms",
+  columns: [
+    ["Key", (one) => element("code.clamp", one.key ?? NONE), "remark"],
+    ["Subscription", (one) => element("span.clamp", one.id), "remark"],
+    ["Owner", (one) => element("span.clamp", one.owner), "remark"],
+    ["Began", (one) => (one.since === null ? NONE : ago(one.since)), "nowrap"],
+  ],
+  buttons: ["Show", "More"],
+  empty: "No alarm is open.",
+  start: "",
+};
+
+export function queueListing({ kind, title, columns, buttons, empty, start }, name, signal) {
   const owner = element("input.grow", { type: "search", ariaLabel: "Owner", placeholder: "All owners" });
-  const [problems, table] = [slot(), new Table([...NOTIFICATION_COLUMNS, EVENT_COLUMN])];
-  const later = element("button", { type: "button", hidden: true }, "Later ones");
-  const load = latestOnly(signal, problems, async (latest, after = 0) => {
-    const { items, next } = await get("console/waiting", { name, owner: owner.value, after }, latest);
-    table.show(items, emptyState("", "No notification is waiting."));
+  const [problems, table] = [slot(), new Table(columns)];
+  const later = element("button", { type: "button", hidden: true }, buttons[1]);
+  const load = latestOnly(signal, problems, async (latest, after = start) => {
+    const { items, next } = await get(`console/${kind}`, { name, owner: owner.value, after }, latest);
+    if (!items.length && next !== null) return load(next);
+    table.show(items, emptyState("", empty));
     Object.assign(later, { hidden: next === null, onclick: () => load(next) });
     fill(problems);
   });
   const body = element(
     "div.stack",
-    form("form.row", load, owner, element("button", "Show the oldest"), later),
+    form("form.row", load, owner, element("button", buttons[0]), later),
     problems,
     element("div.short", table.node),
   );
-  const node = element("details.waiting", element("summary", "Waiting notifications"));
+  const node = element("details.waiting", element("summary", title));
   node.addEventListener("toggle", () => {
     if (!node.open) return;
     node.append(body);
