@@ -40,6 +40,7 @@ SECTIONS = {
     "Rules": {
         "subscribe": "pubsub_cluster.cli.data.subscriptions:subscribe",
         "update": "pubsub_cluster.cli.data.subscriptions:update",
+        "erase": "pubsub_cluster.cli.data.subscriptions:erase",
         "pause": "pubsub_cluster.cli.data.subscriptions:pause",
         "resume": "pubsub_cluster.cli.data.subscriptions:resume",
         "unsubscribe": "pubsub_cluster.cli.data.subscriptions:unsubscribe",
@@ -69,6 +70,7 @@ SECTIONS = {
         "quota": "pubsub_cluster.cli.cluster.accounts:quota",
         "backup": "pubsub_cluster.cli.cluster.backup:backup",
         "restore": "pubsub_cluster.cli.cluster.backup:restore",
+        "scrub": "pubsub_cluster.cli.cluster.backup:scrub",
         "verify": "pubsub_cluster.cli.cluster.backup:verify",
         "precompile": "pubsub_cluster.cli.cluster.precompile:precompile",
     },

@@ -35,6 +35,7 @@ from pubsub_cluster.coordinator.events.retained import RetainedService
 from pubsub_cluster.coordinator.gateway_process import GatewayProcess
 from pubsub_cluster.coordinator.handlers.accounts import AccountHandler
 from pubsub_cluster.coordinator.handlers.describe import row_expression
+from pubsub_cluster.coordinator.handlers.erase import EraseHandler
 from pubsub_cluster.coordinator.handlers.publish import PublishHandler
 from pubsub_cluster.coordinator.handlers.queues import QueueHandler
 from pubsub_cluster.coordinator.handlers.receivers import ReceiverHandler
@@ -199,6 +200,8 @@ class Components:
             jobs=self._jobs,
             admin_log=self.admin_log,
             tuner=self.tuner,
+            runner=self.runner,
+            scrub_outbox=self.durable.scrub,
             restart=self._restart,
             take_statistics=self.runtime_settings.take_statistics,
             outbox_damage_found=lambda *found: self.durable.damage_found(*found),
@@ -251,6 +254,12 @@ class Components:
 
     def _open_handlers(self) -> None:
         resources = self.resources
+        self.erasing = EraseHandler(
+            durable=self.durable,
+            queues=self.queue_handler,
+            receivers=self.receivers,
+            schedule=self.maintenance.scrubs,
+        )
         self.accounts = AccountHandler(
             resources=self.resources,
             access=self.access,

@@ -58,7 +58,7 @@ def main() -> None:
         client.publish([listing("typo", 90), listing("small", 100, title="Kid's road bike")])
         client.publish([listing("edited", 840), listing("reduced", 880), listing("typo", 9000)])
         client.publish(listing("sold", 700, status="sold"))
-        client.unsubscribe_owner("eva", discard=True)  # she closes her account
+        client.erase_owner("eva")  # she closes her account
         send_mails(client)
 
         print("Day 2")

@@ -176,3 +176,24 @@ def _print_result(found: dict[str, Any], verb: str, file: Path, as_json: bool) -
         return
     many = counted(found["subscriptions"], "subscription")
     click.echo(f"{verb} {many}, version {found['version']:,}: {file}")
+
+
+@click.command()
+@cluster_options
+@json_option
+def scrub(connect: Callable[[], Client], as_json: bool) -> None:
+    """Rewrite the files without the data of erased owners.
+
+    The cluster does this by itself within a week of an erasure. Writes wait while their file is copied, so
+    run it at a quiet time.
+
+    \b
+    Example:
+      pubsub-cluster scrub
+    """
+    with connect() as client, continues_after_interrupt("scrub"):
+        found = client.scrub(timeout_s=WAIT_S_MAX)
+    if as_json:
+        emit_json(found)
+    else:
+        click.echo(f"Scrubbed the data directory in {found['seconds']:.1f} s.")

@@ -304,3 +304,28 @@ def read_ids(file: BinaryIO) -> list[str]:
         error.remedy = "Write one id per line; nothing was removed."
         raise
     return [name for name in found if name]
+
+
+@click.command()
+@click.argument("owner")
+@cluster_options
+@json_option
+def erase(connect: Callable[[], Client], owner: str, as_json: bool) -> None:
+    """Remove everything of an owner who has left.
+
+    That is their subscriptions, notifications, dead letters, alert state, durable receivers and own queues.
+    The bytes leave the files within a week, or with `scrub`.
+
+    \b
+    Example:
+      pubsub-cluster erase ann
+    """
+    with connect() as client:
+        found = client.erase_owner(owner)
+    if as_json:
+        emit_json(found)
+        return
+    removed = counted(found["subscriptions"], "subscription"), counted(found["notifications"], "notification")
+    click.echo(f"Erased {' and '.join(removed)} of {printable(owner)}.")
+    for name in found["queues_kept"]:
+        note(f"The queue {name} still lists this owner. Change or delete it, and erase again.")

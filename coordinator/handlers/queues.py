@@ -43,7 +43,7 @@ from pubsub_cluster.coordinator.delivery.durable.service import DurableService, 
 from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.delivery.durable.webhook_feed import WebhookFeed
 from pubsub_cluster.coordinator.runner import Line
-from pubsub_cluster.coordinator.steps import Steps, guarded
+from pubsub_cluster.coordinator.steps import Steps, awaited, guarded
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.language.names import check_name
@@ -152,6 +152,30 @@ class QueueHandler:
                 f"the queue `{name}` serves other owners", limit=scope.owner, remedy="Choose another name."
             )
         return queue
+
+    def remove_owner(self, queue: Queue, owner: str, scope: Scope) -> Steps[bool]:
+        """Take an owner out of a queue's `owners`, or delete the queue with its last; raises `StoreError`.
+
+        Return False if the scope may not, or if other owners' notifications would be lost.
+        """
+        key = queue.tenant, queue.name
+        yield lambda: key not in self._changing
+        owners = queue.defined.settings.owners or ()
+        if queue not in self.durable.outbox.queues or owner not in owners:
+            return True
+        others = tuple(filter(owner.__ne__, owners))
+        if not _is_visible(queue, scope) or (queue.waiting_count and not others):
+            return False
+        changed = replace(queue.defined, settings=replace(queue.defined.settings, owners=others))
+        change = (
+            partial(self._redefine, queue, changed, "put") if others else partial(self._delete, queue, "")
+        )
+        self._changing.add(key)
+        try:
+            yield from awaited(lambda done: change(lambda _, error: done(error)))
+        finally:
+            self._changing.remove(key)
+        return True
 
     def _change_by_put(self, asked: QueueAction, scope: Scope) -> str | None:
         """Validate a ``put``, and return what it would do to the queue."""

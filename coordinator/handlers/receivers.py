@@ -9,7 +9,7 @@ from typing import Any
 from pubsub_cluster.base.errors import ProtocolError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue
-from pubsub_cluster.coordinator.delivery.durable.service import DurableService
+from pubsub_cluster.coordinator.delivery.durable.service import Done, DurableService
 from pubsub_cluster.coordinator.delivery.durable.stored import Command
 from pubsub_cluster.coordinator.transport.reply_cache import Reply
 from pubsub_cluster.protocol.messages import ACKNOWLEDGED_MAX, WINDOW_DEFAULT, WINDOW_MAX, Buffer
@@ -99,12 +99,20 @@ class ReceiverHandler:
             return {"forgotten": False}
 
         def done(error: StoreError | None) -> None:
-            if not self._queues.has_receivers(owner):
-                self._on_owner(owner, False)
             self._reply(identity, Reply({"forgotten": True}, error=error).frames(request))
 
-        self._durable.delete(receiver, done, None if digest is None else Command(digest, {"forgotten": True}))
+        self.delete(receiver, done, None if digest is None else Command(digest, {"forgotten": True}))
         return None
+
+    def delete(self, receiver: Queue, done: Done, command: Command | None = None) -> None:
+        """Do what `DurableService.delete` does for a receiver."""
+
+        def finish(error: StoreError | None) -> None:
+            if not self._queues.has_receivers(receiver.owner):
+                self._on_owner(receiver.owner, False)
+            done(error)
+
+        self._durable.delete(receiver, finish, command)
 
     def acknowledge(
         self, number: Any, sequence: Any, check_owner: Callable[[str], None] | None = None

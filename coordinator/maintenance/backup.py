@@ -26,6 +26,7 @@ from pubsub_cluster.base.errors import LimitError, StartError, StoreError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.coordinator.delivery.durable.outbox_store import OutboxStore
 from pubsub_cluster.coordinator.maintenance import service_state
+from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.maintenance.task import MaintenanceTask
 from pubsub_cluster.coordinator.storage.admin_log import ADMIN_LOG_FILE
 from pubsub_cluster.coordinator.storage.change_log import STORE_FILE
@@ -111,7 +112,7 @@ def _check_not_reserved(task: MaintenanceTask) -> None:
     prefixes = (RESTORE_FILE, STATISTICS_PREFIX, SETTINGS_FILE, ADMIN_LOG_FILE, "coordinator.log")
     is_own = path.name.startswith(prefixes) or path.suffix.startswith((".sqlite-", ".sock", ".json", ".key"))
     is_snapshot = path.parent == data_dir / SNAPSHOT_DIR and path.match(f"{SNAPSHOT_PATTERN}*")
-    if is_snapshot or ((is_own or path.name == RESERVE_FILE) and path.parent == data_dir):
+    if is_snapshot or ((is_own or path.name in (RESERVE_FILE, ERASED_FILE)) and path.parent == data_dir):
         raise StoreError(
             "the cluster uses this name for its own files",
             seen=task.path,

@@ -36,12 +36,16 @@ from pubsub_cluster.coordinator.delivery.durable.state.jobs import Removal
 from pubsub_cluster.coordinator.maintenance.backup import exchange
 from pubsub_cluster.coordinator.maintenance.checksum_upgrade import add_checksums
 from pubsub_cluster.coordinator.maintenance.damage import DamageReport
+from pubsub_cluster.coordinator.maintenance.scrub import ScrubSchedule
 from pubsub_cluster.coordinator.maintenance.task import UNREADABLE_LOG, MaintenanceTask
 from pubsub_cluster.coordinator.resources import Resources
+from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.scheduling.generations import Generation
 from pubsub_cluster.coordinator.scheduling.scheduler import Scheduler
+from pubsub_cluster.coordinator.steps import Steps
 from pubsub_cluster.coordinator.storage.admin_log import AdminLog
 from pubsub_cluster.coordinator.storage.change_log import DAMAGE_REMEDY, ChangeLog
+from pubsub_cluster.coordinator.storage.sqlite_file import Vacuum
 from pubsub_cluster.coordinator.subscriptions.engine_support import check_stored
 from pubsub_cluster.coordinator.tuning.tuner_state import TunerState
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
@@ -56,6 +60,7 @@ from pubsub_cluster.registry.index_cache import (
 )
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.snapshots import Snapshot, newest_snapshot, remove_foreign
+from pubsub_cluster.shm.catalogue.rows import is_removed
 from pubsub_cluster.shm.segments.anonymous_file import anonymous_file
 from pubsub_cluster.shm.segments.owner import SHM_DIRECTORY
 from pubsub_cluster.system.child_process import child_command, child_environment, lower_child_priority
@@ -134,6 +139,8 @@ class MaintenanceService:
     jobs: dict[int, Job]  # outlives the restart that follows a restore
     admin_log: AdminLog
     tuner: TunerState
+    runner: Runner
+    scrub_outbox: Callable[[], Steps[None]]
     restart: Callable[[], None]
     take_statistics: Callable[[dict[str, Any]], None]
     outbox_damage_found: Callable[[int, list[int], Removal | None], None]  # see `DurableService.damage_found`
@@ -147,6 +154,9 @@ class MaintenanceService:
         self._process: subprocess.Popen[bytes] | None = None
         self._started_s = 0.0
         self.restoring: Job | None = None
+        self.scrubs = ScrubSchedule(self.resources.data_dir)
+        # While the catalogue has rows that a scrub has taken out of the files: its name, and that version.
+        self._scrubbed: tuple[str, int] | None = None
         self.snapshot_version = 0
         self.snapshot: dict[str, Any] = {}
         self.damage: dict[str, Any] | None = None
@@ -228,12 +238,24 @@ class MaintenanceService:
         # A layout lacks the rows that had expired, and an injected clock may start earlier again.
         return self.config.engine == LAYOUT_ENGINE and not self.config.injected_clock
 
+    def _has_scrubbed_rows(self) -> bool:
+        """The stored index includes removed rows, so after a scrub it must wait for a compaction."""
+        catalogue = self.resources.catalogue
+        if self._scrubbed is not None and self._scrubbed[0] != catalogue.name:
+            version, self._scrubbed = self._scrubbed[1], None
+            if is_removed(catalogue.columns, slice(catalogue.counts().rows), version).any():
+                self._scrubbed, self.tuner.policy.asked = (catalogue.name, version), True
+        return self._scrubbed is not None
+
     def _layout_to_cache(self) -> Generation | None:
         generation = self.scheduler.generations[self.scheduler.current]
         is_described = self.tuner.summary.get("generation") == generation.number
         return (
             generation
-            if self._caches and is_described and generation.base_counts[0] >= CACHED_FROM_ROWS
+            if self._caches
+            and is_described
+            and generation.base_counts[0] >= CACHED_FROM_ROWS
+            and not self._has_scrubbed_rows()
             else None
         )
 
@@ -261,7 +283,7 @@ class MaintenanceService:
         for job in self.jobs.values():
             if (job.kind, job.request) == (kind, request):
                 return job
-        if kind != "verify" and not (isinstance(path, str) and Path(path).is_absolute()):
+        if kind not in ("verify", "scrub") and not (isinstance(path, str) and Path(path).is_absolute()):
             raise ProtocolError("the path must be an absolute path on the cluster's host", seen=path)
         if path is not None and "\0" in path:
             raise ProtocolError("the path contains a NUL character", seen=path, remedy="Choose another path.")
@@ -317,6 +339,8 @@ class MaintenanceService:
             "changes_since": self.registry.version - self.snapshot_version,
             "snapshot": self.snapshot,
             "working_on": self._running.kind if self._running else None,
+            "scrub_pending": self.scrubs.erased_at is not None,
+            "scrub_error": self.scrubs.error,
             "damage": self.damage,
             "damaged": self.damage is not None,
             **self.store.health.status(),
@@ -330,8 +354,12 @@ class MaintenanceService:
             return
         if self.restoring is not None:  # another restore would overwrite its files
             return
+        if self._running is not None:  # the rest of a scrub; a reader would keep it from emptying the logs
+            return
         if self._waiting:
             self._start(self._waiting.popleft(), now_s)
+        elif self.scrubs.is_due(now_s):
+            self._start(Job(0, "scrub"), now_s)
         elif self._check_at_s is not None and now_s >= self._check_at_s:
             self._check_at_s = now_s + CHECK_EVERY_S
             self._start(Job(0, "check"), now_s)
@@ -372,6 +400,9 @@ class MaintenanceService:
     @fault_point("keeper.spawn")
     def _start(self, job: Job, now_s: float) -> None:
         job.attempts += 1
+        if job.kind == "scrub":
+            self.scrubs.begin(now_s)
+            self._scrubbed, self._cached_version, self._cached_rows = ("", self.registry.version), 0, 0
         try:
             self._process = _spawned(self._task(job), job.kind)
         except StoreError as error:  # for example, the log file was removed
@@ -454,10 +485,14 @@ class MaintenanceService:
         self._has_checked |= job.kind in ("check", "verify")
         if job.kind == "verify" and answer["damaged_records"]:
             self._check_at_s = now_s  # brings the damage into the status
-        if job.kind == "snapshot":
+        if job.kind in ("snapshot", "scrub"):
             self.snapshot_version, self.snapshot = answer["version"], {**answer, "seconds": job.seconds}
             self._snapshot_rows, self._snapshot_log_bytes = answer["subscriptions"], self._job_log_bytes
             self._rests_until_s = now_s + WORK_SHARE * job.seconds
+        if job.kind == "scrub":
+            self._running = job
+            self.runner.start(Line("sweep", name="scrub"), self._finish_scrub(job))
+            return
         if job.kind == "restore":
             self.restoring = job  # continued by `exchange`
             self.restart()
@@ -471,6 +506,20 @@ class MaintenanceService:
         job.state = "done"
         if job.kind in ("backup", "statistics"):
             self.admin_log.record(job.request, dict(job.facts()))
+
+    def _finish_scrub(self, job: Job) -> Steps[None]:
+        """Do the part that belongs to the commit threads."""
+        try:
+            self.store.vacuum(vacuum := Vacuum())
+            yield lambda: vacuum.is_done
+            if vacuum.error is not None:
+                raise vacuum.error
+            yield from self.scrub_outbox()
+            self.scrubs.succeed()
+            job.state, job.seconds = "done", round(time.monotonic() - self._started_s, 3)
+        except StoreError as error:
+            self._failed(job, error.to_dict(), time.monotonic())
+        self._running = None
 
     def _checked(self, report: DamageReport, now_s: float) -> None:
         if report.is_partial:
@@ -494,6 +543,9 @@ class MaintenanceService:
             self._check_at_s = now_s  # counts the damage
         if job.number == 0:
             log.error("%s: %s", job.kind, error_from_dict(error))
+            if job.kind == "scrub":  # everything else still works
+                self.scrubs.error = error["condition"]
+                return
             self.damage = error
             self._not_before_s = now_s + FAILURE_PAUSE_S
 
@@ -555,7 +607,7 @@ def _spawned(task: MaintenanceTask, kind: str) -> subprocess.Popen[bytes]:
     """Start a maintenance process; raises `OSError` on failure."""
     with anonymous_file("task") as file, contextlib.ExitStack() as opened:  # a pipe could block
         descriptors = {}
-        if kind in ("snapshot", "verify"):
+        if kind in ("snapshot", "scrub", "verify"):
             # Opened here, because compactions can replace them faster than a process starts.
             for name in filter(None, (task.catalogue, task.layout)):
                 with contextlib.suppress(FileNotFoundError):  # the process reports it

@@ -29,7 +29,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import SQLITE_ERRORS
 from pubsub_cluster.coordinator.storage.sqlite_file import BUSY_TIMEOUT_S
 from pubsub_cluster.coordinator.storage.statistics_file import copy_statistics
 from pubsub_cluster.registry.index_cache import remove_cache, write_cache
-from pubsub_cluster.registry.snapshots import SnapshotInfo, oldest_version, write_snapshot
+from pubsub_cluster.registry.snapshots import SnapshotInfo, keep_only, oldest_version, write_snapshot
 from pubsub_cluster.shm.catalogue import CatalogueCounts, CatalogueReader
 from pubsub_cluster.shm.catalogue.packed import pack_catalogue
 from pubsub_cluster.shm.files.packed_file import PART_SUFFIX
@@ -67,7 +67,7 @@ def table(path: Path) -> Iterator[sqlite3.Connection]:
 def do(task: MaintenanceTask) -> dict[str, Any]:
     """Run a task and return its result."""
     match task.kind:
-        case "snapshot":
+        case "snapshot" | "scrub":
             return _snapshot(task)
         case "check":
             return dict(
@@ -88,6 +88,7 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     """Compact the log, then pack the catalogue; both must hold the same subscriptions.
 
     Changes after the oldest snapshot are kept, since they may remove subscriptions that it contains.
+    So a scrub compacts last, once the new snapshot is the only one.
     """
     path = task.store_path
     reader = CatalogueReader.attach(task.catalogue)  # first: the epoch may change during the read
@@ -96,7 +97,8 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
         found = live_changes(connection, path, task.version)
         found.check()
         dropped = 0
-        if found.total > len(found.live):  # otherwise, as in a bulk load, the log need not be read again
+        # Without superseded changes, as in a bulk load, the log need not be read again.
+        if found.total > len(found.live) and task.kind != "scrub":
             until = oldest_version(Path(task.data_dir), task.lineage)
             dropped = compact(
                 connection, path, found if until is None else live_changes(connection, path, until)
@@ -109,6 +111,10 @@ def _snapshot(task: MaintenanceTask) -> dict[str, Any]:
     size_bytes = write_snapshot(
         data_dir, facts, packed, found.version_of(packed.columns["handle"]), found.details
     )
+    if task.kind == "scrub":
+        keep_only(data_dir, task.version, task.lineage)
+        with table(path) as connection:
+            dropped = compact(connection, path, found, is_scrub=True)
     if layout is not None:
         write_cache(data_dir, facts, reader.columns, counts, layout, task.layout_summary or {})
     return {

@@ -106,6 +106,21 @@ class Forget(Request[replies.Forgotten], frozen=True):
         return call.parts.receivers.forget(call.identity, call.message.request, owner, name, digest)
 
 
+@Declaration(Op.ERASE, rules.SUBSCRIBER, Effect.COMMAND)  # not logged: that would keep the name
+class Erase(Request[replies.Erased], frozen=True):
+    """Removes an owner's notifications, receivers and queues."""
+
+    owner: object
+    after: object = None
+
+    def handle(self, call: Call) -> None:
+        owner, after = _owner(self.owner, call), self.after
+        if after is not None and not (isinstance(after, list) and list(map(type, after)) == [int] * 3):
+            raise ProtocolError("`after` must be the `next` of an earlier reply", seen=after)
+        digest = digest_of(call.who.account, owner, call.message.header)
+        call.parts.erasing.start(call.identity, call.message.request, call.who.scope, owner, after, digest)
+
+
 def _is_set(flag: str, value: object, call: Call) -> bool:
     """Check a field that takes the place of `owner`."""
     if value is UNSET:

@@ -124,6 +124,14 @@ class Verify(Request[replies.JobStarted], frozen=True):
         return _start_job(call, sample=self.sample)
 
 
+@Declaration(Op.SCRUB, rules.NO_ACCOUNT, Effect.COMMAND)
+class Scrub(Request[replies.JobStarted], frozen=True):
+    """Starts to rewrite the files without what has been removed."""
+
+    def handle(self, call: Call) -> replies.JobStarted:
+        return _start_job(call)
+
+
 @Declaration(Op.JOB, rules.NO_ACCOUNT._replace(is_logged=False), Effect.REPEATABLE)
 class Job(Request[replies.JobState], frozen=True):
     """Returns the state of a job."""

@@ -38,7 +38,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     transaction,
     write_state,
 )
-from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, write_lock
+from pubsub_cluster.coordinator.storage.sqlite_file import SqliteFile, Vacuum, write_lock
 from pubsub_cluster.shm.files.change_groups import (
     GROUP_CHANGES,
     Change,
@@ -313,6 +313,10 @@ class ChangeLog:
         self._next_group_id += 1
         return group_id
 
+    def vacuum(self, job: Vacuum) -> None:
+        """Queue a job, which `poll` does not report; raises `StoreError`."""
+        self._thread.put(job)
+
     def poll(self) -> list[Committed]:
         """Return the groups completed since the last call."""
         return self._thread.poll()
@@ -327,8 +331,16 @@ class ChangeLog:
         if self._connection is not None:
             self._connection.close()
 
-    def _commit_all(self, groups: list[_Group]) -> list[Committed]:
+    def _commit_all(self, jobs: list[_Group | Vacuum]) -> list[Committed]:
         assert self._connection is not None
+        for job in [one for one in jobs if isinstance(one, Vacuum)]:
+            try:
+                with self._file.explained("rewritten"), write_lock(self.path):
+                    self._file.vacuum(self._connection)
+            except StoreError as error:
+                job.error = error.detached()
+            job.is_done = True
+        groups = [one for one in jobs if isinstance(one, _Group)]
         if self._failure is None and groups:
             rows = self._rows(groups)
             size_bytes = sum(len(row.body) for row in rows)

@@ -167,8 +167,8 @@ def _kept(changes: list[Change], found: LiveChanges) -> list[Change]:
     return [changes[idx] for idx in np.flatnonzero(is_live)]
 
 
-def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> int:
-    """Delete superseded changes if they are many or large; return the number deleted.
+def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges, is_scrub: bool = False) -> int:
+    """Delete superseded changes if they are many or large, or for a scrub; return the number deleted.
 
     Raises
     ------
@@ -180,7 +180,7 @@ def compact(connection: sqlite3.Connection, path: Path, found: LiveChanges) -> i
     are_large = found.total_bytes - found.live_bytes >= max(
         DEAD_BYTES_MIN, DEAD_SHARE_MIN * found.total_bytes
     )
-    if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total) and not are_large:
+    if dead < max(DEAD_MIN, DEAD_SHARE_MIN * found.total) and not (are_large or is_scrub):
         return 0
     connection.execute("PRAGMA synchronous = NORMAL")  # only write order matters here
     for row in _merged_rows(connection, path, found):
@@ -201,7 +201,8 @@ def _merged_rows(connection: sqlite3.Connection, path: Path, found: LiveChanges)
         changes = decode_changes(row.body, path)
         kept = _kept(changes, found)
         is_full = len(kept) >= GROUP_CHANGES // 2 or len(row.body) >= MERGED_BYTES // 2
-        if len(kept) == len(changes) and not waiting and is_full:  # nothing to compact
+        # The errors of refused items may quote their rules.
+        if len(kept) == len(changes) and not waiting and is_full and row.refused is None:
             if run_count:
                 yield Row(first, reached, encode_changes(waiting))
             reached, run_count = row.last_version, 0

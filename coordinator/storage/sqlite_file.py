@@ -8,6 +8,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
@@ -46,6 +47,14 @@ def write_lock(path: Path) -> Iterator[None]:
         except OSError as error:
             raise sqlite3.OperationalError(error.strerror) from error
         yield
+
+
+@dataclass(slots=True)
+class Vacuum:
+    """Asks a file's commit thread for `SqliteFile.vacuum`, so that other writes wait instead of failing."""
+
+    is_done: bool = False
+    error: StoreError | None = None
 
 
 class SqliteFile:
@@ -181,6 +190,21 @@ class SqliteFile:
         if self.reserve.lacking_bytes(added_bytes):
             truncate_wal(connection)
             self._require_room(added_bytes)
+
+    def vacuum(self, connection: sqlite3.Connection) -> None:
+        """Write the file anew, and empty its write-ahead log; raises one of `SQLITE_ERRORS`.
+
+        Even ``secure_delete`` can leave copies of deleted rows in the unused parts of pages.
+        """
+        truncate_wal(connection)
+        (page_count,) = connection.execute("PRAGMA page_count").fetchone()
+        self._require_room(2 * page_count * PAGE_SIZE_BYTES)  # a temporary copy, and the log
+        try:
+            connection.execute("VACUUM")
+        finally:
+            is_busy, *_ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        if is_busy:
+            raise sqlite3.OperationalError("another program is reading the file")
 
     def check_room(self) -> None:
         """Take the reserve, and record it in `health` if the disk is full."""

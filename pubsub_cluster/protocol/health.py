@@ -64,6 +64,8 @@ def health(status: dict[str, Any]) -> Health:
         warnings.append("the HTTP gateway is restarting")
     if (webhooks := status.get("webhooks")) and webhooks["pid"] is None:
         warnings.append("the webhook process is restarting")
+    if error := status["durable"].get("scrub_error"):
+        warnings.append(f"erased data is still in the files, because a scrub failed: {error}")
     warnings += _delivery_problems(status)
     for kind, count in status.get("incidents", {}).items():
         warnings.append(f"{INCIDENTS.get(kind, kind)} in the last minute: {count:,}")

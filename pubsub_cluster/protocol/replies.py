@@ -114,6 +114,14 @@ class Listening(TypedDict):
     records: NotRequired[dict[str, Any] | None]
 
 
+class Erased(TypedDict):
+    """What one `erase` has done; `next` is the `after` of another, unless it is complete."""
+
+    notifications: int
+    queues_kept: list[str]
+    next: list[int] | None
+
+
 class Forgotten(TypedDict):
     """Whether the durable receiver existed."""
 

@@ -19,7 +19,7 @@ from pubsub_cluster.base.arrays import I8
 from pubsub_cluster.base.errors import PubSubError, StoreError
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.schema.extensions import is_extension
-from pubsub_cluster.protocol.paths import make_directory
+from pubsub_cluster.protocol.paths import make_directory, sync_directory
 from pubsub_cluster.shm.catalogue import CatalogueCounts
 from pubsub_cluster.shm.catalogue.packed import PackedCatalogue
 from pubsub_cluster.shm.catalogue.store import CatalogueColumns
@@ -119,6 +119,14 @@ def _take_away_old(data_dir: Path, lineage: str) -> None:
     mine = [path for path in _paths(data_dir) if path.name.endswith(f"-{lineage[:8]}{SUFFIX}")]
     for path in mine[SNAPSHOTS_KEPT:]:
         path.unlink(missing_ok=True)
+
+
+def keep_only(data_dir: Path, version: int, lineage: str) -> None:
+    """Durably remove all snapshots but one, including partial ones."""
+    for path in (data_dir / SNAPSHOT_DIR).glob(f"{SNAPSHOT_PATTERN}*"):
+        if path != snapshot_path(data_dir, version, lineage):
+            path.unlink(missing_ok=True)
+    sync_directory(data_dir / SNAPSHOT_DIR)
 
 
 def _paths(data_dir: Path) -> list[Path]:

@@ -93,6 +93,8 @@ def test_command_list_is_complete() -> None:
         "backup",
         "restore",
         "verify",
+        "erase",
+        "scrub",
     ]
     expected += [f"schema {name}" for name in SCHEMA]
     expected += [f"tune {name}" for name in TUNE] + [f"pipeline {name}" for name in PIPELINE]

@@ -69,6 +69,8 @@ VALID = [
     ("backup", {"path": "relative"}),
     ("restore", {"path": "relative"}),
     ("verify", {}),
+    ("scrub", {}),
+    ("erase", {"owner": "x"}),
     ("job", {"job": 0}),
     ("hello", {"client": "c", "version": 1}),  # last, because `replies` changes the form of later ones
 ]

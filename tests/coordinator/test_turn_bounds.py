@@ -15,6 +15,7 @@ from pubsub_cluster.coordinator.delivery.durable import (
     chunk_cache,
     consumers,
     dead_letters,
+    erasure,
     gathering,
     intake,
     lanes,
@@ -48,6 +49,7 @@ STEPS = {
     memory: ["AT_ONCE_PAIRS_MAX"],
     expiry: ["PAGE_ROWS"],
     table: ["READ_KEYS"],
+    erasure: ["CHECKPOINT_CHUNKS"],
     timers: ["PAGE_ROWS"],
     open_alarms: ["STEP_ROWS"],
     news: ["STEP_WITHDRAWALS"],
@@ -135,6 +137,8 @@ def samples(cluster, size, is_one_batch, folder):
     yield "queue waiting, behind dead letters", partial(client.queue_waiting, "dead", max=1)
     yield "receive, behind dead letters", partial(client.queue_receive, "dead", max=1)
     yield "queue dead", partial(client.queue_dead_letters, "dead", max=STEP)
+    yield "erase", partial(client.erase_owner, "nobody")
+    yield "scrub", client.scrub
     yield "queue replay", partial(client.queue_replay, "dead")
     skip("dead", range(1, size))
     yield "queue purge", partial(client.queue_purge, "dead")

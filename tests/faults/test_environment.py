@@ -311,7 +311,7 @@ def test_only_listed_modules_read_the_wall_clock() -> None:
     )
     # Recent commands are recognised after a restart, too.
     others += (*["handlers/queues"] * 3, "delivery/durable/service", "delivery/durable/stored")
-    others += ("storage/admin_log",) * 3
+    others += ("storage/admin_log",) * 3 + ("maintenance/scrub",) * 2
     expected += [f"coordinator/{module}.py: time.time" for module in others]
     expected.append("coordinator/delivery/durable/consumers.py: time.time_ns")
     expected.append("client/operations/calls.py: time.time_ns")  # `explain` judges a validity window

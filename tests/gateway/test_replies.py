@@ -127,6 +127,7 @@ def check_queues(call: Checked) -> None:
     call("publish", {"n": 2})
     alarm = call("list_active", at="q")["items"][0]
     assert (alarm["key"], instant_us(alarm["since_time"])) == (2, alarm["since"])
+    assert call("delete_subscriptions", owner="nobody", erase=True)["queues_kept"] == []
 
 
 def check_streams(call: Checked) -> None:

@@ -16,7 +16,7 @@ from tests.simulation.cluster import SimulatedCluster
 from tests.support.clusters import WAIT_S_MAX, wait_until
 
 NOT_STORED = {Op.UNLISTEN, Op.RESIZE, Op.STOP}  # they concern a connection or the running processes
-JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY}  # `test_failures_end.py` resends these
+JOBS = {Op.BACKUP, Op.RESTORE, Op.VERIFY, Op.SCRUB}  # `test_failures_end.py` resends these
 TYPES = [{"name": "t", "attributes": [{"name": "n"}]}]  # only such a schema can be extended
 SCHEMA = Schema.from_json({"attributes": [{"name": "n", "domain": "integer"}], "types": TYPES})
 
@@ -81,6 +81,7 @@ def test_every_change_outlasts_a_kill_and_is_not_applied_twice(monkeypatch):
         client.queue_skip("purged", [1])
         change(Op.QUEUE, action="delete", name="deleted")
         change(Op.FORGET, owner="eve", durable="forgotten")
+        change(Op.ERASE, owner="eve")
         change(Op.SCHEMA, action="add_attribute", definition={"name": "at", "domain": "timestamp"})
         change(Op.TUNE, action="freeze")
         change(Op.ACCOUNT, action="add", name="kim", settings={"roles": ["publisher"], **new_secrets()[0]})

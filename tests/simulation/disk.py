@@ -7,6 +7,7 @@ from unittest import mock
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_store
 from pubsub_cluster.coordinator.delivery.durable.state import reading
+from pubsub_cluster.coordinator.maintenance.scrub import ERASED_FILE
 from pubsub_cluster.coordinator.storage import change_log, commit_thread, reserve
 from pubsub_cluster.coordinator.storage.commit_thread import CommitThread
 
@@ -111,7 +112,7 @@ class Disk:
         """End the threads at once, and undo what the block does to the files, such as a clean close."""
         self._idle_since_s, self._taken, self._written = {}, {}, {}
         files = [one for one in data_dir.iterdir() if one.is_file() and one.name != reserve.RESERVE_FILE]
-        contents = {path: path.read_bytes() for path in files}
+        contents = {path: path.read_bytes() for path in files if path.name != ERASED_FILE}
         with mock.patch.object(CommitThread, "do_rest"):  # observers must not see what is then undone
             yield
         for path, content in contents.items():

@@ -24,6 +24,7 @@ class Operator(User):
             self._webhook,
             self._rebuild,
             self._resize,
+            self._scrub,
         ]
         chores += [self._resend_account, self._resend_tune, self._resend_schema, self._resend_job]
         while await self.world.next_burst():
@@ -72,6 +73,9 @@ class Operator(User):
 
     async def _rebuild(self):
         await self.calls.tune_now()
+
+    async def _scrub(self):
+        await self.session.ask(Op.SCRUB, {})
 
     async def _resize(self):
         await self.session.ask(

@@ -227,13 +227,20 @@ class Steward(User):
         self._owners[self._owners.index(owner)] = self._new_owner(owner[0])
         self._rules = {name: one for name, one in self._rules.items() if one != owner}
         with self._discarding(queues, owner):
-            await retried(self.calls.unsubscribe_owner, owner, discard=True)
+            if is_erased := self.random.random() < 0.5:
+                await retried(self.calls.erase_owner, owner)
+            else:
+                await retried(self.calls.unsubscribe_owner, owner, discard=True)
         self.oracle.gone.add(owner)
         self.oracle.seen["leaver"] += 1
         for queue in queues:
             items = await self.calls.queue_waiting(queue.name, owner=owner)
             # A crash brings back what was acknowledged just before it, and the recovery replays dead letters.
-            is_settled = life == self.oracle.life and self.world.has_faults
+            is_settled = is_erased or (life == self.oracle.life and self.world.has_faults)
+            if is_erased:
+                items += [
+                    one for one in await self.calls.queue_dead_letters(queue.name) if one.owner == owner
+                ]
             require(not (items and is_settled), "nothing waits for a leaver", queue, items)
 
     async def _discard(self, queue):

@@ -78,6 +78,12 @@ export class Subscriptions {
     return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body.removed;
   }
 
+  /** Removes all that the cluster has of an owner, including dead letters and their own queues. */
+  async eraseOwner(owner: string, options: ChangeOptions = {}): Promise<Reply<"delete_subscriptions">> {
+    const call = { ...options, query: { owner, erase: true } };
+    return (await this.#transport.change<Reply<"delete_subscriptions">>("DELETE", PATH, call)).body;
+  }
+
   /** Removes all expired subscriptions, or those of one `owner`, and returns their number. */
   async deleteExpired(options: ChangeOptions & { owner?: string } = {}): Promise<number> {
     const { owner, ...rest } = options;

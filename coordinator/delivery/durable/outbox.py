@@ -686,20 +686,33 @@ class Outbox:
         """
         while self._sparse and size_bytes > 0:
             record, start = next(iter(self._sparse.items()))
-            ends, queues = record.chunk_ends, self.queues
+            ends = record.chunk_ends
             chunk = next((at for at in range(start, len(ends)) if record.chunk_sizes[at]), None)
             if chunk is None:
                 del self._sparse[record]
                 continue
             self._sparse[record] = chunk + 1
-            rows = {
-                row
-                for at, share in record.shares.items()
-                for row in share.needed_rows(queues[at].head, chunk)
-            }
             size_bytes -= record.chunk_sizes[chunk] + THINNING_SIZE_BYTES
-            if 2 * len(rows) <= ends[chunk] - (ends[chunk - 1] if chunk else 0):
-                yield Thinned(record.number, chunk, sorted(rows))
+            if (thinned := self.thinned(record, chunk, 0.5)) is not None:
+                yield thinned
+
+    def thinned(self, record: OutboxRecord, chunk: int, part_max: float) -> Thinned | None:
+        """Return the rows of a chunk that are needed, unless they are all, or more than that part."""
+        ends, queues = record.chunk_ends, self.queues
+        rows = {row for at, one in record.shares.items() for row in one.needed_rows(queues[at].head, chunk)}
+        count = ends[chunk] - (ends[chunk - 1] if chunk else 0)
+        is_sparse = len(rows) <= min(part_max * count, count - 1)
+        return Thinned(record.number, chunk, sorted(rows)) if is_sparse else None
+
+    def committed_records(self) -> Iterator[OutboxRecord]:
+        """Yield the records that exist now and are stored."""
+        return (one for one in list(self._records.values()) if one.is_committed)
+
+    def save_progress(self, record: OutboxRecord) -> None:
+        """Have the next checkpoint store a record's progress whole, so that it needs no journal."""
+        for number, share in record.shares.items():
+            if share.states is not None:
+                self._progress.save(self.queues[number], share)
 
     def resize(self, number: int, sizes: Mapping[int, int]) -> None:
         """Count the new sizes of some chunks of a record, unless they have been deleted."""

@@ -67,7 +67,7 @@ from pubsub_cluster.coordinator.storage.sqlite_checks import (
     truncate_wal,
     write_state,
 )
-from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile
+from pubsub_cluster.coordinator.storage.sqlite_file import PAGE_SIZE_BYTES, SqliteFile, Vacuum
 from pubsub_cluster.shm.files.watermarks import MARKS_FILE, Watermarks, read_marks
 from pubsub_cluster.system.fault_points import fault_point
 
@@ -136,7 +136,7 @@ Addition: TypeAlias = StoredRecord | AddQueue | Definition | AddChunks | Update 
 Deletion: TypeAlias = RemoveQueue | Checkpoint | RemoveChunks | Removal
 _Write: TypeAlias = Addition | Deletion | MergeRecords
 _OfAlerts: TypeAlias = Update | MoveNewest | Removal
-Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Read
+Job: TypeAlias = Addition | Deletion | ReadChunks | ThinChunks | MergeRecords | Shrink | Vacuum | Read
 
 
 class JobResult(NamedTuple):
@@ -558,6 +558,8 @@ class OutboxStore:
                 found.append(self._thin(job))
             elif isinstance(job, MergeRecords):
                 found.append(self._merge(job))
+            elif isinstance(job, Vacuum):
+                found.append(self._vacuum(job))
             elif isinstance(job, StoredRecord):
                 found.append(JobResult(job, self._failure))
             else:
@@ -574,6 +576,16 @@ class OutboxStore:
         except StoreError as error:
             return JobResult(job, error)
         return JobResult(job, None, found)
+
+    def _vacuum(self, job: Vacuum) -> JobResult:
+        try:
+            with self._file.explained("rewritten"), self._alerts_lock:
+                with self._own_connection() as connection:
+                    thinning.drop_old_errors(connection, self.state)
+                self._file.vacuum(connection)
+        except StoreError as error:
+            return JobResult(job, error.detached())
+        return JobResult(job, None)
 
     def _merge(self, job: MergeRecords) -> JobResult:
         """It has a transaction of its own, so that its failure refuses no publication."""

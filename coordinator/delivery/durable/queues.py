@@ -317,6 +317,10 @@ class Queues:
         """Return the error for a request whose queue has gone meanwhile."""
         return None if queue in self else unknown_queue(queue.name)
 
+    def naming(self, owner: str) -> list[Queue]:
+        """Return a qualified owner's receivers, and the queues that list that owner."""
+        return list(self._by_owner.get(owner, ()))
+
     def has_receivers(self, owner: str) -> bool:
         """Return whether an owner has durable receivers."""
         return any(one.definition is None for one in self._by_owner.get(owner, ()))

@@ -25,6 +25,7 @@ from pubsub_cluster.base.tenants import unqualified
 from pubsub_cluster.coordinator.delivery.durable import thinning
 from pubsub_cluster.coordinator.delivery.durable.chunk_cache import ChunkCache
 from pubsub_cluster.coordinator.delivery.durable.consumers import Consumers
+from pubsub_cluster.coordinator.delivery.durable.erasure import thin_all
 from pubsub_cluster.coordinator.delivery.durable.intake import (
     QueueIntake,
     RuleTexts,
@@ -63,6 +64,7 @@ from pubsub_cluster.coordinator.delivery.durable.storm.writer import end_storm
 from pubsub_cluster.coordinator.delivery.durable.timers import Timers
 from pubsub_cluster.coordinator.runner import Line, Runner
 from pubsub_cluster.coordinator.steps import Condition, Steps, awaited, one_step
+from pubsub_cluster.coordinator.storage.sqlite_file import Vacuum
 from pubsub_cluster.coordinator.transport.command_replies import KEPT_S
 from pubsub_cluster.protocol.messages import Buffer
 from pubsub_cluster.registry.clock import Clock
@@ -208,7 +210,7 @@ class DurableService:
         self._turn_s = 0.0  # of the last `work` or `tick`
         self._joint_at_s: float | None = None  # of the last checkpoint, if it went with a record
         self._merge_due_s, self._is_closing = 0.0, False
-        self._is_checkpointing = self._shrinking = self._thinning = False
+        self._is_checkpointing = self._shrinking = self._thinning = self._is_scrubbing = False
         self._checkpointed_at_s = self._unblocked_at_s = self._swept_at_s = self._log_due_s = 0.0
 
     @property
@@ -411,6 +413,7 @@ class DurableService:
                     self._on_read(job, done)
                 case ThinChunks():
                     self._on_thinned(done)
+                    self._when_done.pop(id(done.job), lambda _: None)(done.error)
                 case Tally() as tally:
                     self.memory.table.count(tally)
                     self.timers.waits.widen(tally.waits)
@@ -419,6 +422,18 @@ class DurableService:
                     self._shrinking = False
                 case job:
                     self._when_done.pop(id(job))(done.error)
+
+    def scrub(self) -> Steps[None]:
+        """Leave nothing in the file of what has been settled or removed; raises `StoreError`."""
+        if self.memory.table.size:
+            yield from self.expiry.delete_all()
+        self._is_scrubbing, checkpoint = True, partial(awaited, self.after_checkpoint)
+        try:
+            yield from checkpoint()  # it follows any merge
+            yield from thin_all(self.outbox, checkpoint, self._run)
+        finally:
+            self._is_scrubbing = False
+        yield from self._run(Vacuum())
 
     def damage_found(self, count: int, numbers: Sequence[int], repair: Removal | None = None) -> None:
         """Take the result of a check: `count` damaged or missing rows, with these records among them."""
@@ -506,7 +521,7 @@ class DurableService:
         checkpoint, self._joint_at_s = self.outbox.checkpoint(is_final), None
         waiting, self._after_checkpoint = self._after_checkpoint, []
         # A storm may be about to withdraw the rest of a record.
-        may_thin = not (is_final or self._thinning or self.consumers.paused_tenants)
+        may_thin = not (is_final or self._thinning or self._is_scrubbing or self.consumers.paused_tenants)
         may_merge = may_thin and self._turn_s >= self._merge_due_s and not self.health.write_error
         merge = self.outbox.unmerged.plan(self.outbox.queues) if may_merge else None
         sparse = list(self.outbox.sparse_chunks(thinning.STEP_SIZE_BYTES)) if may_thin and not merge else []

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from pubsub_cluster.coordinator.delivery.durable import outbox_format
 from pubsub_cluster.coordinator.delivery.durable.chunks import BLANK, chunk_of, decode_chunk
+from pubsub_cluster.coordinator.delivery.durable.outbox_format import OutboxState
 from pubsub_cluster.coordinator.delivery.durable.stored import Thinned
 from pubsub_cluster.protocol.blocks import Block
 
@@ -22,15 +23,24 @@ def thin(connection: sqlite3.Connection, chunks: Sequence[Thinned]) -> dict[tupl
     by_record: dict[int, dict[int, bytes]] = {}
     for record, chunk, rows in chunks:
         if (stored := outbox_format.read_chunk(connection, record, chunk)) is not None:
-            body = outbox_format.encode(chunk_of(_with_only(decode_chunk(stored).whole(), rows)))
-            if len(body) < len(stored):  # a start looks at thinned chunks again
-                by_record.setdefault(record, {})[chunk] = body
+            block = decode_chunk(stored).whole()
+            if (thinned := _with_only(block, rows)).rows != block.rows:  # it may have been thinned before
+                by_record.setdefault(record, {})[chunk] = outbox_format.encode(chunk_of(thinned))
     return {
         (record, chunk): body
         for record, bodies in by_record.items()
         if outbox_format.replace_chunks(connection, record, bodies)
         for chunk, body in bodies.items()
     }
+
+
+def drop_old_errors(connection: sqlite3.Connection, state: OutboxState) -> None:
+    """Delete the errors of dead letters that their queue has passed, whose progress is no longer written."""
+    heads = {queue.number: queue.head for queue, _ in outbox_format.read_queues(connection, state)}
+    for one in [one for one in outbox_format.scan_progress(connection) if one and one.errors]:
+        kept = {at: text for at, text in (one.errors or {}).items() if at >= heads.get(one.queue, at + 1)}
+        if kept != one.errors:
+            outbox_format.put_progress(connection, [one._replace(errors=kept)])
 
 
 def _with_only(block: Block, rows: Sequence[int]) -> Block:

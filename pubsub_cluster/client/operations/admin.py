@@ -170,6 +170,13 @@ class AdminCalls:
         """
         return await self._job(Op.VERIFY, {} if sample is None else {"sample": sample}, timeout_s)
 
+    async def scrub(self, *, timeout_s: float = JOB_TIMEOUT_S) -> dict[str, Any]:
+        """Rewrite the data directory's files without what `erase_owner` has removed; return ``seconds``.
+
+        Changes of subscriptions, and then durable notifications, wait while their file is copied.
+        """
+        return {"seconds": (await self._job(Op.SCRUB, {}, timeout_s))["seconds"]}
+
     async def _job(self, op: Op, fields: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         deadline_s = time.monotonic() + timeout_s
         number = (await self._session.ask(op, fields)).header["job"]

@@ -276,7 +276,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """Remove all subscriptions of an owner, a page at a time; return their number.
 
         With `discard`, also delete the owner's waiting notifications in all queues that the caller may use,
-        and what those remember of the subscriptions. Dead letters stay.
+        and what those remember of the subscriptions. Dead letters stay; see `erase_owner`.
         """
         if owner is None:  # it would list every owner
             raise CallerError("`owner` must be a non-empty string", seen=owner)
@@ -292,6 +292,20 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
                     await self.queue_discard(name, owner=owner)
                     is_forgetting |= remembers
         return count
+
+    async def erase_owner(self, owner: str) -> dict[str, Any]:
+        """Remove an owner's subscriptions, notifications, dead letters, alert state, receivers and queues.
+
+        Their bytes leave the files within a week, or with `scrub`. After an error, repeat the call.
+        Returns the numbers of ``subscriptions`` and ``notifications``, and in ``queues_kept`` the names of
+        any queues that still list the owner.
+        """
+        removed, count, after = await self.unsubscribe_owner(owner), 0, None
+        while True:
+            found = (await self._session.ask(Op.ERASE, {"owner": owner, "after": after})).header
+            count += found["notifications"]
+            if (after := found["next"]) is None:
+                return {"subscriptions": removed, "notifications": count, "queues_kept": found["queues_kept"]}
 
     async def unsubscribe_expired(self, *, owner: str | None = None) -> int:
         """Remove all expired subscriptions, or one owner's, a page at a time; return their number.

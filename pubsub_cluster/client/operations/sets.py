@@ -199,7 +199,7 @@ class SetCalls(PreviewCalls, QueueCalls):
                 queue.get("notify_cleared") and queue["remembered"] and "hold_s" in queue
             ):  # 0.3.0 cannot
                 continue
-            default = (await self._session.ask(Op.WHOAMI, {})).header.get("owner") or DEFAULT_OWNER
+            default = (await self._session.ask(Op.WHOAMI, {})).header["result"]["owner"] or DEFAULT_OWNER
             with contextlib.suppress(CallerError):  # the queue has changed meanwhile
                 async for alarm in self.queue_active(queue["name"]):
                     owner = definition.rules[alarm.id].get("owner") if alarm.id in changed else alarm.owner

@@ -149,6 +149,8 @@ class Removed(BaseModel):
     """The number of subscriptions that were removed."""
 
     removed: int
+    notifications: int = Field(0, description="With `erase`: how many were deleted.")
+    queues_kept: list[str] = Field([], description="With `erase`: the queues that still list the owner.")
 
 
 class SubscriptionPage(BaseModel):

@@ -84,6 +84,7 @@ async def delete_subscriptions(
     owner: Annotated[str | None, Query(min_length=1, description="Required without `expired`.")] = None,
     expired: Expired = False,
     discard: Annotated[bool, Query(description="Also delete the owner's waiting notifications.")] = False,
+    erase: Annotated[bool, Query(description="Erase all else that the cluster has of the owner.")] = False,
     idempotency_key: IdempotencyKey = "",
 ) -> Response:
     """Remove all subscriptions of an owner, or the expired ones.
@@ -91,12 +92,16 @@ async def delete_subscriptions(
     After an error, some may be left: repeat the request.
     """
     if expired:
-        if discard:
-            raise CallerError("`expired` cannot be combined with `discard`", remedy="Leave one of them out.")
+        if discard or erase:
+            other = "erase" if erase else "discard"
+            raise CallerError(f"`expired` cannot be combined with `{other}`", remedy="Leave one of them out.")
         return json_response({"removed": await caller.client.unsubscribe_expired(owner=owner)})
     if owner is None:
         missing = {"type": "missing", "loc": ("query", "owner"), "msg": "Field required", "input": None}
         raise RequestValidationError([missing])
+    if erase:
+        erased = await caller.client.erase_owner(owner)
+        return json_response({"removed": erased.pop("subscriptions"), **erased})
     return json_response({"removed": await caller.client.unsubscribe_owner(owner, discard=discard)})
 
 

@@ -82,6 +82,8 @@ REQUESTS = {
     "tune import_statistics": ("", {"action": "import_statistics"}),
     "backup": ("", {"path": 0}),
     "restore": ("", {"path": 0}),
+    "scrub": ("", {}),
+    "erase": ("s", {"owner": "nobody"}),
     "verify": ("", {"sample": "none"}),
     "job": ("", {"job": -1}),
     "account": ("", {"action": "list"}),

@@ -81,17 +81,21 @@ class Expiry:
         return self._memory.is_filling or earned + PAIRS_PER_ADDED * added_count >= table.size
 
     def _pass(self) -> Steps[None]:
+        yield from self.delete_all(StoreError)  # the store reports it
+        yield PAUSE_S
+
+    def delete_all(self, *retried: type[Exception]) -> Steps[None]:
+        """Make a pass, which may run beside another; raises `StoreError` unless that is to be retried."""
         table, is_removed = self._memory.table, (yield from self._removed())
         last = table.totals().last_number
         after: int | None = 0
         while after is not None and after < last:
             rows, pause_s = TIGHT_PAGE_ROWS if self._is_disk_full() else PAGE_ROWS, PAUSE_S
-            with contextlib.suppress(StoreError):  # the store reports it
+            with contextlib.suppress(*retried):
                 page = yield from table.read(Read(None, PAGE_SIZE_BYTES, after, rows))
                 yield from table.trim(page, partial(self._is_needed, is_removed))
                 after, pause_s = page.following, PAGE_PAUSE_S
             yield pause_s
-        yield PAUSE_S
 
     def _is_needed(self, is_removed: RemovedTest, pairs: Pairs) -> Mask:
         policies, now = self._memory.policies, self._memory.now()
