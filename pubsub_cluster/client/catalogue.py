@@ -34,6 +34,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.client.session import Sender, Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import (
     DESCRIBED_EXPRESSIONS_MAX,
     DESCRIBED_IDS_MAX,
@@ -129,7 +130,7 @@ def _listed(ids: Iterable[_Id]) -> list[_Id]:
             limit="an iterable of strings",
             remedy="Put it in a list.",
         )
-    return list(ids)
+    return list(map(name_text, ids))
 
 
 def _joined(encoded: list[bytes]) -> bytes:
@@ -272,7 +273,7 @@ class CatalogueCalls:
         if limit < LISTED_MAX:
             fields["limit"] = limit
         if owner is not None:
-            fields["owner"] = owner
+            fields["owner"] = name_text(owner)
         if expired:
             fields["expired"] = True
         while True:

@@ -20,6 +20,7 @@ from pubsub_cluster.client.blocking import run
 from pubsub_cluster.client.notifications import Notification, head_of, notifications_from_record
 from pubsub_cluster.client.transport.heartbeat import HeartbeatMonitor
 from pubsub_cluster.client.transport.ordering import ReorderBuffer
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import ALL_OWNERS, UNMATCHED
 from pubsub_cluster.protocol.multicast import MulticastRecord
 
@@ -96,7 +97,7 @@ class BaseListener:
         wait: Callable[[BaseListener], Coroutine[Any, Any, None]],
         on_close: Callable[[BaseListener], Coroutine[Any, Any, None]],
     ) -> None:
-        self.owner = owner
+        self.owner: str = name_text(owner)
         self.timeout_s = timeout_s
         self.watch = watch
         self._wait = wait

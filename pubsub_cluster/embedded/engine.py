@@ -38,7 +38,6 @@ from pubsub_cluster.embedded.inputs import (
     change_items,
     chunks_of,
     document_of,
-    known_id,
     match_in_batches,
     timestamp_of,
     written_condition,
@@ -49,7 +48,7 @@ from pubsub_cluster.embedded.matcher import Matcher
 from pubsub_cluster.embedded.results import Subscribed
 from pubsub_cluster.embedded.table import SubscriptionTable
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import CHANGEABLE_KEYS, standard_item, standard_update
+from pubsub_cluster.language.record import CHANGEABLE_KEYS, name_text, standard_item, standard_update
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.subscription import decoded
 from pubsub_cluster.preview.report import Preview
@@ -180,7 +179,7 @@ class Engine:
     ) -> Subscribed:
         """Replace those fields of a subscription that are given; see `Client.update`."""
         item = {
-            "id": known_id(id),
+            "id": name_text(id),
             "expr": KEEP if expression is KEEP else written_form(expression, dialect),
             "metadata": metadata,
             "enabled": enabled,
@@ -199,14 +198,14 @@ class Engine:
     def unsubscribe(self, id: str) -> None:
         """Remove a subscription; raises `UnknownIdError`."""
         with self._locks.state:
-            self._table.change(Registry.stage_unsubscribe, known_id(id))
+            self._table.change(Registry.stage_unsubscribe, name_text(id))
 
     def unsubscribe_many(self, ids: Iterable[str]) -> list[PubSubError | None]:
         """Remove many subscriptions; return an error or None for each id."""
         results: list[PubSubError | None] = []
         for chunk in chunks_of(ids):
             with self._locks.state:
-                answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(known_id, chunk)))
+                answers = self._table.change_many(Op.UNSUBSCRIBE, list(map(name_text, chunk)))
             results += [answer if isinstance(answer, PubSubError) else None for answer in answers]
         return results
 
@@ -385,10 +384,10 @@ class Engine:
         format, document = document_of(event)
         payload = payload_from_documents(format, [document])
         with self._locks.state:
-            _, row, _ = self._table.registry.live(known_id(id))
+            _, row, _ = self._table.registry.live(name_text(id))
             tree = explain_event(table.expressions([row])[0], payload, table.schema, table.limits)
             in_window = table.is_in_window(row, self._clock.at(None) if at is None else at)
-            return Explanation(known_id(id), in_window, tree, table.is_enabled(row))
+            return Explanation(name_text(id), in_window, tree, table.is_enabled(row))
 
     @property
     def generation(self) -> int:
@@ -441,7 +440,7 @@ class Engine:
 
     def _has(self, id: object) -> bool:
         try:
-            self._table.registry.live(known_id(id))
+            self._table.registry.live(name_text(id))
         except CallerError:
             return False
         return True
@@ -470,7 +469,7 @@ class Engine:
         UnknownIdError
         """
         with self._locks.state:
-            name, row, live = self._table.registry.live(known_id(id))
+            name, row, live = self._table.registry.live(name_text(id))
             written = {"expr": decoded(self._table.sources.take([row])[0])} if expression else {}
         if expression and live.clear_when is not None:
             written["clear_when"] = decoded(live.clear_when)

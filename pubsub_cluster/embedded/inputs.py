@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, TypeAlias, TypeVar
-from uuid import UUID
 
 import msgspec
 import numpy as np
@@ -24,7 +23,6 @@ from pubsub_cluster.api.splitting import is_splittable, joined_matches, split_ba
 from pubsub_cluster.base.errors import CallerError, EventError, PubSubError
 from pubsub_cluster.base.limits import INT64_MAX, Limits
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.batch import Payload
 from pubsub_cluster.protocol.batch.payload import document_from_dict
 from pubsub_cluster.protocol.batch.python_values import fields_of
@@ -113,14 +111,6 @@ def written_form(expression: Any, dialect: str | None = None) -> str | msgspec.R
 def written_condition(condition: Any, dialect: str | None) -> msgspec.Raw | None:
     """Return a ``clear_when`` as a client would send it."""
     return None if condition is None else msgspec.Raw(condition_json(in_dialect(condition, dialect)))
-
-
-def known_id(id: Any) -> Any:
-    """Return the id of an existing subscription as a client would send it.
-
-    An integer is left to be refused: it may be a handle, and would name another subscription.
-    """
-    return name_text(id) if isinstance(id, str | UUID) else id
 
 
 def timestamp_of(at: Any) -> int:

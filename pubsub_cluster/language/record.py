@@ -103,11 +103,12 @@ def standard_item(item: Mapping[str, Any], dialect: str | None = None) -> dict[s
 def standard_update(item: Mapping[str, Any], dialect: str | None = None) -> dict[str, Any]:
     """Do the part of `standard_item` that also applies to the fields of an update.
 
-    A number is not converted to an id here: it may be a handle, and would name another subscription.
     Read-only members are dropped only from a whole description. Otherwise ``"state": "active"`` is an attempt
     to resume, and ``revision`` a misspelt ``if_revision``, so they are left to be refused.
     """
     body = without_reported(dict(item)) if _is_description(item) else dict(item)
+    if type(body.get("id", "")) is not str:
+        body["id"] = name_text(body["id"])
     if (dialect := body.pop("dialect", dialect)) is not None:
         if body.keys().isdisjoint(EXPRESSION_KEYS):
             raise ExpressionError("`dialect` is given without an expression", remedy='Give "expr" too.')

@@ -12,6 +12,7 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.tenants import DEFAULT_TENANT
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.credentials import new_secrets
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.access import Role
 from pubsub_cluster.protocol.messages import Op
 
@@ -44,7 +45,7 @@ class AccountCalls:
         rights = {
             "roles": [roles] if isinstance(roles, str) else list(roles),
             "tenant": tenant,
-            "owner": owner,
+            "owner": name_text(owner),
         }
         return await self._account_request("add", name, rights | public) | secret
 

@@ -46,7 +46,7 @@ from pubsub_cluster.client.session import Session, ask_in_order
 from pubsub_cluster.client.transport.connection import Request
 from pubsub_cluster.client.transport.send_order import Place
 from pubsub_cluster.language.dialects import in_dialect
-from pubsub_cluster.language.record import state_of
+from pubsub_cluster.language.record import name_text, state_of
 from pubsub_cluster.language.schema import EMPTY_SCHEMA, Schema
 from pubsub_cluster.language.timestamps import validity_us
 from pubsub_cluster.protocol.batch.inputs import payload_of
@@ -263,7 +263,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             As for `update`.
         """
         [error] = await self._catalogue.remove(
-            [id if if_revision is None else {"id": id, "if_revision": if_revision}]
+            [id if if_revision is None else {"id": name_text(id), "if_revision": if_revision}]
         )
         if error is not None:
             raise error
@@ -302,7 +302,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         removed, count, after = await self.unsubscribe_owner(owner), 0, None
         while True:
-            found = (await self._session.ask(Op.ERASE, {"owner": owner, "after": after})).header
+            found = (await self._session.ask(Op.ERASE, {"owner": name_text(owner), "after": after})).header
             count += found["notifications"]
             if (after := found["next"]) is None:
                 return {"subscriptions": removed, "notifications": count, "queues_kept": found["queues_kept"]}
@@ -348,7 +348,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             lambda: explain_event(expression_from_any(found["expr"], limits, schema), payload, schema, limits)
         )
         in_window = state_of(True, found["valid_from"], found["valid_until"], now_us) == "active"
-        return Explanation(id, in_window, tree, found["enabled"])
+        return Explanation(name_text(id), in_window, tree, found["enabled"])
 
     async def describe_many(
         self, ids: Iterable[str], *, expressions: bool = False
@@ -568,7 +568,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
     async def forget(self, owner: str, durable: str) -> bool:
         """Remove a durable receiver and its stored notifications; return whether it existed."""
-        reply = await self._session.ask(Op.FORGET, {"owner": owner, "durable": durable})
+        reply = await self._session.ask(Op.FORGET, {"owner": name_text(owner), "durable": durable})
         return reply.header.get("forgotten") is True
 
     # -- helpers -----------------------------------------------------------------------------------

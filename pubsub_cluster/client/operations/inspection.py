@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pubsub_cluster.client.session import Session
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import LISTED_MAX, Op
 
 
@@ -36,7 +37,11 @@ class InspectionCalls:
         Sampling starts with the first call and stops five seconds after the last. It can be limited to
         events that contain every word of `text`, matched the subscription `id`, or notified `owner`.
         """
-        given = {name: value for name, value in (("text", text), ("id", id), ("owner", owner)) if value}
+        given = {
+            name: value
+            for name, value in (("text", text), ("id", name_text(id)), ("owner", name_text(owner)))
+            if value
+        }
         return list((await self._inspect(Op.TAIL, after=after, **given))["events"])
 
     async def _inspect(self, op: Op, **fields: Any) -> dict[str, Any]:

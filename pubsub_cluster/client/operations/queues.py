@@ -16,6 +16,7 @@ from pubsub_cluster.base.errors import BusyError, CallerError, UnknownQueueError
 from pubsub_cluster.client.queue_items import Alarm, QueueItem, QueueItems, items_of
 from pubsub_cluster.client.session import Session
 from pubsub_cluster.client.transport.connection import SILENCE_S, Request
+from pubsub_cluster.language.record import name_text
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import LEASE_S_DEFAULT, RECEIPTS_MAX, RECEIVE_DEFAULT
 
@@ -229,7 +230,13 @@ class QueueCalls:
         digest. Listing them leases nothing and uses no attempt.
         """
         while True:
-            fields = {"action": "waiting", "name": name, "owner": owner, "after": after, "max": max}
+            fields = {
+                "action": "waiting",
+                "name": name,
+                "owner": name_text(owner),
+                "after": after,
+                "max": max,
+            }
             reply = await self._session.ask(Op.QUEUE, fields)
             if (items := items_of(reply, raw)) or reply.header["next"] is None:
                 return items
@@ -255,7 +262,7 @@ class QueueCalls:
 
         A page may be short or empty without being the last.
         """
-        page = await self._queue_request("active", name, owner=owner, cursor=after, max=max)
+        page = await self._queue_request("active", name, owner=name_text(owner), cursor=after, max=max)
         return msgspec.convert(page["alarms"], list[Alarm]), page["next"]
 
     async def queue_skip(self, name: str, sequences: Iterable[int | QueueItem]) -> int:
@@ -273,7 +280,7 @@ class QueueCalls:
         # Fix the end first, or a request that is resent after a restart would also take newer notifications.
         through = (await self._queue_request("skip", name, sequences=[]))["through"]
         return await self._change_waiting(
-            "discard", name, owner=owner, all_owners=all_owners, through=through
+            "discard", name, owner=name_text(owner), all_owners=all_owners, through=through
         )
 
     async def queue_dead_letters(
@@ -300,6 +307,10 @@ class QueueCalls:
         return await self._queue_request("resume", name)
 
     async def _queue_request(self, action: str, name: str | None, **fields: Any) -> dict[str, Any]:
+        if isinstance(given := fields.get("settings"), dict) and isinstance(
+            given.get("owners"), list | tuple
+        ):
+            fields["settings"] = given | {"owners": list(map(name_text, given["owners"]))}
         reply = await self._session.ask(Op.QUEUE, {"action": action, "name": name, **fields})
         return dict(reply.header["result"])
 

@@ -22,7 +22,7 @@ from pubsub_cluster.base.tenants import check_label
 from pubsub_cluster.client.catalogue import CatalogueCalls
 from pubsub_cluster.client.operations.preview import PreviewCalls
 from pubsub_cluster.client.operations.queues import QueueCalls
-from pubsub_cluster.language.record import DEFAULT_OWNER
+from pubsub_cluster.language.record import DEFAULT_OWNER, name_text
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.protocol.queues import OWNERS_MAX
 from pubsub_cluster.protocol.sets import REPORTED_MAX
@@ -119,6 +119,8 @@ class SetCalls(PreviewCalls, QueueCalls):
         narrowed = {}
         for change in queue_changes:  # before the rules, so that no match misses its queue
             settings = dict((queues or {})[change["name"]])
+            if settings.get("owners"):  # they are compared with the stored ones
+                settings["owners"] = list(map(name_text, settings["owners"]))
             if change["change"] == "changed" and (
                 wider := _wider_selection(await self._queue_request("get", change["name"]), settings)
             ):  # the old rules match until they are replaced

@@ -62,7 +62,7 @@ class SkipRequest(Struct, forbid_unknown_fields=True):
 class DiscardRequest(Struct, forbid_unknown_fields=True):
     """Whose waiting notifications to delete: give either `owner` or `all_owners`."""
 
-    owner: str | None = None
+    owner: str | int | None = None
     all_owners: bool = False
 
 
