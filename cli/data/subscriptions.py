@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 @click.option("--valid-from", metavar="TIMESTAMP", help="Start of validity (inclusive).")
 @click.option("--valid-until", metavar="TIMESTAMP", help="End of validity (exclusive).")
 @click.option("--clear-when", metavar="EXPRESSION", help="For keyed queues: when a thing is back to normal.")
+@click.option("--set", "set_name", metavar="SET", help="Put it into this set (see `apply`).")
 @click.option("--paused", is_flag=True, help="Create it paused (see `resume`).")
 @click.option("--retained", type=click.IntRange(0, RETAINED_PER_REPLY_MAX), default=RETAINED_DEFAULT,
               show_default=True, help="Maximum number of matching retained events to print.")  # fmt: skip
@@ -55,6 +56,7 @@ def subscribe(
     retained: int,
     as_json: bool,
     clear_when: str | None = None,
+    set_name: str | None = None,
 ) -> None:
     """Add a subscription.
 
@@ -76,6 +78,7 @@ def subscribe(
             parse_expression(expression, dialect),
             id=subscription_id,
             owner=owner,
+            set=set_name,
             valid_from=parse_timestamp("--valid-from", valid_from),
             valid_until=parse_timestamp("--valid-until", valid_until),
             metadata=stored,

@@ -18,7 +18,7 @@ from pubsub_cluster.protocol.change_items import ChangeItem
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.registry import Registry
 from pubsub_cluster.registry.staging import Answer
-from pubsub_cluster.shm.files.change_groups import Change
+from pubsub_cluster.shm.files.change_groups import EDITED, Change
 
 
 @dataclass(slots=True)
@@ -65,6 +65,10 @@ class ScopedChanges:
         """Count a change against the quotas; raise if they or the principal's rights forbid it."""
         try:
             self.who.check_owner(change.owner)
+            if self.who.scope.owner is not None and change.member and change.member[1] != EDITED:
+                raise ForbiddenError(
+                    "an account that is bound to an owner cannot use sets", remedy="Omit `set`."
+                )
         except ForbiddenError as error:
             self.audit.denied(self.who.label, "a subscription change", error.condition)
             raise

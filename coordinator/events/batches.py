@@ -156,6 +156,8 @@ class BatchService:
     def notify(self, batch: OpenBatch, publication: Publication, span: tuple[int, int]) -> Steps[int]:
         """Notify the owners of a publication; return the record that its reply must wait for, or 0."""
         merged, record, room_bytes = batch.matches(*span), 0, None
+        if self.clock.is_injected:
+            yield from self._durable.follow_injected(batch.now_us)
         if self._durable.active:  # first, because a refused batch must notify nobody
             record = yield from self._durable.recorder.keep(
                 self._matched(batch, [publication], merged, [span])
@@ -183,6 +185,8 @@ class BatchService:
     ) -> Steps[int | None]:
         """Do `notify` for consecutive publications of one tenant; see `Recorder.keep_group`."""
         merged = batch.matches(spans[0][0], spans[-1][1])
+        if self.clock.is_injected:
+            yield from self._durable.follow_injected(batch.now_us)
         record = yield from self._durable.recorder.keep_group(self._matched(batch, group, merged, spans))
         for publication, span in zip(group, spans, strict=True) if record is not None else ():
             if self._delivery.unmatched:

@@ -261,7 +261,7 @@ def replacement(item: Mapping[str, Any], owner: str) -> dict[str, Any]:
         A `DuplicateIdError` if the item names another owner.
     """
     body = standard_item(item)
-    check_field_names("an item", body.keys(), SUBSCRIBE_ITEM_FIELDS)
+    check_field_names("an item", body.keys() - {"join"}, SUBSCRIBE_ITEM_FIELDS)
     if body.pop("owner", owner) != owner:
         remedy = "An owner cannot be changed: delete the subscription first."
         raise DuplicateIdError("this id has another owner", seen=owner, remedy=remedy)

@@ -20,7 +20,7 @@ import orjson
 from pubsub_cluster.api.changes import encode_item, parts_of
 from pubsub_cluster.base.errors import DuplicateIdError, ExpressionError, PubSubError, error_from_dict
 from pubsub_cluster.base.limits import INT64_MAX, check_limit
-from pubsub_cluster.language.record import name_text
+from pubsub_cluster.language.record import name_text, without_reported
 from pubsub_cluster.protocol.messages import SUBSCRIBE_ITEM_FIELDS, as_json
 from pubsub_cluster.protocol.sets import APPLY_SIZE_BYTES_MAX, DIGEST_BITS, REPORTED_MAX
 
@@ -197,3 +197,17 @@ def refusal(errors: list[dict[str, Any]], count: int) -> PubSubError:
     )
     refused.fields.update(errors=errors[:REPORTED_MAX], error_count=count)
     return refused
+
+
+def joining(item: Any, default: str | None = None) -> Any:
+    """Turn an item's ``set`` into the wire's ``join``, with the digest that `apply` would give the rule.
+
+    A description only reports its set: a copy of a member must not be removed by the next `apply`.
+    """
+    if not (type(item) is dict or isinstance(item, Mapping)) or (default is None and "set" not in item):
+        return item
+    name = item.get("set") if item.keys().isdisjoint(("handle", "revision", "state")) else None
+    if name is None and (name := default) is None:
+        return item
+    rule = without_reported(dict(item))
+    return rule | {"join": [name, next(iter(Definition("", [rule], None).digests.values()), 1)]}

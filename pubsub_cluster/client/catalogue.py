@@ -122,6 +122,11 @@ def _subscriptions(
     return made
 
 
+def _may_join(fields: Fields) -> Fields:
+    """Only a cluster has sets."""
+    return fields._replace(optional=fields.optional | {"join"})
+
+
 def _listed(ids: Iterable[_Id]) -> list[_Id]:
     if isinstance(ids, str | bytes):
         raise CallerError(
@@ -174,7 +179,9 @@ class CatalogueCalls:
         more = {} if retained == RETAINED_DEFAULT else {"retained": retained}
         named = map(self.named, items)
         reported: set[str] = set()
-        async with aclosing(self._change(Op.SUBSCRIBE, named, SUBSCRIBE_ITEM_FIELDS, more)) as found:
+        async with aclosing(
+            self._change(Op.SUBSCRIBE, named, _may_join(SUBSCRIBE_ITEM_FIELDS), more)
+        ) as found:
             async for results in found:
                 yield _subscriptions(results, reported)
 
@@ -183,7 +190,7 @@ class CatalogueCalls:
     ) -> AsyncGenerator[list[Subscription | PubSubError], None]:
         """Replace subscriptions; yields like `subscribe`."""
         reported: set[str] = set()
-        async with aclosing(self._change(Op.UPDATE, items, UPDATE_ITEM_FIELDS)) as found:
+        async with aclosing(self._change(Op.UPDATE, items, _may_join(UPDATE_ITEM_FIELDS))) as found:
             async for results in found:
                 yield _subscriptions(results, reported)
 

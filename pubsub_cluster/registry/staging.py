@@ -31,7 +31,7 @@ from pubsub_cluster.base.errors import (
 )
 from pubsub_cluster.base.limits import Limits, check_limit
 from pubsub_cluster.base.split_dict import SplitDict
-from pubsub_cluster.base.tenants import MARK, qualified, tenant_of
+from pubsub_cluster.base.tenants import MARK, check_label, qualified, tenant_of
 from pubsub_cluster.language.checks.storage import has_check
 from pubsub_cluster.language.compiler.normalise import never
 from pubsub_cluster.language.compiler.vocabulary import Conjunction
@@ -62,7 +62,7 @@ from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, cap
 from pubsub_cluster.shm.catalogue.draft import forms_capacity
 from pubsub_cluster.shm.files.change_groups import ADDED, EDITED, SUBSCRIBE, UNSUBSCRIBE, UPDATE, Change
 
-_UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision"}
+_UPDATE_KEYS = CHANGEABLE_KEYS | {"id", "if_revision", "join"}
 _UNSUBSCRIBE_KEYS = frozenset({"id", "if_revision"})
 
 LARGE_CHANGES = 16_384  # a dictionary of more takes milliseconds to resize or to free
@@ -152,6 +152,13 @@ def new_row(change: Change, form: Form) -> NewRow:
 def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
     """Return an item's members, which must be among `keys`; raises `ExpressionError`."""
     return members_of(item.body() if type(item) is ChangeItem else item, keys)
+
+
+def _member_of(join: Any) -> tuple[str, int]:
+    match join:
+        case [name, int(digest)] if EDITED < digest < 1 << 53:
+            return check_label(name, "set"), int(digest)
+    raise ExpressionError("`join` must be a set's name and the rule's digest", seen=join)
 
 
 def _change_of(
@@ -404,7 +411,7 @@ class Staging:
         for number, item in enumerate(typed):
             is_default = (
                 item.owner is item.valid_from is item.valid_until is item.metadata is unset
-                and item.enabled is item.if_revision is item.clear_when is unset
+                and item.enabled is item.if_revision is item.clear_when is item.join is unset
             )
             if is_default and ids[number] and forms[number] is not None:
                 continue
@@ -545,6 +552,8 @@ class Staging:
             what, remedy = "live subscriptions", "Unsubscribe some; expired ones count too."
             check_limit("subscriptions_max", live, limits.subscriptions_max, what, remedy)
         body = item.body() if type(item) is ChangeItem else item
+        if isinstance(body, dict) and "join" in body:
+            member = _member_of((body := dict(body)).pop("join"))
         record = record_of(body, limits)
         name = self._new_id(record.id, handle, record.owner)
         form, expression = compiled or self.compile(body)
@@ -624,6 +633,11 @@ class Staging:
         form, expression = compiled or self.compile(body)
         if compiled is None and record.clear_when is not None:
             self.check_condition(record.clear_when, record.owner)
+        if "join" in body:
+            member = _member_of(body["join"])
+            if live.member is not None and live.member[0] != member[0]:
+                remedy = "Choose another id, or remove it from that set first."
+                raise DuplicateIdError("this id belongs to another set", seen=live.member[0], remedy=remedy)
         if member is None and live.member is not None:
             member = live.member[0], EDITED
         return _change_of(self.next_version, UPDATE, live.handle, name, expression, record, member), form

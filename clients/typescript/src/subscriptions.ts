@@ -35,7 +35,8 @@ export class Subscriptions {
 
   /** Creates a subscription, or replaces all of it but its owner. It takes what `get` and `patch` return. */
   async put(id: string, rule: Rule, options: Query<"put_subscription"> & Change = {}) {
-    const call = { ...conditional(options), query: { retained: options.retained }, body: sendable(rule) };
+    const query = { retained: options.retained, set: options.set };
+    const call = { ...conditional(options), query, body: sendable(rule) };
     const result = await this.#transport.change<Reply<"put_subscription">>("PUT", path(id), call);
     return { ...tagged(result.body), created: result.status === 201 };
   }

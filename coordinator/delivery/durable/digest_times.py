@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import time
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from datetime import date, datetime, timedelta
 from datetime import time as TimeOfDay
 from zoneinfo import ZoneInfo
@@ -12,7 +12,8 @@ from zoneinfo import ZoneInfo
 from pubsub_cluster.protocol.queues import QueueSettings
 
 STEP_S_MIN = 1.0
-STEPS_KEPT = 1_000
+STEPS_KEPT, INJECTED_KEPT = 1_000, 100_000
+_DATES_S = range(-(10**10), 10**11)  # within what `datetime` can hold
 
 
 class DigestClock:
@@ -23,6 +24,24 @@ class DigestClock:
         self._steps_s: list[float] = []
         self._looked_s = time.monotonic()
         self._has_stepped = False
+        self._injected: list[tuple[float, int]] = []  # each time of an injected clock, and when it came
+
+    def inject(self, at_us: int) -> bool:
+        """Take a batch's injected time before it is queued; return whether that outdates `due_s`."""
+        if at_us // 10**6 not in _DATES_S or (self._injected and at_us <= self._injected[-1][1]):
+            return False
+        self._injected.append((time.monotonic(), at_us))
+        if len(self._injected) > 2 * INJECTED_KEPT:
+            del self._injected[:INJECTED_KEPT]
+        return True
+
+    def _is_due_as_injected(self, settings: QueueSettings, since_s: float) -> bool:
+        """What came before the first known time, as before a restart, counts from that."""
+        at = max(bisect_right(self._injected, since_s, key=lambda one: one[0]) - 1, 0)
+        since_us, now_us = self._injected[at][1], self._injected[-1][1]
+        if settings.digest_at is None:
+            return now_us - since_us >= settings.digest_s * 1e6
+        return now_us >= next_local_time(settings.digest_at, settings.time_zone, since_us // 10**6) * 1e6
 
     def follow(self) -> float:
         """Return the present offset of the clocks. Call it whenever something has been queued."""
@@ -44,6 +63,8 @@ class DigestClock:
 
     def due_s(self, settings: QueueSettings, since_s: float) -> float:
         """Return when a digest is due whose first notification came at `since_s`; both are monotonic."""
+        if self._injected and self._is_due_as_injected(settings, since_s):
+            return since_s
         if settings.digest_at is None:
             return since_s + settings.digest_s
         offset_s = self.follow()

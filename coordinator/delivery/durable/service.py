@@ -380,6 +380,16 @@ class DurableService:
 
         self.runner.start(line_of(queue), steps(self.consumers.of(queue).leases))
 
+    def follow_injected(self, at_us: int) -> Steps[None]:
+        """Release the digests that a batch's injected time makes due, before the batch is answered."""
+        queues = self.outbox.queues if self.outbox.digest_clock.inject(at_us) else ()
+        if held := [
+            one for one in queues if one.waiting_count and one.definition and one.defined.settings.is_digest
+        ]:
+            for queue in held:
+                self.reschedule(queue, ends_delays=False)
+            yield lambda: not any(line_of(queue) in self.runner for queue in held)
+
     def after_checkpoint(self, done: Done) -> None:
         """Call `done` once the queues' present progress is stored."""
         self._after_checkpoint.append(done)

@@ -27,6 +27,7 @@ from pubsub_cluster.api.encoding import (
 )
 from pubsub_cluster.api.file_items import keep_disabled
 from pubsub_cluster.api.matches import Matches, matches_from_reply
+from pubsub_cluster.api.plans import joining
 from pubsub_cluster.api.reporting import report_refused
 from pubsub_cluster.api.splitting import ATOMIC_TYPES, is_splittable, joined_matches, split_batch
 from pubsub_cluster.api.timestamp_units import UnitCheck
@@ -105,6 +106,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         clear_when: Any = None,
         retained: int = RETAINED_DEFAULT,
         replace: bool = False,
+        set: str | None = None,
     ) -> Subscription:
         """Create a subscription. On return it is durable and applies to every later batch.
 
@@ -133,6 +135,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         replace : bool
             If the id exists, replace that subscription. It keeps its handle and owner, and omitted fields
             return to their defaults. Naming another owner is a `DuplicateIdError`.
+        set : str, optional
+            Put it into this named set, so that an `apply` without it removes it.
 
         Raises
         ------
@@ -153,7 +157,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         }
         if enabled is not True:
             item["enabled"] = enabled
-        return _raised((await self.subscribe_many([item], retained=retained, replace=replace))[0])
+        return _raised((await self.subscribe_many([item], retained=retained, replace=replace, set=set))[0])
 
     async def subscribe_many(
         self,
@@ -162,6 +166,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         *,
         retained: int = RETAINED_DEFAULT,
         replace: bool = False,
+        set: str | None = None,
     ) -> list[Subscription | PubSubError]:
         """Create many subscriptions with pipelined requests. A rejected item does not affect the others.
 
@@ -178,6 +183,8 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
             at most four seconds, and its remaining subscriptions are created with `Retained.error` set.
         replace : bool
             As for `subscribe`. Of several items with one id, the last valid one remains.
+        set : str, optional
+            As for `subscribe`, for the items that have no ``set`` of their own.
 
         Returns
         -------
@@ -186,6 +193,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
         """
         if replace:
             keep_disabled(items)
+        items = (joining(one, set) for one in items)
         found = self._replace(items, retained) if replace else self._catalogue.subscribe(items, retained)
         return await _collected(found, on_progress)
 
@@ -203,7 +211,7 @@ class Calls(AccountCalls, AdminCalls, InspectionCalls, SchemaCalls, SetCalls):
 
         Items are read a few thousand ahead of the results.
         """
-        async with aclosing(self._catalogue.subscribe(items, retained)) as found:
+        async with aclosing(self._catalogue.subscribe(map(joining, items), retained)) as found:
             async for results in found:
                 for result in results:
                     yield result

@@ -10,6 +10,7 @@ from fastapi import APIRouter, Query, Request, Response
 from fastapi.exceptions import RequestValidationError
 from starlette.convertors import PathConvertor, register_url_convertor
 
+from pubsub_cluster.api.plans import joining
 from pubsub_cluster.base.errors import (
     BusyError,
     CallerError,
@@ -136,12 +137,14 @@ async def put_subscription(
     conditions: Conditions,
     retained: Annotated[int, Query(ge=0, le=RETAINED_PER_REPLY_MAX)] = RETAINED_DEFAULT,
     idempotency_key: IdempotencyKey = "",
+    set: Annotated[str | None, Query(description="Put it into this set.")] = None,
 ) -> Response:
     """Create a subscription (201), or replace all of it but its owner (200)."""
     if name_text(item.id) not in (None, id):
         raise CallerError("the ids in the body and the path differ", seen=item.id, limit=id)
     fields = {name: value for name, value in item if value is not None and name in ITEM_KEYS}
-    [(made, existed)] = await caller.client.store([{**fields, "id": id}], {id}, retained, conditions)
+    rule = joining({**fields, "id": id}, set)
+    [(made, existed)] = await caller.client.store([rule], {id}, retained, conditions)
     if isinstance(made, PubSubError):
         raise made
     result = {name: getattr(made, name) for name in ("id", "handle", "revision", "clauses", "never")}
