@@ -193,7 +193,12 @@ def _read_candidates(
                 origin["metadata"] = item["metadata"]
             window = record.valid_from, record.valid_until
             candidate = Candidate(expression_json(item["expr"]), schema, limits, window)
-            candidate.findings = [*candidate.findings, *check_condition(record.clear_when, schema, limits)]
+            if record.clear_when is not None:
+                candidate.findings = [
+                    *candidate.findings,
+                    *check_condition(record.clear_when, schema, limits, candidate.form),
+                ]
+                candidate.add_condition(record.clear_when, limits)
             found.append((origin, candidate))
             ids.add(record.id)
         except CallerError as error:

@@ -19,6 +19,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 import msgspec
+import orjson
 
 from pubsub_cluster.base.errors import BusyError, ClusterError, PoisonBatchError, PubSubError, StoreError
 from pubsub_cluster.base.tenants import Scope, tenant_key
@@ -66,9 +67,14 @@ class _Delivery(NamedTuple):
         """Return its tenant, or None if it notifies nobody."""
         return None if self.publication.is_repeat or self.reply.error is not None else self.publication.tenant
 
-    def succeed(self, record: int) -> None:
+    def succeed(self, record: int, warning: str | None) -> None:
         """Reply, once the record is committed if there is one."""
-        self.end(msgspec.structs.replace(self.reply, waits_for=record) if record else self.reply)
+        reply = self.reply
+        if warning is not None:
+            reply = msgspec.structs.replace(
+                reply, members=b'%b,"warning":%b' % (reply.members, orjson.dumps(warning))
+            )
+        self.end(msgspec.structs.replace(reply, waits_for=record) if record else reply)
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -309,7 +315,8 @@ class PublishHandler:
     def _deliver(self, batch: OpenBatch, delivery: _Delivery) -> Steps[None]:
         """Count, store, notify and reply. A small publication takes one step, and `kept` sends its reply."""
         steps = self.batches.notify(batch, delivery.publication, delivery.span)
-        delivery.succeed((yield from self._in_order(batch, [delivery.publication], steps)))
+        record = yield from self._in_order(batch, [delivery.publication], steps)
+        delivery.succeed(record, self.batches.take_warning(delivery.publication.tenant))
 
     def _deliver_group(self, batch: OpenBatch, line: Line, deliveries: list[_Delivery]) -> Steps[None]:
         """Deliver publications together or else one by one, so that none is refused for another."""
@@ -321,7 +328,7 @@ class PublishHandler:
             reported(error, line)
         for one in deliveries:
             if record is not None:
-                one.succeed(record)
+                one.succeed(record, self.batches.take_warning(line.tenant))
                 continue
             try:
                 yield from self._deliver(batch, one)

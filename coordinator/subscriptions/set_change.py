@@ -138,7 +138,10 @@ class SetChange:
             found = self._registry.linter.check(*compiled, record.valid_from, record.valid_until)
             if record.clear_when is not None:
                 owner = qualified(self._tenant, record.owner)
-                found = [*found, *self._registry.staging.check_condition(record.clear_when, owner)]
+                found = [
+                    *found,
+                    *self._registry.staging.check_condition(record.clear_when, owner, compiled.form),
+                ]
             for code, message in found:
                 self._warning_counts[code] += 1
                 if self._warning_counts[code] <= REPORTED_MAX:

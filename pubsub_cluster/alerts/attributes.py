@@ -41,13 +41,19 @@ def values_of(
     return values
 
 
-def key_json(event: bytes, key: Key) -> bytes:
-    """Return the JSON of the key in an event's JSON: its value, or a list with that of each part."""
-    document, values = DECODERS["json"](event), []
+def key_values(event: bytes, key: Key) -> dict[str, Any]:
+    """Return the value of each part of the key in an event's JSON."""
+    document, values = DECODERS["json"](event), {}
     for name in (key,) if isinstance(key, str) else key:
         value = _only_value(document, (name,))
-        values.append(_only_value(document, path_of(name)) if value is None else value)
-    return msgspec.json.encode(values[0] if isinstance(key, str) else values)
+        values[name] = _only_value(document, path_of(name)) if value is None else value
+    return values
+
+
+def key_json(event: bytes, key: Key) -> bytes:
+    """Return the JSON of the key in an event's JSON: its value, or a list with that of each part."""
+    values = key_values(event, key)
+    return msgspec.json.encode(values[key] if isinstance(key, str) else [values[name] for name in key])
 
 
 def row_values(

@@ -12,10 +12,11 @@ import numpy as np
 from pubsub_cluster.base.errors import EventError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.language.events import FlatEvent
-from pubsub_cluster.language.expression import And, Or
-from pubsub_cluster.language.lint.findings import Finding
+from pubsub_cluster.language.expression import And, Expression, Or
+from pubsub_cluster.language.lint.findings import CLEAR_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.profile import EventProfile, names_in
+from pubsub_cluster.language.record import IN_CLEAR_WHEN
 from pubsub_cluster.language.reference.naive import compile_expression
 from pubsub_cluster.language.schema import Schema
 from pubsub_cluster.language.subscription import compile_within_budget, decoded
@@ -55,6 +56,20 @@ class Candidate:
         self.counts = [0] * (1 + len(self.operands))  # of the whole expression, then of each operand
         self._tests = [compile_expression(each, schema) for each in (tree, *self.operands)]
         self._predicate_count = len(self.form.predicates)
+        self.conditions: list[Expression] = []
+
+    def add_condition(self, clear_when: bytes, limits: Limits) -> None:
+        """Have a valid ``clear_when`` compared with the events too."""
+        self.conditions.append(expression_from_any(decoded(clear_when), limits))
+
+    def findings_in(self, profile: EventProfile) -> list[Finding]:
+        """Return all findings, including those that need events."""
+        clearing = [
+            Finding(CLEAR_CODE, IN_CLEAR_WHEN + text)
+            for one in self.conditions
+            for _, text in profile.findings(one)
+        ]
+        return [*self.findings, *profile.findings(self.tree), *clearing]
 
     def steps(self, longest: int) -> int:
         """Estimate the work of `test`, which cannot be interrupted; `longest` is the longest list."""
@@ -90,7 +105,10 @@ def preview_all(
     time_limit_s: float,
 ) -> list[Preview]:
     """Test all candidates on the same events, until those or the time run out."""
-    profile = EventProfile({name for each in candidates for name in each.names}, schema)
+    names = {
+        name for each in candidates for own in (each.names, *map(names_in, each.conditions)) for name in own
+    }
+    profile = EventProfile(names, schema)
     costs = CostEstimator([each.form for each in candidates], limits)
     refused_count, complete, first_error = 0, True, None
     deadline_s = time.monotonic() + time_limit_s
@@ -127,7 +145,7 @@ def preview_all(
                 for operand, count in zip(each.operands, each.counts[1:], strict=True)
             ],
             attributes={name: profile.kind_counts(name) for name in each.names},
-            warnings=(*each.findings, *profile.findings(each.tree), *([refusal] if refused_count else [])),
+            warnings=(*each.findings_in(profile), *([refusal] if refused_count else [])),
             clauses=len(each.form.clauses or ()),
             cost_ns=round(cost_ns, 2),
         )

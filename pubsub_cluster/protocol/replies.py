@@ -100,6 +100,7 @@ class Published(TypedDict):
     version: int
     match_count: int
     refused: dict[str, Any]
+    warning: NotRequired[str]
 
 
 class Listening(TypedDict):

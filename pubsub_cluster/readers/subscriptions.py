@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import itertools
+import re
 import warnings
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
@@ -28,6 +29,7 @@ from pubsub_cluster.readers.reader import Inputs, Reader
 from pubsub_cluster.readers.rules import cdk
 from pubsub_cluster.readers.rules.collections import declares_other_things, items_of
 from pubsub_cluster.readers.rules.enabled_column import (
+    EMPTY_CELLS,
     is_other_value,
     odd_cell_error,
     truth_value,
@@ -60,6 +62,14 @@ Entry: TypeAlias = tuple[Block, int, dict[str, Any]]
 OnQueue: TypeAlias = Callable[[Block, int, str, dict[str, Any]], None]
 
 _TABLES = ("csv", "xlsx", "parquet", "arrow")
+
+
+_SEARCH_OPTIONS, _SEARCH_OBJECT = ("fields", "stemmed", "syntax"), re.compile(r'\{\s*"')
+_SEARCH_OPTIONS_NOTE = (
+    "with the dialect search, all of expr is words to find, and other columns are only metadata. To give "
+    'options, omit the dialect and write expr as {"dialect": "search", "filter": {"text": "bike", "stemmed": '
+    '"english"}}'
+)
 
 
 class LineReader(Reader):
@@ -181,6 +191,12 @@ class SubscriptionReader(Reader):
             if self._on_queue is not None:
                 self._on_queue(block, number, name, settings)
 
+        def on_options() -> None:
+            if block.path not in noted:
+                noted.add(block.path)
+                self._note(block.path, _SEARCH_OPTIONS_NOTE)
+
+        noted: set[str] = set()
         on_queue = None if self._on_queue is None else declare
         documents: list[dict[str, Any]] = []
         on_collection = documents.append
@@ -195,7 +211,11 @@ class SubscriptionReader(Reader):
             for number, line in zip(block.numbers, block.lines, strict=True):
                 number += shift
                 try:
-                    record = _row_item(line, self._dialect, is_switch, is_workbook) if is_table else line
+                    record = (
+                        _row_item(line, self._dialect, is_switch, is_workbook, on_options)
+                        if is_table
+                        else line
+                    )
                     if self._dates.formats:
                         record = with_iso_bounds(record, self._dates)
                     item = read_item(
@@ -340,7 +360,9 @@ def _trial(options: ReadOptions, text: bytes, dialect: str | None) -> Iterator[T
     yield from others
 
 
-def _row_item(line: bytes, dialect: str | None, is_switch: bool, is_workbook: bool) -> bytes:
+def _row_item(
+    line: bytes, dialect: str | None, is_switch: bool, is_workbook: bool, on_options: Callable[[], None]
+) -> bytes:
     """Convert a table's row to an item. Cells may hold JSON, and further columns become metadata.
 
     So does the column ``enabled``, unless `is_switch`.
@@ -366,6 +388,17 @@ def _row_item(line: bytes, dialect: str | None, is_switch: bool, is_workbook: bo
         raise ExpressionError(
             "the row has no expression", seen=[*item, *extra], remedy="Put it in a column named expr."
         )
+    is_search = item.get("dialect", dialect) == "search"
+    if is_search and (
+        _SEARCH_OBJECT.match(str(item["expr"]))
+        or any(cell and column_key(name) in _SEARCH_OPTIONS for name, cell in extra.items())
+    ):
+        on_options()
+    # In a search, a word such as "none" may be meant.
+    if isinstance(cell := item.get("clear_when"), str) and (
+        cell in ("NULL", "\\N", "-") if is_search else cell.lower() in EMPTY_CELLS
+    ):
+        del item["clear_when"]
     for key in EXPRESSION_KEYS:
         expression = item.get(key)
         if isinstance(expression, str) and expression.startswith("{") and not item.get("dialect", dialect):

@@ -12,6 +12,8 @@ from pubsub_cluster.base.errors import CallerError
 from pubsub_cluster.base.limits import Limits
 from pubsub_cluster.base.recent_cache import RecentCache
 from pubsub_cluster.base.tenants import MARK
+from pubsub_cluster.language.compiler.normalise import NormalForm
+from pubsub_cluster.language.lint.clearing import IMPLIES_RULE, READ_AS_WORDS, implies, is_read_as_words
 from pubsub_cluster.language.lint.findings import COST_CODE, Finding
 from pubsub_cluster.language.lint.linter import Linter
 from pubsub_cluster.language.lint.rules import NEVER
@@ -28,33 +30,54 @@ class ClearConditions:
 
     def __init__(self, linter: Linter) -> None:
         self._linter = linter
-        self._valid: RecentCache[tuple[Finding, ...]] = RecentCache(KEPT_MAX, KEPT_SIZE_BYTES_MAX)
+        self._valid: RecentCache[tuple[tuple[Finding, ...], NormalForm]] = RecentCache(
+            KEPT_MAX, KEPT_SIZE_BYTES_MAX
+        )
 
     def check(
-        self, condition: bytes | None, form_of: Callable[[bytes], Form], owner: str = DEFAULT_OWNER
+        self,
+        condition: bytes | None,
+        form_of: Callable[[bytes], Form],
+        owner: str = DEFAULT_OWNER,
+        rule: Form | None = None,
     ) -> tuple[Finding, ...]:
         """Return the warnings for a condition; `form_of` compiles a new one, and raises `CallerError`."""
         if condition is None:
             return ()
+        found, form = self._alone(condition, form_of, owner)
+        if rule is not None and implies(form, _normal(rule)):
+            found += (Finding(IMPLIES_RULE.code, IN_CLEAR_WHEN + IMPLIES_RULE.message),)
+        return found
+
+    def _alone(
+        self, condition: bytes, form_of: Callable[[bytes], Form], owner: str
+    ) -> tuple[tuple[Finding, ...], NormalForm]:
         key = condition, owner.startswith(MARK)
-        if (found := self._valid.get(key)) is not None:
-            return found
+        if (known := self._valid.get(key)) is not None:
+            return known
         try:
             form = form_of(condition)
             owned_form(form, owner)  # refuses the attribute that is reserved in a named tenant
         except CallerError as error:
             raise about_clear_when(error) from None
         linted = [_NEVER if one == NEVER else one for one in self._linter.check(form, condition)]
+        linted += [READ_AS_WORDS] * is_read_as_words(condition)
         found = tuple([Finding(code, IN_CLEAR_WHEN + text) for code, text in linted if code != COST_CODE])
         # The last one stays whatever its size, so that its answer does not compile it again.
-        self._valid.add(None, key, found, min(len(condition), KEPT_SIZE_BYTES_MAX))
-        return found
+        self._valid.add(None, key, known := (found, _normal(form)), min(len(condition), KEPT_SIZE_BYTES_MAX))
+        return known
 
 
-def check_condition(condition: bytes | None, schema: Schema, limits: Limits) -> tuple[Finding, ...]:
+def _normal(form: Form) -> NormalForm:
+    return form if isinstance(form, NormalForm) else form.normal_form()
+
+
+def check_condition(
+    condition: bytes | None, schema: Schema, limits: Limits, rule: Form | None = None
+) -> tuple[Finding, ...]:
     """Do what `ClearConditions.check` does, for a preview of one subscription."""
     if condition is None:
         return ()
     return ClearConditions(Linter(schema)).check(
-        condition, lambda one: compile_within_budget(one, schema, limits)
+        condition, lambda one: compile_within_budget(one, schema, limits), rule=rule
     )

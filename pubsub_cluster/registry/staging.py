@@ -56,6 +56,7 @@ from pubsub_cluster.language.subscription import (
     owned_form,
 )
 from pubsub_cluster.protocol.change_items import ChangeItem
+from pubsub_cluster.protocol.sets import DIGEST_BITS
 from pubsub_cluster.registry.clear_conditions import ClearConditions
 from pubsub_cluster.registry.prepared import NEW, UNSETTLED, Prepared
 from pubsub_cluster.shm.catalogue import NO_COUNTS, CatalogueCounts, NewRow, capacity_needed
@@ -156,7 +157,7 @@ def body_of(item: Any, keys: frozenset[str]) -> dict[str, Any]:
 
 def _member_of(join: Any) -> tuple[str, int]:
     match join:
-        case [name, int(digest)] if EDITED < digest < 1 << 53:
+        case [name, int(digest)] if EDITED < digest < 1 << DIGEST_BITS:
             return check_label(name, "set"), int(digest)
     raise ExpressionError("`join` must be a set's name and the rule's digest", seen=join)
 
@@ -317,7 +318,7 @@ class Staging:
         if change.clear_when is not None:
             found = [
                 *found,
-                *self.conditions.check(change.clear_when, self.expressions.form_of, change.owner),
+                *self.conditions.check(change.clear_when, self.expressions.form_of, change.owner, form),
             ]
         if found:
             answer["warnings"] = findings_to_json(found)
@@ -743,10 +744,10 @@ class Staging:
         form = self.expressions.supported(self.pace.compile(expression, self.schema, self.limits))
         return Compiled(form, expression)
 
-    def check_condition(self, condition: bytes, owner: str) -> Sequence[Finding]:
+    def check_condition(self, condition: bytes, owner: str, rule: Form | None = None) -> Sequence[Finding]:
         """Validate a ``clear_when`` and return its warnings; raises what `compile` does."""
         return self.conditions.check(
-            condition, lambda one: self.compile({"expr": msgspec.Raw(one)}).form, owner
+            condition, lambda one: self.compile({"expr": msgspec.Raw(one)}).form, owner, rule
         )
 
     def _quick_form(self, given: Any, expression: bytes) -> Form:

@@ -14,7 +14,7 @@ import msgspec
 from fastapi import APIRouter, Query, Request
 from pydantic import Field
 
-from pubsub_cluster.api.changes import condition_json
+from pubsub_cluster.api.changes import condition_json, expression_json
 from pubsub_cluster.base.limits import INT64_MAX
 from pubsub_cluster.gateway.api.checks import TIME_LIMIT_S, evaluation_turn
 from pubsub_cluster.gateway.api.models import RequestBody
@@ -24,6 +24,7 @@ from pubsub_cluster.gateway.console.draft import Draft
 from pubsub_cluster.gateway.console.trial import Trial
 from pubsub_cluster.gateway.http.callers import CurrentCaller
 from pubsub_cluster.gateway.http.rights import body_needs
+from pubsub_cluster.language.subscription import compile_within_budget
 from pubsub_cluster.protocol.health import health
 from pubsub_cluster.protocol.messages import Op
 from pubsub_cluster.registry.clear_conditions import check_condition
@@ -158,7 +159,10 @@ async def console_preview(request: Request, caller: CurrentCaller, draft: Draft)
         found = await caller.client.preview(draft.expression(), examples=1, time_limit_s=TIME_LIMIT_S)
         if (condition := draft.condition()) is not None:
             schema, limits = await caller.client.schema_show(), await caller.limits()
-            more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits)
+            rule = await asyncio.to_thread(
+                compile_within_budget, expression_json(draft.expression()), schema, limits
+            )
+            more = await asyncio.to_thread(check_condition, condition_json(condition), schema, limits, rule)
             found = replace(found, warnings=(*found.warnings, *more))
     return found.to_json() | {"examples": [msgspec.json.encode(one).decode() for one in found.examples]}
 

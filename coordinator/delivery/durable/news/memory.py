@@ -27,9 +27,10 @@ from pubsub_cluster.coordinator.delivery.durable.intake import Matched, News, Qu
 from pubsub_cluster.coordinator.delivery.durable.leases import Leases
 from pubsub_cluster.coordinator.delivery.durable.news.digested import Successors, digest_changes
 from pubsub_cluster.coordinator.delivery.durable.news.judging import Judge
+from pubsub_cluster.coordinator.delivery.durable.news.key_types import check_key_types
 from pubsub_cluster.coordinator.delivery.durable.news.lateness import Lateness, find_lateness
 from pubsub_cluster.coordinator.delivery.durable.news.origins import Origins, origins_of
-from pubsub_cluster.coordinator.delivery.durable.news.policies import QueuePolicies
+from pubsub_cluster.coordinator.delivery.durable.news.policies import KeySource, QueuePolicies
 from pubsub_cluster.coordinator.delivery.durable.queues import Queue, Queues
 from pubsub_cluster.coordinator.delivery.durable.state.jobs import Update, Withdrawal
 from pubsub_cluster.coordinator.delivery.durable.state.newest import NewestRanks
@@ -88,6 +89,8 @@ class Memory:
         A keyed queue's latest matches: about `RECENT_OFFERS` ``offered``, and those ``without_key``.
     withdrawn_nonces : list of int
         Of the publications whose withdrawals are carried out, but still stored.
+    warnings : dict of str to str
+        By tenant, for the reply to the publication that is being delivered.
     """
 
     def __init__(
@@ -108,6 +111,7 @@ class Memory:
         self.totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self.recent: defaultdict[int, Counter[str]] = defaultdict(Counter)
         self.withdrawn_nonces: list[int] = []
+        self.warnings: dict[str, str] = {}
         self._staged: dict[int, tuple[Change, Callable[[], None]]] = {}  # by record; see `Origins.stage`
         self._staged_counts, self._staged_added = Counter[int](), Counter[int]()  # the sums of their pairs
         self._policies, self._revision = QueuePolicies((), table.totals()), -1
@@ -117,7 +121,9 @@ class Memory:
         """The present settings of the open queues."""
         if self._revision != self._queues.filter_revision:
             queues = list(self._queues.filtering())
-            self._policies = QueuePolicies([one for one in queues if one.is_open], self.table.totals())
+            self._policies = QueuePolicies(
+                [one for one in queues if one.is_open], self.table.totals(), self._policies
+            )
             self._revision = self._queues.filter_revision if len(self._policies) == len(queues) else -1
         return self._policies
 
@@ -243,9 +249,17 @@ class Memory:
             needed.update(at for at, source in enumerate(sources) if not used.isdisjoint(source.queues))
         keys = np.zeros((len(sources), count), np.uint64)
         for at in needed:
-            if (key := sources[at].key) is not None:
-                keys[at] = sources[at].salted((yield from matched.keys_of(key)))
+            keys[at] = yield from self.keys_by(sources[at], matched)
         return keys.ravel()
+
+    def keys_by(self, source: KeySource, matched: Matched) -> Steps[U8]:
+        """Return `Pairs.key` for each event."""
+        if source.key is None:
+            return np.zeros(len(matched.matches.offsets) - 1, np.uint64)
+        keys = yield from matched.keys_of(source.key)
+        if warning := check_key_types(source, keys, matched):
+            self.warnings[tenant_of(matched.publisher)] = warning
+        return source.salted(keys)
 
     def change_of(self, plan: NewsPlan, shares: Sequence[StoredShare], offsets: I8, now_s: float) -> Change:
         """Complete a plan for the shares that are about to be staged.

@@ -23,6 +23,7 @@ class KeySource(NamedTuple):
     salt: np.uint64
     mask: np.uint64
     queues: list[int]
+    types: set[tuple[str, bool]]  # see `key_types`
 
     def salted(self, keys: U8) -> U8:
         """Return `Pairs.key` for the hashes of events' keys."""
@@ -44,7 +45,8 @@ class QueuePolicies(Policies):
     `orders` has those of each tenant by their salts, and `order` has each slot's salt, or 0.
     """
 
-    def __init__(self, queues: Iterable[Queue], totals: Totals) -> None:
+    def __init__(self, queues: Iterable[Queue], totals: Totals, before: QueuePolicies | None = None) -> None:
+        types = {one.salt: one.types for own in before.sources.values() for one in own} if before else {}
         ordered = sorted(queues, key=lambda queue: queue.number)
         super().__init__({queue.number: queue.defined.settings for queue in ordered})
         self.sources: dict[str, list[KeySource]] = {}
@@ -59,7 +61,8 @@ class QueuePolicies(Policies):
             self.source[slot] = at = indexes.setdefault(name, len(own))
             if at == len(own):
                 mask = totals.mask_of(queue.tenant)
-                own.append(KeySource(name[1], np.uint64(stable_hash(*name)), np.uint64(mask), []))
+                named = np.uint64(stable_hash(*name))
+                own.append(KeySource(name[1], named, np.uint64(mask), [], types.get(named, set())))
             own[at].queues.append(queue.number)
             if (settings := queue.defined.settings).key is not None and settings.order_by is not None:
                 self.order[slot] = salt = stable_hash(totals.secret, queue.tenant, queue.defined.order_token)

@@ -103,9 +103,7 @@ class StormNews:
         self._figures.update({one[:2]: one[2] for one in judge.lateness.figures})
         self.ranks = judge.lateness.ranks
         for source_idx, source in enumerate(judge.policies.sources[tenant_of(self._matched.publisher)]):
-            keys = np.zeros(len(offer_counts), np.uint64)
-            if source.key is not None:
-                keys = source.salted((yield from self._matched.keys_of(source.key)))
+            keys = yield from self._memory.keys_by(source, self._matched)
             yield None
             yield from self._decide_by(source_idx, keys, offer_counts)
 
